@@ -10,7 +10,7 @@ mod streams;
 mod topics;
 mod transactions;
 
-pub use configs::{Config, ConfigChange, Kind, Resource};
+pub use configs::{Config, ConfigChange, ConfigScope, Resource};
 pub use groups::{Committed, Group, GroupListing, Member, assigned};
 pub use offsets::{Offsets, Spec};
 pub use replicas::{Election, Outcomes, Reassignment, Refuse};

@@ -21,7 +21,7 @@ mod producer;
 mod retries;
 
 pub use admin::{
-    Abort, Committed, Config, ConfigChange, Election, Group, GroupListing, Kind, Member, Offsets,
+    Abort, Committed, Config, ConfigChange, ConfigScope, Election, Group, GroupListing, Member, Offsets,
     OpenTransaction, Outcomes, Partition, Progress, Reassignment, Refuse, Resource, ShareGroup, Spec,
     StreamsGroup, Topic, TransactionFilter, assigned, by_topic, is_overdue, new_topic, text, topic_name,
     transaction_partitions,

@@ -40,7 +40,7 @@ async fn runs_calls_when_they_are_spawned() {
     let client = Arc::new(client(Vec::new(), Duration::from_secs(1)));
     let task = tokio::spawn(async move {
         let request = MetadataRequest::default();
-        let topic = Resource::new(Kind::Topic, "a");
+        let topic = Resource::new(ConfigScope::Topic, "a");
         let call = client.call("metadata", To::Group("g"), |_| request.clone(), |_, _| Ok::<_, Error>(()));
         [
             call.await.err(),

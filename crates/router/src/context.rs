@@ -14,7 +14,7 @@ use ottla_types::Millis;
 
 use crate::{
     ClientFacts,
-    loopback::Visit,
+    loopback::RemoteClient,
     quotas::{Charge, MeteredClient},
 };
 
@@ -34,7 +34,7 @@ pub struct Session {
     /// Facts about the client, which its requests tell.
     pub client: Arc<ClientFacts>,
     /// Exists while it is unknown whether the client can use the advertised address.
-    pub(crate) visit: Option<Box<Visit>>,
+    pub(crate) remote_client: Option<Box<RemoteClient>>,
     /// Authentication of the client. `None` on a listener without SASL.
     pub(crate) sasl: Option<Box<Authentication>>,
     /// Quotas of the client's last request. `None` if there were none.
@@ -55,7 +55,7 @@ impl Session {
             protocol: connection.protocol,
             peer: connection.peer,
             principal,
-            visit: None,
+            remote_client: None,
             sasl: uses_sasl.then(Box::default),
             quotas: None,
         }

@@ -64,20 +64,25 @@ impl LoopbackListeners {
     }
 
     /// Returns the observer of a new connection. Most connections need none.
-    pub(crate) fn observe(&self, connection: &ConnectionInfo) -> Option<Visit> {
+    pub(crate) fn observe(&self, connection: &ConnectionInfo) -> Option<RemoteClient> {
         let peer = connection.peer.ip().to_canonical();
         if peer.is_loopback() {
             return None;
         }
         let listener = self.0.iter().find(|listener| *listener.name == *connection.listener)?;
         let is_settled = listener.clients.lock().is_settled(peer);
-        (!is_settled).then(|| Visit { listener: listener.clone(), peer, asked: None, is_reaching: false })
+        (!is_settled).then(|| RemoteClient {
+            listener: listener.clone(),
+            peer,
+            asked: None,
+            is_reaching: false,
+        })
     }
 }
 
 /// A connection from another address to a listener that advertises a loopback address.
 #[derive(Clone, Debug)]
-pub(crate) struct Visit {
+pub(crate) struct RemoteClient {
     listener: Arc<Listener>,
     peer: IpAddr,
     /// Exists since the first request for metadata, until the connection is closed.
@@ -85,7 +90,7 @@ pub(crate) struct Visit {
     is_reaching: bool,
 }
 
-impl Visit {
+impl RemoteClient {
     /// Observes a request. Returns a future at the first request for metadata. The future waits, and then
     /// returns the warning if the client seems unable to use the advertised address.
     pub(crate) fn request(&mut self, key: i16) -> Option<impl Future<Output = Option<String>> + use<>> {

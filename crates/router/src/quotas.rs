@@ -15,7 +15,7 @@ use std::{
 use ottla_codec::api;
 use ottla_security_core::{
     Principal,
-    quotas::{ClientQuotas, Kind, Quotas, Requester},
+    quotas::{ClientQuotas, QuotaType, Quotas, Requester},
 };
 use ottla_types::{Clock, Millis};
 
@@ -125,8 +125,8 @@ impl MeteredClient {
         let mut charge = Charge { client: self, owed_ms: 0 };
         if api_key == api::PRODUCE {
             let now = charge.client.now();
-            charge.owed_ms = charge.client.charge(Kind::Produce, now, frame_bytes as f64);
-            charge.client.throttle(Kind::Produce, now, charge.owed_ms);
+            charge.owed_ms = charge.client.charge(QuotaType::Produce, now, frame_bytes as f64);
+            charge.client.throttle(QuotaType::Produce, now, charge.owed_ms);
         }
         charge
     }
@@ -135,12 +135,12 @@ impl MeteredClient {
         self.meter.clock.ticks()
     }
 
-    fn charge(&self, kind: Kind, now: Millis, amount: f64) -> i32 {
+    fn charge(&self, kind: QuotaType, now: Millis, amount: f64) -> i32 {
         self.quotas.of(kind).map_or(0, |usage| usage.charge(now, amount))
     }
 
     /// Makes the connection wait.
-    fn throttle(&self, kind: Kind, now: Millis, ms: i32) {
+    fn throttle(&self, kind: QuotaType, now: Millis, ms: i32) {
         if ms <= 0 {
             return;
         }
@@ -164,7 +164,7 @@ impl MeteredClient {
         if self.is_follower.load(Ordering::Relaxed) {
             return 0;
         }
-        let excess = self.quotas.of(Kind::Request).map_or(0, |usage| usage.throttle_ms(now));
+        let excess = self.quotas.of(QuotaType::Request).map_or(0, |usage| usage.throttle_ms(now));
         excess.min(i32::try_from(self.meter.quotas.window().sample_ms).unwrap_or(i32::MAX))
     }
 }
@@ -173,7 +173,7 @@ impl Charge {
     /// Counts the time that a thread has spent on the request. It has an effect from the client's next
     /// request on.
     pub(crate) fn add_time(&self, time: Duration) {
-        if let Some(usage) = self.client.quotas.of(Kind::Request)
+        if let Some(usage) = self.client.quotas.of(QuotaType::Request)
             && !self.client.is_follower.load(Ordering::Relaxed)
         {
             usage.add(self.client.now(), time.as_secs_f64() * PERCENT);
@@ -189,7 +189,7 @@ impl Charge {
         let known = field.as_ref().map_or(0, |field| **field).max(self.owed_ms);
         let excess = self.client.time_excess(now);
         if excess > known {
-            self.client.throttle(Kind::Request, now, excess);
+            self.client.throttle(QuotaType::Request, now, excess);
         }
         if let Some(field) = &mut field {
             **field = excess.max(known);
@@ -220,7 +220,7 @@ impl Charge {
     pub(crate) fn add_sent(&self, bytes: usize) -> i32 {
         let now = self.client.now();
         let throttle_ms = self.client.quotas.charge_sent(now, bytes);
-        self.client.throttle(Kind::Fetch, now, throttle_ms);
+        self.client.throttle(QuotaType::Fetch, now, throttle_ms);
         throttle_ms
     }
 }
@@ -250,7 +250,7 @@ mod tests {
     };
 
     /// Returns a meter with one quota for all users, and the connection of a client.
-    fn limited(kind: Kind, limit: f64) -> (Arc<Meter>, Arc<ClientFacts>) {
+    fn limited(kind: QuotaType, limit: f64) -> (Arc<Meter>, Arc<ClientFacts>) {
         (Meter::new(Arc::new(quota_of_all_users(kind, limit)), Arc::new(Stopped)), Arc::default())
     }
 
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn repeats_no_look_up_for_a_known_client() {
-        let (meter, connection) = limited(Kind::Produce, 10.0);
+        let (meter, connection) = limited(QuotaType::Produce, 10.0);
         let mut known = None;
         let mut find = |user: &Principal, client_id| {
             meter.client(&mut known, user, client_id, &connection).expect("there are quotas")
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn large_request_delays_the_next_one_at_once() {
-        let (meter, connection) = limited(Kind::Produce, 10.0);
+        let (meter, connection) = limited(QuotaType::Produce, 10.0);
         let charge = client(&meter, &connection).begin_charge(api::PRODUCE, 200);
         assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(10_000)));
         let mut response = ProduceResponse::default();
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn time_of_one_request_delays_the_next_one() {
-        let (meter, connection) = limited(Kind::Request, 1.0);
+        let (meter, connection) = limited(QuotaType::Request, 1.0);
         let ask = |key| {
             let charge = client(&meter, &connection).begin_charge(key, 1);
             let mut response = HeartbeatResponse::default();
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn refused_fetch_costs_nothing() {
-        let (meter, connection) = limited(Kind::Fetch, 10.0);
+        let (meter, connection) = limited(QuotaType::Fetch, 10.0);
         let charge = client(&meter, &connection).begin_charge(api::FETCH, 1);
         assert_eq!(charge.fetch_max_bytes(), 100);
         assert_eq!(charge.add_fetch(50), (0, false));
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn consumer_gets_a_batch_larger_than_its_quota() {
-        let (meter, connection) = limited(Kind::Fetch, 10.0);
+        let (meter, connection) = limited(QuotaType::Fetch, 10.0);
         let charge = client(&meter, &connection).begin_charge(api::FETCH, 1);
         // Another consumer shares the quota.
         assert_eq!(charge.add_fetch(50), (0, false));
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn longest_throttle_time_counts() {
-        let (meter, connection) = limited(Kind::Produce, 10.0);
+        let (meter, connection) = limited(QuotaType::Produce, 10.0);
         let mut response = CreateTopicsResponse::default().with_throttle_time_ms(700);
         let charge = client(&meter, &connection).begin_charge(api::CREATE_TOPICS, 1);
         let forwarded = meter.forwarded(&Principal::user("ann"), "c", api::CREATE_TOPICS);

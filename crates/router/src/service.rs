@@ -191,8 +191,8 @@ impl FrameService for Router {
     type Session = Session;
 
     fn open(&self, connection: ConnectionInfo) -> Session {
-        let visit = self.loopback.observe(&connection).map(Box::new);
-        Session { visit, ..Session::new(connection, &self.anonymous, &self.software) }
+        let remote_client = self.loopback.observe(&connection).map(Box::new);
+        Session { remote_client, ..Session::new(connection, &self.anonymous, &self.software) }
     }
 
     fn is_authenticated(&self, session: &Session) -> bool {
@@ -235,9 +235,9 @@ impl FrameService for Router {
     }
 
     fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
-        if let Some(visit) = &mut session.visit
+        if let Some(remote_client) = &mut session.remote_client
             && let Ok((key, ..)) = header::peek(&frame)
-            && let Some(warning) = visit.request(key)
+            && let Some(warning) = remote_client.request(key)
         {
             spawn_job(async move {
                 if let Some(warning) = warning.await {

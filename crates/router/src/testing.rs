@@ -22,7 +22,7 @@ use ottla_raft::{
 use ottla_records::{Batch, BatchBuilder};
 use ottla_security_core::{
     acl::{Authorizer, AuthorizerOptions, Operation},
-    quotas::{Kind, Quotas},
+    quotas::{QuotaType, Quotas},
 };
 use ottla_types::{ApiError, Clock, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
@@ -268,7 +268,7 @@ pub(crate) fn allowing(operation: Operation, topic: &str) -> Option<Arc<Authoriz
 }
 
 /// Returns quotas with one value, which applies to each user.
-pub(crate) fn quota_of_all_users(kind: Kind, limit: f64) -> Quotas {
+pub(crate) fn quota_of_all_users(kind: QuotaType, limit: f64) -> Quotas {
     let everybody = EntityData::default().with_entity_type("user".into()).with_entity_name(None);
     let quota = ClientQuotaRecord::default()
         .with_entity(vec![everybody])

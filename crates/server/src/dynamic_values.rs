@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, check_inherited, check_tiering_is_on};
 use ottla_metadata::{Configs, Image, ResourceType};
-use ottla_raft::{Fault, MetadataLog as _, SegmentLog, checkpoint};
+use ottla_raft::{MetadataLog as _, RaftError, SegmentLog, checkpoint};
 use tracing::{error, warn};
 
 /// Returns the configuration with the dynamic values that `log` has for this node.
@@ -83,11 +83,11 @@ pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
 }
 
 /// Reads the newest snapshot and the records after it.
-fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), Fault> {
+fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), RaftError> {
     let dir = log.path();
     let mut next = log.start();
     let mut apply = |batch: &ottla_records::Batch| {
-        let invalid = |why| Fault::InvalidRecords { offset: batch.header.base_offset, why };
+        let invalid = |why| RaftError::InvalidRecords { offset: batch.header.base_offset, why };
         configs.apply_brokers(batch).map_err(invalid)
     };
     if let Some(id) = checkpoint::newest(&dir)? {

@@ -151,7 +151,7 @@ mod tests {
     };
     use ottla_config::{Bounded, Inputs, Overrides, load};
     use ottla_net::peer::Peer;
-    use ottla_security_core::quotas::Kind;
+    use ottla_security_core::quotas::QuotaType;
     use ottla_types::Millis;
     use tokio::{net::TcpListener, time::Instant};
 
@@ -267,12 +267,12 @@ mod tests {
         let ann = EntityData::default().with_entity_type("user".into()).with_entity_name(Some("ann".into()));
         let quota = ClientQuotaRecord::default()
             .with_entity(vec![ann])
-            .with_key(Kind::Produce.key().into())
+            .with_key(QuotaType::Produce.key().into())
             .with_value(1.0);
         let quotas = quotas(&config(&["metrics.num.samples=5", "metrics.sample.window.ms=100000"]));
         quotas.update([quota].iter());
         let client = quotas.client("ann", "app", Millis(0));
-        let usage = client.of(Kind::Produce).expect("has a quota");
+        let usage = client.of(QuotaType::Produce).expect("has a quota");
         usage.throttled(Millis(0), 7);
         assert_eq!(usage.throttle_time(Millis(390_000)), 7.0);
         assert!(usage.throttle_time(Millis(510_000)).is_nan());

@@ -19,7 +19,7 @@ use rustix::{
 
 use crate::{
     fault::Fault,
-    reader::Shared,
+    reader::SharedDir,
     transfers::Transfers,
     write::{PAGE, write_slices},
 };
@@ -33,7 +33,7 @@ const PAGE_BYTES: usize = PAGE as usize;
 /// Writes a new file from its begin to its end.
 #[derive(Debug)]
 pub(crate) struct BlockWriter {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDir>,
     path: PathBuf,
     file: File,
     /// True if the file is open with `O_DIRECT`.
@@ -47,7 +47,7 @@ pub(crate) struct BlockWriter {
 
 impl BlockWriter {
     /// Creates a writer for an empty file.
-    pub(crate) fn new(shared: &Arc<Shared>, path: PathBuf, file: File) -> Self {
+    pub(crate) fn new(shared: &Arc<SharedDir>, path: PathBuf, file: File) -> Self {
         let direct = shared.direct.load(Ordering::Relaxed) && set_direct(&file, true).is_ok();
         let shared = Arc::clone(shared);
         let buffer = Vec::new();

@@ -23,7 +23,7 @@ use crate::{
     meta::MetaProperties,
     names::{self, Aside},
     pin::Pin,
-    reader::{LogReader, Shared},
+    reader::{LogReader, SharedDir},
     recover::{self, Place},
     shared::{self, CleanedFile},
     space::space,
@@ -43,7 +43,7 @@ mod reserve;
 /// last log are dropped.
 #[derive(Clone, Debug)]
 pub struct LogDir {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedDir>,
 }
 
 impl LogDir {
@@ -61,7 +61,7 @@ impl LogDir {
         let losses = loss::read_all(&store)?;
         let texts = shared::read_texts(&path)?;
         let dont_cache = options.write_mode == ottla_types::WriteMode::DontCache;
-        let shared = Shared {
+        let shared = SharedDir {
             cleaned_file: Mutex::new(CleanedFile {
                 names: texts.cleaned.keys().cloned().collect(),
                 outdated: false,
@@ -229,7 +229,7 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
     pub fn restore_marker(&self) -> Result<(), Fault> {
-        let Shared { path, store, start, previous_broker_epoch, .. } = &*self.shared;
+        let SharedDir { path, store, start, previous_broker_epoch, .. } = &*self.shared;
         let epoch = previous_broker_epoch.unwrap_or(-1);
         match start {
             Start::Clean => start::end(path, store, epoch),

@@ -14,7 +14,7 @@ use crate::{
     fault::Fault,
     log_start::LogStart,
     names,
-    reader::{LogReader, Shared},
+    reader::{LogReader, SharedDir},
     state::State,
     text,
     write::Cached,
@@ -32,7 +32,7 @@ pub struct Log {
 
 impl Log {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<SharedDir>,
         partition: &TopicPartition,
         topic_id: TopicId,
         state: State,

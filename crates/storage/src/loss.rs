@@ -14,7 +14,7 @@ use crate::{
     fault::Fault,
     log::Log,
     names,
-    reader::Shared,
+    reader::SharedDir,
     shared::Losses,
     start::Start,
     store::{Family, Store},
@@ -114,7 +114,10 @@ impl Log {
 }
 
 /// Returns the logs that the last run has left, except those in `present`.
-pub(crate) fn missing(shared: &Shared, present: &HashSet<&TopicPartition>) -> Result<Vec<MissingLog>, Fault> {
+pub(crate) fn missing(
+    shared: &SharedDir,
+    present: &HashSet<&TopicPartition>,
+) -> Result<Vec<MissingLog>, Fault> {
     let is_gone = |name: &TopicPartition| !present.contains(name) && &*name.topic != METADATA_TOPIC;
     let mut missing = Vec::new();
     if shared.start == Start::ForeignClean {

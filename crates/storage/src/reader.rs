@@ -15,11 +15,11 @@ use parking_lot::{Mutex, RwLock};
 use crate::{free::OpenFiles, names, shared::DirState, state::State};
 
 /// State that all logs of a dir share.
-pub(crate) type Shared = DirState<LogReader>;
+pub(crate) type SharedDir = DirState<LogReader>;
 
 /// The part of a log that all threads share, for reads and syncs.
 pub struct LogReader {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedDir>,
     partition: TopicPartition,
     /// Name of the directory of a future log; `None` if the directory has the partition's name.
     future: RwLock<Option<String>>,
@@ -67,7 +67,7 @@ impl std::fmt::Debug for LogReader {
 
 impl LogReader {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<SharedDir>,
         partition: &TopicPartition,
         topic_id: TopicId,
         state: RwLock<State>,

@@ -22,7 +22,7 @@ use crate::{
     leftovers::Listing,
     load::LoadReport,
     names,
-    reader::Shared,
+    reader::SharedDir,
     scan::{At, HEADERS, Scanner, WHOLE},
     start::Start,
     state::{NONE, Segment, State, Stored},
@@ -32,7 +32,7 @@ use crate::{
 
 /// A log that is being rebuilt.
 pub(crate) struct Rebuild<'a> {
-    shared: &'a Shared,
+    shared: &'a SharedDir,
     partition: &'a TopicPartition,
     dir: &'a Path,
     config: &'a LogConfig,
@@ -70,7 +70,7 @@ struct CheckStart {
 
 impl<'a> Rebuild<'a> {
     pub(crate) fn new(
-        shared: &'a Shared,
+        shared: &'a SharedDir,
         partition: &'a TopicPartition,
         dir: &'a Path,
         config: &'a LogConfig,

@@ -24,7 +24,7 @@ use crate::{
     log::Log,
     log_start::{LogStart, Remote, read_kafka_snapshot},
     names, producers,
-    reader::Shared,
+    reader::SharedDir,
     rebuild::Rebuild,
     start::Start,
     state::{Snapshots, State},
@@ -46,7 +46,7 @@ impl Place {
         Self { partition: partition.clone(), future: None }
     }
 
-    pub(crate) fn path(&self, shared: &Shared) -> PathBuf {
+    pub(crate) fn path(&self, shared: &SharedDir) -> PathBuf {
         match &self.future {
             Some(future) => shared.path.join(future),
             None => shared.path.join(self.partition.to_string()),
@@ -56,7 +56,7 @@ impl Place {
 
 /// Opens all logs on `threads` threads.
 pub(crate) fn load_all(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedDir>,
     places: &[Place],
     loader: &dyn Loader,
     threads: usize,
@@ -91,7 +91,7 @@ pub(crate) fn load_all(
 }
 
 /// Opens the log of one directory. If that fails, the loader decides whether loading continues.
-fn load_found(shared: &Arc<Shared>, place: &Place, loader: &dyn Loader) -> Result<LoadReport, Fault> {
+fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Result<LoadReport, Fault> {
     let Place { partition, future } = place;
     let loaded = read_topic_id(shared, place).and_then(|id| match id {
         Some(id) => {
@@ -130,7 +130,7 @@ fn load_found(shared: &Arc<Shared>, place: &Place, loader: &dyn Loader) -> Resul
 
 /// Returns the topic id of a log. It is [`TopicId::ZERO`] if the log exists but its topic is unknown. `None`
 /// means that the process died while it created the log.
-pub(crate) fn read_topic_id(shared: &Shared, place: &Place) -> Result<Option<TopicId>, Fault> {
+pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<TopicId>, Fault> {
     let partition = &place.partition;
     let dir = place.path(shared);
     let path = dir.join(names::PARTITION_METADATA);
@@ -179,7 +179,7 @@ fn mend_topic_id(dir: &Path, text: &str, checkpoint: Option<&Checkpoint>) -> Res
 
 /// Opens one log and passes it to `loader`.
 pub(crate) fn load_one(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedDir>,
     place: &Place,
     mut loader: Box<dyn PartitionLoader>,
     mut topic_id: TopicId,
@@ -250,7 +250,7 @@ pub(crate) fn load_one(
 
 /// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir
 /// since.
-fn stored_checkpoint(shared: &Shared, partition: &TopicPartition) -> Result<Option<Vec<u8>>, Fault> {
+fn stored_checkpoint(shared: &SharedDir, partition: &TopicPartition) -> Result<Option<Vec<u8>>, Fault> {
     if shared.start.ours() {
         shared.store.get(Family::Index, &names::checkpoint_key(partition))
     } else {
@@ -283,7 +283,7 @@ fn expected_by(
 /// Returns the records that a log without a valid checkpoint must have, according to Kafka's text files.
 /// `nameless` is the checkpoint of a log that has lost its topic id.
 fn expected_by_texts(
-    shared: &Shared,
+    shared: &SharedDir,
     partition: &TopicPartition,
     dir: &Path,
     listing: &Listing,
@@ -326,7 +326,7 @@ fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Faul
 
 /// Returns the log start, which segments do not contain. It is 0 if it is unknown.
 fn stored_log_start(
-    shared: &Shared,
+    shared: &SharedDir,
     partition: &TopicPartition,
     entry: Option<&LogStart>,
     checkpoint: Option<&Checkpoint>,
@@ -339,7 +339,7 @@ fn stored_log_start(
 /// Restores the remote records of a log. Returns the entry that must replace the one
 /// in the store.
 fn restore_remote(
-    shared: &Shared,
+    shared: &SharedDir,
     place: &Place,
     entry: Option<LogStart>,
     has_checkpoint: bool,
@@ -368,7 +368,7 @@ fn restore_remote(
 
 /// Sets the log start, and empties a log that ends before it.
 fn restore_log_start(
-    shared: &Shared,
+    shared: &SharedDir,
     partition: &TopicPartition,
     dir: &Path,
     stored: Offset,
@@ -400,7 +400,7 @@ fn restore_log_start(
 
 /// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches.
 fn restore_epochs(
-    shared: &Shared,
+    shared: &SharedDir,
     file: Option<&Path>,
     checkpoint: Option<&Checkpoint>,
     last_of: &[(LeaderEpoch, Offset)],

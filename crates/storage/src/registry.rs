@@ -7,7 +7,7 @@ use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use crate::{
     fault::Fault,
     names,
-    reader::{LogReader, Shared},
+    reader::{LogReader, SharedDir},
     shared::{CleanedFile, Line, Registered},
     store::Family,
     text,
@@ -27,7 +27,7 @@ impl Line {
     }
 }
 
-impl Shared {
+impl SharedDir {
     pub(crate) fn register(&self, reader: &Arc<LogReader>) {
         if let Some(&offset) = self.texts.high_watermarks.get(reader.partition()) {
             reader.high_watermark.store(offset.min(reader.log_end()), Ordering::Relaxed);

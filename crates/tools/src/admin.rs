@@ -1,8 +1,8 @@
 //! Values of the requests that several tools need, and the forms in which Kafka's tools read and print them.
 
 pub(crate) use ottla_client::{
-    Abort, Committed, Config, Group, GroupListing, Kind, Member, Partition, Progress, Resource, ShareGroup,
-    Spec, StreamsGroup, Topic, TransactionFilter, assigned, by_topic, text, topic_name,
+    Abort, Committed, Config, ConfigScope, Group, GroupListing, Member, Partition, Progress, Resource,
+    ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter, assigned, by_topic, text, topic_name,
 };
 use ottla_codec::messages::describe_configs_response::DescribeConfigsSynonym;
 use regex::Regex;

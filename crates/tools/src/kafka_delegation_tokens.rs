@@ -27,29 +27,37 @@ static SYNTAX: Syntax = Syntax {
         value("command-config", "FILE", "REQUIRED: file with settings of the client, such as its login."),
         flag("create", "Creates a token."),
         flag("describe", "Prints the tokens of --owner-principal."),
-        flag("expire", "Shortens the life of a token."),
-        value(EXPIRY, "MS", "With --expire: the remaining life. -1 ends the token at once."),
+        flag("expire", "Shortens the lifetime of a token."),
+        value(EXPIRY, "MS", "With --expire: the remaining lifetime. -1 ends the token at once."),
         optional("hmac", "HMAC", "With --renew and --expire: the password of the token."),
-        value(LIFE, "MS", "With --create: the longest life. -1 stands for delegation.token.max.lifetime.ms."),
+        value(
+            LIFETIME,
+            "MS",
+            "With --create: the longest lifetime. -1 stands for delegation.token.max.lifetime.ms.",
+        ),
         optional(OWNER, "TYPE:NAME", "With --create and --describe: the owner of the token."),
-        flag("renew", "Extends the life of a token."),
-        value(RENEWAL, "MS", "With --renew: the new life. -1 stands for delegation.token.expiry.time.ms."),
+        flag("renew", "Extends the lifetime of a token."),
+        value(
+            RENEWAL,
+            "MS",
+            "With --renew: the new lifetime. -1 stands for delegation.token.expiry.time.ms.",
+        ),
         optional(RENEWER, "TYPE:NAME", "With --create: a principal that may renew the token."),
     ],
 };
 
 const EXPIRY: &str = "expiry-time-period";
-const LIFE: &str = "max-life-time-period";
+const LIFETIME: &str = "max-life-time-period";
 const OWNER: &str = "owner-principal";
 const RENEWAL: &str = "renew-time-period";
 const RENEWER: &str = "renewer-principal";
 
 /// The actions, each with its required options and the options that it excludes.
 const ACTIONS: [(&str, &[&str], &[&str]); 4] = [
-    ("create", &[LIFE], &["hmac", RENEWAL, EXPIRY]),
-    ("renew", &["hmac", RENEWAL], &[RENEWER, LIFE, EXPIRY, OWNER]),
-    ("expire", &["hmac", EXPIRY], &[LIFE, RENEWAL, OWNER]),
-    ("describe", &[], &[RENEWAL, LIFE, "hmac", EXPIRY]),
+    ("create", &[LIFETIME], &["hmac", RENEWAL, EXPIRY]),
+    ("renew", &["hmac", RENEWAL], &[RENEWER, LIFETIME, EXPIRY, OWNER]),
+    ("expire", &["hmac", EXPIRY], &[LIFETIME, RENEWAL, OWNER]),
+    ("describe", &[], &[RENEWAL, LIFETIME, "hmac", EXPIRY]),
 ];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
@@ -97,10 +105,10 @@ struct Token {
 impl Tool<'_> {
     async fn create(&mut self) -> Result<(), Exception> {
         let renewers = self.given.principals(RENEWER)?;
-        let life: i64 = self.given.number(LIFE)?.unwrap_or(-1);
+        let lifetime: i64 = self.given.number(LIFETIME)?.unwrap_or(-1);
         let shown = java::join(&renewers, ", ");
         self.console.line(format_args!(
-            "Calling create token operation with renewers :[{shown}] , max-life-time-period :{life}"
+            "Calling create token operation with renewers :[{shown}] , max-life-time-period :{lifetime}"
         ));
         let owner = self.given.principals(OWNER)?.into_iter().next();
         let request = |_| {
@@ -109,7 +117,7 @@ impl Tool<'_> {
                     .with_principal_type(text(one.kind()))
                     .with_principal_name(text(one.name()))
             });
-            let request = CreateDelegationTokenRequest::default().with_max_lifetime_ms(life);
+            let request = CreateDelegationTokenRequest::default().with_max_lifetime_ms(lifetime);
             let request = request.with_renewers(renewers.collect());
             match &owner {
                 None => request,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_balancer_core::{Actions, Resource as Owner, Setting};
-use ottla_client::{Client, Election, Error, Kind, Outcomes, Refuse, Resource};
+use ottla_client::{Client, ConfigScope, Election, Error, Outcomes, Refuse, Resource};
 use ottla_types::{CollectTree as _, ErrorCode};
 
 /// Codes that need no second attempt. The next survey shows the result.
@@ -55,8 +55,8 @@ async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
     let mut changes: BTreeMap<Resource, Vec<_>> = BTreeMap::new();
     for Setting { resource, key, value } in settings {
         let resource = match resource {
-            Owner::Topic(name) => Resource::new(Kind::Topic, &**name),
-            Owner::Broker(id) => Resource::new(Kind::Broker, id.to_string()),
+            Owner::Topic(name) => Resource::new(ConfigScope::Topic, &**name),
+            Owner::Broker(id) => Resource::new(ConfigScope::Broker, id.to_string()),
         };
         changes.entry(resource).or_default().push(((*key).to_owned(), value.clone()));
     }

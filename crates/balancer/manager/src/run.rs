@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_balancer_core::{
     Broker, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, Traffic, plan,
 };
-use ottla_client::{Client, Error, Failure as _, Kind, Resource};
+use ottla_client::{Client, ConfigScope, Error, Failure as _, Resource};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId};
 
 use crate::{Survey, act, rest_after};
@@ -196,7 +196,10 @@ impl<'a, O: Operator> Run<'a, O> {
     async fn cordon(&self, cluster: &Cluster) -> Result<(), Error> {
         for id in self.uncordoned(cluster) {
             let cordon = [("cordoned.log.dirs".to_owned(), Some("*".to_owned()))];
-            self.watch.client.alter_configs(&Resource::new(Kind::Broker, id.to_string()), &cordon).await?;
+            self.watch
+                .client
+                .alter_configs(&Resource::new(ConfigScope::Broker, id.to_string()), &cordon)
+                .await?;
         }
         Ok(())
     }

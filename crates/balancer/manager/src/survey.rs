@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
 use ottla_balancer_core::{Broker, Cluster, Partition, Replica, Throttled, Topic};
-use ottla_client::{Client, Error, Kind, Node, Reassignment, Resource};
+use ottla_client::{Client, ConfigScope, Error, Node, Reassignment, Resource};
 use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -114,7 +114,8 @@ async fn configured(
     let keys = [MIN_IN_SYNC, Throttled::KEYS[0], Throttled::KEYS[1]];
     let mut found = Vec::with_capacity(topics.len());
     for part in topics.chunks(TOPICS_PER_REQUEST) {
-        let resources: Vec<_> = part.iter().map(|topic| Resource::new(Kind::Topic, &topic.name)).collect();
+        let resources: Vec<_> =
+            part.iter().map(|topic| Resource::new(ConfigScope::Topic, &topic.name)).collect();
         for (topic, config) in part.iter().zip(client.describe_configs(&resources, Some(&keys), false).await?)
         {
             let config = match config {

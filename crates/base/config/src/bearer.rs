@@ -131,7 +131,7 @@ impl Default for WebTimeouts {
 /// `sasl.login.refresh.*`: the time at which this node replaces its token (KIP-255).
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TokenRefresh {
-    /// Share of a token's life after which it is replaced.
+    /// Share of a token's lifetime after which it is replaced.
     pub factor: f64,
     /// Largest random addition to this share.
     pub jitter: f64,
@@ -142,13 +142,13 @@ pub struct TokenRefresh {
 }
 
 impl TokenRefresh {
-    /// Returns the milliseconds after which a token is replaced that lasts for `life_ms`. `random` is any
+    /// Returns the milliseconds after which a token is replaced that lasts for `lifetime_ms`. `random` is any
     /// random number.
-    pub fn after_ms(&self, life_ms: i64, random: u64) -> i64 {
+    pub fn after_ms(&self, lifetime_ms: i64, random: u64) -> i64 {
         let share = self.factor + self.jitter * (random as f64 / u64::MAX as f64);
-        let wanted = (life_ms as f64 * share.clamp(0.0, 1.0)) as i64;
-        let latest = life_ms - self.buffer_ms;
-        // As in Kafka, neither minimum counts if the life is too short for both.
+        let wanted = (lifetime_ms as f64 * share.clamp(0.0, 1.0)) as i64;
+        let latest = lifetime_ms - self.buffer_ms;
+        // As in Kafka, neither minimum counts if the lifetime is too short for both.
         if self.min_period_ms > latest { wanted } else { wanted.clamp(self.min_period_ms, latest) }
     }
 
@@ -407,12 +407,12 @@ mod tests {
     use super::*;
 
     /// Returns the seconds after which a token is replaced, with these values of `sasl.login.refresh.*`.
-    fn after(settings: &[(&str, &str)], life: i64, random: u64) -> i64 {
+    fn after(settings: &[(&str, &str)], lifetime: i64, random: u64) -> i64 {
         let get = |key: &str| {
             let name = key.strip_prefix("sasl.login.refresh.")?;
             settings.iter().find(|(known, _)| *known == name).map(|(_, text)| (*text).to_owned())
         };
-        TokenRefresh::read(&get).after_ms(life * 1000, random) / 1000
+        TokenRefresh::read(&get).after_ms(lifetime * 1000, random) / 1000
     }
 
     #[test]
@@ -422,7 +422,7 @@ mod tests {
         assert_eq!(after(&[], 1000, 0), 700, "five minutes remain");
         assert_eq!(after(&[("buffer.seconds", "400")], 1000, 0), 600);
         assert_eq!(after(&[("min.period.seconds", "3000")], 3600, 0), 3000);
-        assert_eq!(after(&[], 300, 0), 240, "the life is too short for both minimums");
+        assert_eq!(after(&[], 300, 0), 240, "the lifetime is too short for both minimums");
         assert_eq!(after(&[("window.factor", "7")], 300, 0), 300, "never after the expiry");
         assert_eq!(after(&[], 0, 0), 0);
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     groups::{MAX_BACKOFF, STREAMS_ASSIGNORS, assignors},
-    key::{DefaultValue, Key, Kind, Scope},
+    key::{ConfigType, DefaultValue, Key, Scope},
     settings::{Layers, Overrides},
     synonyms, table, topic,
     value::Value,
@@ -57,8 +57,8 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// The values of the key and its synonyms in all layers. The first one is in effect.
     pub synonyms: Vec<ConfigSynonym>,
-    /// Type of the value. `Kind::wire` returns its number.
-    pub kind: Kind,
+    /// Type of the value. `ConfigType::wire` returns its number.
+    pub kind: ConfigType,
     /// Description of the key.
     pub documentation: Option<&'static str>,
 }

@@ -1,7 +1,7 @@
 //! Errors of a configuration, each with its place and a remedy.
 
 use crate::{
-    key::Kind,
+    key::ConfigType,
     location::Location,
     remote,
     rule::Rule,
@@ -88,5 +88,5 @@ impl ConfigErrors {
 }
 
 fn is_password(key: &str) -> bool {
-    table::find_broker(key).is_some_and(|key| key.kind == Kind::Password)
+    table::find_broker(key).is_some_and(|key| key.kind == ConfigType::Password)
 }

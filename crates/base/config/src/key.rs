@@ -17,7 +17,7 @@ pub enum Scope {
 
 /// Kafka's type of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ConfigType {
     /// The key is not in Kafka's definitions. It may belong to a plugin.
     Unknown,
     /// `true` or `false`, in any case.
@@ -40,7 +40,7 @@ pub enum Kind {
     Password,
 }
 
-impl Kind {
+impl ConfigType {
     /// Returns the number of the type in DescribeConfigs responses (KIP-569).
     pub fn wire(self) -> i8 {
         self as i8
@@ -155,7 +155,7 @@ pub struct Key {
     /// Broker key that sets the default of a topic key. `None` if only topics have the key.
     pub broker_key: Option<&'static str>,
     /// Type of the value.
-    pub kind: Kind,
+    pub kind: ConfigType,
     /// Value if the key is not set.
     pub default: DefaultValue,
     /// Valid values.

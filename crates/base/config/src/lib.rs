@@ -83,7 +83,7 @@ pub use groups::{
 pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file};
 pub use jvm::Jvm;
 pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosRules};
-pub use key::{DefaultValue, Importance, Key, Kind, Range, Scope, Status, Update};
+pub use key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, Update};
 pub use listeners::{Endpoint, Listener, Listeners, SecurityProtocol};
 pub use load::{FileText, Inputs, Loaded, load};
 pub use location::{Location, WebAddress};

@@ -8,7 +8,7 @@ use crate::{
     error::{ConfigError, ConfigErrors},
     jaas::parse_file,
     jvm::{self, Jvm},
-    key::{Key, Kind},
+    key::{ConfigType, Key},
     placeholders::{self, ReadFile, Sources},
     properties,
     provider::{self, Flat},
@@ -170,7 +170,7 @@ fn known(settings: &Settings) -> impl Iterator<Item = (&str, &Setting, &'static 
 }
 
 fn bad_value(name: &str, setting: &Setting, key: &Key, problem: &str, remedy: String) -> ConfigError {
-    let hidden = key.kind == Kind::Password;
+    let hidden = key.kind == ConfigType::Password;
     ConfigError::Value {
         key: name.to_owned(),
         value: if hidden { "[hidden]".into() } else { setting.text.clone() },
@@ -195,10 +195,12 @@ fn remedy(key: &Key, text: &str) -> String {
     let valid = key.valid_values();
     let default = key.default_text().filter(|text| !text.is_empty());
     let form = match key.kind {
-        Kind::Boolean => "write true or false".to_owned(),
-        Kind::Int | Kind::Short | Kind::Long if valid.is_empty() => "write a whole number".to_owned(),
-        Kind::Int | Kind::Short | Kind::Long => format!("write a whole number, {valid}"),
-        Kind::Double => "write a number".to_owned(),
+        ConfigType::Boolean => "write true or false".to_owned(),
+        ConfigType::Int | ConfigType::Short | ConfigType::Long if valid.is_empty() => {
+            "write a whole number".to_owned()
+        }
+        ConfigType::Int | ConfigType::Short | ConfigType::Long => format!("write a whole number, {valid}"),
+        ConfigType::Double => "write a number".to_owned(),
         _ if valid.is_empty() => "change or remove it".to_owned(),
         _ => format!("write {valid}"),
     };

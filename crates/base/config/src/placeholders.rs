@@ -65,7 +65,7 @@ impl Eq for Providers {}
 /// A configured provider.
 struct Provider {
     name: String,
-    kind: Kind,
+    kind: ProviderType,
     /// `param.allowed.paths`. `None` allows all.
     allowed: Option<Vec<PathBuf>>,
     /// `param.allowlist.pattern`. `None` allows all variables.
@@ -73,7 +73,7 @@ struct Provider {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ProviderType {
     /// `${file:PATH:KEY}`: a key of a properties file.
     File,
     /// `${dir:PATH:NAME}`: the text of the file NAME in a directory.
@@ -148,8 +148,8 @@ fn placeholder(text: &str) -> Option<(&str, &str, &str)> {
 pub(crate) fn is_provider_key(settings: &Settings, key: &str) -> bool {
     settings.providers.declared.iter().any(|provider| {
         let parameter = match provider.kind {
-            Kind::File | Kind::Directory => "param.allowed.paths",
-            Kind::Variable => "param.allowlist.pattern",
+            ProviderType::File | ProviderType::Directory => "param.allowed.paths",
+            ProviderType::Variable => "param.allowlist.pattern",
         };
         ["class", parameter].iter().any(|end| key == format!("{PROVIDERS}.{}.{end}", provider.name))
     })
@@ -161,9 +161,9 @@ impl Provider {
         let key = |key: &str| format!("{PROVIDERS}.{name}.{key}");
         let Some(class) = settings.text(&key("class")) else { return Ok(None) };
         let kind = match class.trim().strip_prefix(PACKAGE).unwrap_or_default() {
-            ".FileConfigProvider" => Kind::File,
-            ".DirectoryConfigProvider" => Kind::Directory,
-            ".EnvVarConfigProvider" => Kind::Variable,
+            ".FileConfigProvider" => ProviderType::File,
+            ".DirectoryConfigProvider" => ProviderType::Directory,
+            ".EnvVarConfigProvider" => ProviderType::Variable,
             _ => {
                 let problem = format!("the config provider \"{class}\" is not supported");
                 return Err((key("class"), problem));
@@ -186,7 +186,7 @@ impl Provider {
 
     /// Returns the value of a placeholder. `at` is the part behind the provider's name.
     fn value(&self, at: &str, Sources { environment, files }: &Sources) -> Result<String, String> {
-        if self.kind == Kind::Variable {
+        if self.kind == ProviderType::Variable {
             let is_allowed = self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(at));
             let found = environment.iter().find(|(name, _)| name == at && is_allowed);
             let problem = || format!("the config provider {} has no environment variable {at}", self.name);
@@ -205,7 +205,7 @@ impl Provider {
                 self.name
             ));
         }
-        if self.kind == Kind::Directory {
+        if self.kind == ProviderType::Directory {
             let is_name = Path::new(key).components().eq([Component::Normal(key.as_ref())]);
             return if is_name {
                 files.0(&path.join(key))

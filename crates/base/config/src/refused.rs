@@ -1,7 +1,7 @@
 //! Settings that Ottla cannot obey, and must not ignore: plug-ins in Java, and tiered topics without a store.
 
 use crate::{
-    key::{Key, Kind, Status},
+    key::{ConfigType, Key, Status},
     remote::{SWITCH, URL},
     rule::Rule,
     settings::{Layers, Overrides, default_of},
@@ -54,7 +54,7 @@ pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
         }
         let remedy = format!("remove {name} if you can do without it");
         Some(match key.kind {
-            Kind::Class => foreign_class(key.name, text, remedy),
+            ConfigType::Class => foreign_class(key.name, text, remedy),
             _ => Rule::new(key.name, format!("Ottla supports only the default. {}", key.doc), remedy),
         })
     };

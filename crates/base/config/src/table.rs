@@ -20,7 +20,7 @@ mod transactions;
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use crate::key::{DefaultValue, Importance, Key, Kind, Range, Scope, Status, Update};
+use crate::key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, Update};
 
 pub use removed::removed;
 
@@ -45,7 +45,7 @@ macro_rules! keys {
             name: $name,
             scope: crate::key::Scope::$scope,
             broker_key: keys!(@broker $($broker_key)?),
-            kind: crate::key::Kind::$kind,
+            kind: crate::key::ConfigType::$kind,
             default: keys!(@default $default),
             range: crate::key::Range::$range $(($($limit),+))?,
             importance: crate::key::Importance::$importance,
@@ -123,7 +123,7 @@ pub(crate) static UNKNOWN: Key = Key {
     name: "",
     scope: Scope::Broker,
     broker_key: None,
-    kind: Kind::Unknown,
+    kind: ConfigType::Unknown,
     default: DefaultValue::Null,
     range: Range::Any,
     importance: Importance::Low,

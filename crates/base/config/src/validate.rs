@@ -6,7 +6,7 @@ pub(crate) mod tiering;
 pub use group::validate_group_overrides;
 
 use crate::{
-    key::{Key, Kind, Scope, Update},
+    key::{ConfigType, Key, Scope, Update},
     refused::is_built_in,
     settings::{Layers, Overrides},
     table, topic,
@@ -88,7 +88,8 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         (!names.is_empty()).then(|| names.join(", "))
     };
     // Kafka makes the next two checks only for names without a listener prefix.
-    if let Some(names) = list(&|name, key| key.name == name && !key.is_dynamic() && key.kind != Kind::Unknown)
+    if let Some(names) =
+        list(&|name, key| key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown)
     {
         return Err(format!("Cannot update these configs dynamically: [{names}]"));
     }
@@ -108,7 +109,7 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         if has_duplicates(key, text) {
             return Err(format!("Configuration '{}' values must not be duplicated.", key.name));
         }
-        if key.kind == Kind::Class && !text.is_empty() && !is_built_in(key, text.trim()) {
+        if key.kind == ConfigType::Class && !text.is_empty() && !is_built_in(key, text.trim()) {
             let name = key.name;
             let class = text.trim();
             return Err(format!(

@@ -4,7 +4,7 @@ use std::{collections::HashSet, fmt};
 
 use crate::{
     duration::reset_duration_ms,
-    key::{Key, Kind, Range},
+    key::{ConfigType, Key, Range},
 };
 
 /// A valid value of a key.
@@ -52,32 +52,32 @@ fn read(key: &Key, text: &str) -> Result<Value, String> {
             .ok_or_else(|| invalid(key, text, format_args!("Not a number of type {}", key.kind.name())))
     };
     match key.kind {
-        Kind::Boolean if trimmed.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
-        Kind::Boolean if trimmed.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
-        Kind::Boolean => Err(invalid(key, text, "Expected value to be either true or false")),
-        Kind::Int => number(trimmed.parse::<i32>().ok().map(i64::from)),
-        Kind::Short => number(trimmed.parse::<i16>().ok().map(i64::from)),
-        Kind::Long => number(trimmed.parse().ok()),
-        Kind::Double => read_double(trimmed)
+        ConfigType::Boolean if trimmed.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
+        ConfigType::Boolean if trimmed.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
+        ConfigType::Boolean => Err(invalid(key, text, "Expected value to be either true or false")),
+        ConfigType::Int => number(trimmed.parse::<i32>().ok().map(i64::from)),
+        ConfigType::Short => number(trimmed.parse::<i16>().ok().map(i64::from)),
+        ConfigType::Long => number(trimmed.parse().ok()),
+        ConfigType::Double => read_double(trimmed)
             .map(Value::Real)
             .ok_or_else(|| invalid(key, text, "Not a number of type DOUBLE")),
-        Kind::List if trimmed.is_empty() => Ok(Value::List(Vec::new())),
-        Kind::List => {
+        ConfigType::List if trimmed.is_empty() => Ok(Value::List(Vec::new())),
+        ConfigType::List => {
             let mut items: Vec<String> = trimmed.split(',').map(|item| java_trim(item).to_owned()).collect();
             if key.range != Range::ThrottledReplicas {
                 drop_duplicates(&mut items);
             }
             Ok(Value::List(items))
         }
-        Kind::String | Kind::Class => Ok(Value::Text(trimmed.to_owned())),
-        Kind::Password | Kind::Unknown => Ok(Value::Text(text.to_owned())),
+        ConfigType::String | ConfigType::Class => Ok(Value::Text(trimmed.to_owned())),
+        ConfigType::Password | ConfigType::Unknown => Ok(Value::Text(text.to_owned())),
     }
 }
 
 /// True if a LIST contains an item twice. Always false for throttled replicas, which may contain duplicates.
 pub(crate) fn has_duplicates(key: &Key, text: &str) -> bool {
     let mut seen = HashSet::new();
-    let is_checked = key.kind == Kind::List && key.range != Range::ThrottledReplicas;
+    let is_checked = key.kind == ConfigType::List && key.range != Range::ThrottledReplicas;
     is_checked && !text.split(',').all(|item| seen.insert(java_trim(item)))
 }
 

@@ -25,7 +25,7 @@ pub type ConfigChange = (Resource, Vec<(String, Option<String>)>);
 
 /// Kind of a resource that has a configuration, with Kafka's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ConfigScope {
     /// A topic.
     Topic = 2,
     /// A broker by its id, or all brokers with an empty name.
@@ -42,21 +42,21 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource {
     /// Kind of the resource.
-    pub kind: Kind,
+    pub kind: ConfigScope,
     /// Its name or id.
     pub name: String,
 }
 
 impl Resource {
     /// Returns the resource with this name.
-    pub fn new(kind: Kind, name: impl Into<String>) -> Self {
+    pub fn new(kind: ConfigScope, name: impl Into<String>) -> Self {
         Self { kind, name: name.into() }
     }
 
     /// Returns the node that knows the configuration. Only a broker knows its own static configuration.
     fn node(&self) -> To<'_> {
         match (self.kind, self.name.parse()) {
-            (Kind::Broker | Kind::BrokerLogger, Ok(id)) => To::Broker(id),
+            (ConfigScope::Broker | ConfigScope::BrokerLogger, Ok(id)) => To::Broker(id),
             _ => To::Controller,
         }
     }
@@ -166,14 +166,14 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error. Old brokers only know the kind `ClientMetrics`.
-    pub async fn config_resources(&self, kind: Kind) -> Result<Vec<String>, Error> {
+    pub async fn config_resources(&self, kind: ConfigScope) -> Result<Vec<String>, Error> {
         let request = |version: i16| match version {
             0 => ListConfigResourcesRequest::default(),
             _ => ListConfigResourcesRequest::default().with_resource_types(vec![kind as i8]),
         };
         self.call("listConfigResources", To::Any, request, |version, answer| {
             Error::check(answer.error_code, None)?;
-            if version == 0 && kind != Kind::ClientMetrics {
+            if version == 0 && kind != ConfigScope::ClientMetrics {
                 return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, None));
             }
             Ok(answer.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
@@ -184,7 +184,8 @@ impl Client {
 
 /// Splits changes into requests. Only topics share one, because each broker checks its own configuration.
 fn batches(changes: &[ConfigChange]) -> impl Iterator<Item = &[ConfigChange]> {
-    let runs = changes.chunk_by(|(one, _), (next, _)| one.kind == Kind::Topic && next.kind == Kind::Topic);
+    let runs = changes
+        .chunk_by(|(one, _), (next, _)| one.kind == ConfigScope::Topic && next.kind == ConfigScope::Topic);
     runs.flat_map(|run| run.chunks(MAX_TOPICS))
 }
 
@@ -228,13 +229,13 @@ mod tests {
 
     use super::*;
 
-    fn changes(kind: Kind, count: usize) -> Vec<ConfigChange> {
+    fn changes(kind: ConfigScope, count: usize) -> Vec<ConfigChange> {
         (0..count).map(|name| (Resource::new(kind, name.to_string()), Vec::new())).collect()
     }
 
     #[test]
     fn shares_requests_when_resources_are_topics() {
-        let all = [changes(Kind::Topic, MAX_TOPICS + 5), changes(Kind::Broker, 2)].concat();
+        let all = [changes(ConfigScope::Topic, MAX_TOPICS + 5), changes(ConfigScope::Broker, 2)].concat();
         assert_eq!(batches(&all).map(<[_]>::len).collect::<Vec<_>>(), [MAX_TOPICS, 5, 1, 1]);
     }
 
@@ -244,7 +245,7 @@ mod tests {
             let one = |name| AlterConfigsResourceResponse::default().with_resource_name(text(name));
             let responses = vec![one("1").with_error_code(code.0), one("0")];
             let answer = IncrementalAlterConfigsResponse::default().with_responses(responses);
-            let results = results(&changes(Kind::Topic, 3), &answer).ok()?;
+            let results = results(&changes(ConfigScope::Topic, 3), &answer).ok()?;
             Some(results.into_iter().map(|result| result.map_err(|error| error.code())).collect::<Vec<_>>())
         };
         let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;

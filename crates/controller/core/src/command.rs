@@ -105,9 +105,9 @@ pub enum Command {
     Requested(Arc<Asker>, Box<Self>),
     /// Creates a delegation token for a client (KIP-48).
     CreateToken(CreateDelegationTokenRequest, Principal),
-    /// Extends the life of a delegation token, on request of a client.
+    /// Extends the lifetime of a delegation token, on request of a client.
     RenewToken(RenewDelegationTokenRequest, Principal),
-    /// Shortens the life of a delegation token, on request of a client.
+    /// Shortens the lifetime of a delegation token, on request of a client.
     ExpireToken(ExpireDelegationTokenRequest, Principal),
     /// Removes expired delegation tokens. Sent by the controller itself, periodically.
     RemoveExpiredTokens,

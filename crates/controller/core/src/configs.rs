@@ -20,7 +20,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    BrokerResource, Kind, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
+    BrokerResource, ConfigType, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
     validate_topic_change,
 };
 use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
@@ -397,7 +397,7 @@ pub fn apply_config_operation(
     };
     let key = if scope == Scope::Broker { table::find_broker(name) } else { table::find(scope, name) };
     // Kafka looks up no types for client metrics, so it refuses these operations on all their keys.
-    if scope == Scope::ClientMetrics || key.is_none_or(|key| key.kind != Kind::List) {
+    if scope == Scope::ClientMetrics || key.is_none_or(|key| key.kind != ConfigType::List) {
         return Err(invalid_config(format!("Can't {what} to key {name} because its type is not LIST.")));
     }
     let base = before.or_else(|| key.and_then(|key| key.default_text())).unwrap_or_default();

@@ -88,7 +88,7 @@ impl DecisionBuilder<'_, '_> {
             .with_hmac(hmac.into())
     }
 
-    /// Extends the life of a token, at most to its maximum.
+    /// Extends the lifetime of a token, at most to its maximum.
     pub(crate) fn renew_token(
         &mut self,
         request: &RenewDelegationTokenRequest,
@@ -111,7 +111,7 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Changes the life of a token, or removes the token if the period is negative.
+    /// Changes the lifetime of a token, or removes the token if the period is negative.
     pub(crate) fn expire_token(
         &mut self,
         request: &ExpireDelegationTokenRequest,
@@ -179,7 +179,7 @@ impl DecisionBuilder<'_, '_> {
         if has_expired { Err(ErrorCode::DELEGATION_TOKEN_EXPIRED) } else { Ok(()) }
     }
 
-    /// Sets the end of a token's life to `period` milliseconds from now, but not beyond the maximum.
+    /// Sets the end of a token's lifetime to `period` milliseconds from now, but not beyond the maximum.
     fn set_expiry(&mut self, token: DelegationTokenRecord, period: i64) -> i64 {
         let expires = Millis(token.max_timestamp).min(self.ctx.wall.plus(period)).0;
         self.add(token.with_expiration_timestamp(expires));

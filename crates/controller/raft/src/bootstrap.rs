@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use ottla_types::Millis;
 
-use crate::{Fault, Membership, SnapshotId, checkpoint};
+use crate::{Membership, RaftError, SnapshotId, checkpoint};
 
 impl Membership {
     /// Reads the initial voters from the bootstrap snapshot in a metadata log's directory. `storage format`
@@ -14,17 +14,17 @@ impl Membership {
     ///
     /// # Errors
     /// If the snapshot cannot be read.
-    pub fn bootstrap(dir: &Path) -> Result<Option<Self>, Fault> {
+    pub fn bootstrap(dir: &Path) -> Result<Option<Self>, RaftError> {
         let batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
             Ok(batches) => batches,
-            Err(Fault::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+            Err(RaftError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(None);
             }
             Err(fault) => return Err(fault),
         };
         let mut found = Self::default();
         for batch in batches {
-            found.learn(&batch).map_err(|why| Fault::InvalidRecords { offset: 0, why })?;
+            found.learn(&batch).map_err(|why| RaftError::InvalidRecords { offset: 0, why })?;
         }
         Ok(Some(found).filter(|found| !found.voters.is_empty()))
     }
@@ -35,9 +35,11 @@ impl Membership {
 ///
 /// # Errors
 /// If the file cannot be renamed.
-pub fn set_aside_damaged_bootstrap(dir: &Path) -> Result<(), Fault> {
+pub fn set_aside_damaged_bootstrap(dir: &Path) -> Result<(), RaftError> {
     match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
-        Err(Fault::DamagedSnapshot { why, .. }) => checkpoint::set_aside(dir, SnapshotId::BOOTSTRAP, &why),
+        Err(RaftError::DamagedSnapshot { why, .. }) => {
+            checkpoint::set_aside(dir, SnapshotId::BOOTSTRAP, &why)
+        }
         _ => Ok(()),
     }
 }
@@ -50,7 +52,7 @@ pub fn set_aside_damaged_bootstrap(dir: &Path) -> Result<(), Fault> {
 ///
 /// # Errors
 /// If the snapshot cannot be written.
-pub fn write_bootstrap(dir: &Path, quorum: &Membership, facts: Bytes, at: Millis) -> Result<(), Fault> {
-    std::fs::create_dir_all(dir).map_err(|source| Fault::File { path: dir.to_owned(), source })?;
+pub fn write_bootstrap(dir: &Path, quorum: &Membership, facts: Bytes, at: Millis) -> Result<(), RaftError> {
+    std::fs::create_dir_all(dir).map_err(|source| RaftError::File { path: dir.to_owned(), source })?;
     checkpoint::add(dir, SnapshotId::BOOTSTRAP, &checkpoint::assemble(quorum, [facts], at, at))
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ottla_records::{Batch, batches};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{Fault, Membership, control};
+use crate::{Membership, RaftError, control};
 
 /// Position that a snapshot covers: all records before `end_offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,21 +41,21 @@ impl SnapshotId {
     }
 }
 
-fn fault(path: &Path) -> impl FnOnce(io::Error) -> Fault {
+fn fault(path: &Path) -> impl FnOnce(io::Error) -> RaftError {
     let path = path.to_owned();
-    move |source| Fault::File { path, source }
+    move |source| RaftError::File { path, source }
 }
 
 /// Returns the newest snapshot in a directory, without the bootstrap snapshot.
 ///
 /// # Errors
 /// If the directory cannot be listed.
-pub fn newest(dir: &Path) -> Result<Option<SnapshotId>, Fault> {
+pub fn newest(dir: &Path) -> Result<Option<SnapshotId>, RaftError> {
     Ok(list(dir)?.pop())
 }
 
 /// Returns all snapshots in a directory, oldest first, without the bootstrap snapshot.
-pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, Fault> {
+pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, RaftError> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -73,16 +73,16 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, Fault> {
 /// Reads a snapshot and checks its batches.
 ///
 /// # Errors
-/// [`Fault::DamagedSnapshot`], or [`Fault::File`] if the file cannot be read.
-pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, Fault> {
-    split(bytes(dir, id)?).map_err(|why| Fault::DamagedSnapshot { path: id.path(dir), why })
+/// [`RaftError::DamagedSnapshot`], or [`RaftError::File`] if the file cannot be read.
+pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, RaftError> {
+    split(bytes(dir, id)?).map_err(|why| RaftError::DamagedSnapshot { path: id.path(dir), why })
 }
 
 /// Renames a damaged snapshot, so that neither this node nor others read it again. Logs the reason `why`.
 ///
 /// # Errors
 /// If the file cannot be renamed.
-pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), Fault> {
+pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), RaftError> {
     let path = id.path(dir);
     let to = path.with_extension("checkpoint.damaged");
     fs::rename(&path, &to).map_err(fault(&path))?;
@@ -96,19 +96,19 @@ pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), Fault> {
 }
 
 /// Reads the bytes of a snapshot.
-pub(crate) fn bytes(dir: &Path, id: SnapshotId) -> Result<Bytes, Fault> {
+pub(crate) fn bytes(dir: &Path, id: SnapshotId) -> Result<Bytes, RaftError> {
     let path = id.path(dir);
     fs::read(&path).map(Bytes::from).map_err(fault(&path))
 }
 
 /// Returns the size of a snapshot in bytes.
-pub(crate) fn size(dir: &Path, id: SnapshotId) -> Result<u64, Fault> {
+pub(crate) fn size(dir: &Path, id: SnapshotId) -> Result<u64, RaftError> {
     let path = id.path(dir);
     fs::metadata(&path).map(|metadata| metadata.len()).map_err(fault(&path))
 }
 
 /// Deletes a snapshot.
-pub(crate) fn remove(dir: &Path, id: SnapshotId) -> Result<(), Fault> {
+pub(crate) fn remove(dir: &Path, id: SnapshotId) -> Result<(), RaftError> {
     let path = id.path(dir);
     fs::remove_file(&path).map_err(fault(&path))
 }
@@ -117,8 +117,8 @@ pub(crate) fn remove(dir: &Path, id: SnapshotId) -> Result<(), Fault> {
 ///
 /// # Errors
 /// If a batch is damaged, or the end is missing.
-pub fn parse(bytes: Bytes) -> Result<Vec<Batch>, Fault> {
-    split(bytes).map_err(|why| Fault::InvalidRecords { offset: 0, why })
+pub fn parse(bytes: Bytes) -> Result<Vec<Batch>, RaftError> {
+    split(bytes).map_err(|why| RaftError::InvalidRecords { offset: 0, why })
 }
 
 /// Like [`parse`], but returns only the reason of an error.
@@ -169,7 +169,7 @@ fn offset_after(batch: &Bytes, offset: Offset) -> Offset {
 ///
 /// # Errors
 /// If the file cannot be written.
-pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
+pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
     add(dir, id, batches)?;
     for older in list(dir)?.into_iter().filter(|other| *other < id) {
         if let Err(error) = remove(dir, older) {
@@ -187,10 +187,10 @@ pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>
 pub fn if_room(
     dir: &Path,
     batches: &[Bytes],
-    write: impl FnOnce() -> Result<(), Fault>,
-) -> Result<bool, Fault> {
+    write: impl FnOnce() -> Result<(), RaftError>,
+) -> Result<bool, RaftError> {
     let room = ottla_storage::check_room(dir, batches.iter().map(|batch| batch.len() as u64).sum());
-    match room.map_err(Fault::from).and_then(|()| write()) {
+    match room.map_err(RaftError::from).and_then(|()| write()) {
         Err(fault) if fault.is_disk_full() => {
             tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
             Ok(false)
@@ -200,7 +200,7 @@ pub fn if_room(
 }
 
 /// Writes a snapshot atomically: after a crash the file is complete or absent.
-pub(crate) fn add(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
+pub(crate) fn add(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
     let path = id.path(dir);
     // Kafka uses the same name for unfinished checkpoints, and deletes them at start.
     let part = path.with_extension("checkpoint.part");

@@ -17,8 +17,8 @@ use raft::{
 };
 
 use crate::{
-    Codec, Disk, Fault, Membership, MetadataLog, Options, Status, SubmitError, VoterEndpoint, disk::Files,
-    ids::node_of, logger::logger, membership::member_raft_id, recover, store::RaftStore,
+    Codec, Disk, Membership, MetadataLog, Options, RaftError, Status, SubmitError, VoterEndpoint,
+    disk::Files, ids::node_of, logger::logger, membership::member_raft_id, recover, store::RaftStore,
 };
 
 mod decide;
@@ -87,7 +87,7 @@ pub struct Core<M: Machine> {
     /// `Some` while this member must not count as a voter.
     rejoining: Option<rejoin::Rejoining>,
     /// Questions and reports for members that rejoin. The next round sends them.
-    survey_messages: Vec<Message>,
+    rejoin_messages: Vec<Message>,
     /// True once this member is about to stop. It must not lead any more.
     leaving: bool,
     noted_leader: (Option<NodeId>, LeaderEpoch),
@@ -113,7 +113,7 @@ impl<M: Machine> Core<M> {
         initial: M::State,
         disk: Disk,
         ctx: &mut Ctx<'_>,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, RaftError> {
         let found = recover::recover(&codec, initial, disk, &options)?;
         let conf = found.store.conf_state();
         let id = options.node_id;
@@ -155,7 +155,7 @@ impl<M: Machine> Core<M> {
             compaction_points: found.compaction_points,
             contacts: HashMap::new(),
             rejoining,
-            survey_messages: Vec::new(),
+            rejoin_messages: Vec::new(),
             leaving: false,
             noted_leader: (None, 0),
             last_refusal: None,
@@ -294,7 +294,7 @@ impl<M: Machine> Core<M> {
     ///
     /// # Errors
     /// If the disk fails or holds unreadable data. The core must not be used after that.
-    pub fn process(&mut self, ctx: &mut Ctx<'_>, out: &mut Sink<'_, M>) -> Result<(), Fault> {
+    pub fn process(&mut self, ctx: &mut Ctx<'_>, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         if self.is_rejoining() {
             self.raw.mut_store().set_rejoining(true)?;
         }
@@ -316,7 +316,7 @@ impl<M: Machine> Core<M> {
             }
         }
         self.update_rejoining()?;
-        let messages = std::mem::take(&mut self.survey_messages);
+        let messages = std::mem::take(&mut self.rejoin_messages);
         self.transmit(messages, out);
         self.note_leader();
         self.maintain_logs(ctx)
@@ -326,7 +326,7 @@ impl<M: Machine> Core<M> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn stop(&mut self, out: &mut Sink<'_, M>) -> Result<(), Fault> {
+    pub fn stop(&mut self, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         self.machine.stop_leading();
         self.refuse_waiting(SubmitError::Stopped);
         self.abandon_changes();
@@ -335,8 +335,8 @@ impl<M: Machine> Core<M> {
     }
 
     /// Applies the records of a control batch to the speculative state, which includes uncommitted decisions.
-    fn accept_batch(&mut self, batch: &bytes::Bytes) -> Result<(), Fault> {
-        let bad = |why| Fault::InvalidRecords { offset: self.log.end(), why };
+    fn accept_batch(&mut self, batch: &bytes::Bytes) -> Result<(), RaftError> {
+        let bad = |why| RaftError::InvalidRecords { offset: self.log.end(), why };
         let batch = ottla_records::Batch::parse(batch, 0).expect("this member built the batch");
         let records = (self.codec.decode)(&batch, epoch_of(self.raw.raft.term)).map_err(bad)?;
         self.machine.accept(Decision { records, answers: Vec::new() });

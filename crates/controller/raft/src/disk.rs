@@ -17,7 +17,7 @@ use bytes::Bytes;
 use ottla_storage::{Family, Store};
 use ottla_types::{LeaderEpoch, NodeId};
 
-use crate::{Fault, MetadataLog, SnapshotId, checkpoint, quorum_state};
+use crate::{MetadataLog, RaftError, SnapshotId, checkpoint, quorum_state};
 
 /// Time between two attempts to write to a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
 pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// Receives keys and values until it returns `Break`.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A change of the keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,39 +40,39 @@ pub enum Change {
 /// Ordered key-value store for raft's entries, hard state and voters.
 pub trait Keys: Send + 'static {
     /// Returns the value of a key.
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError>;
     /// Returns the pair with the greatest key in `from <= key < to`.
-    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, Fault>;
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, RaftError>;
     /// Passes every pair with `from <= key < to` to `visit`, in order, until `visit` returns `Break`.
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fault>;
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), RaftError>;
     /// Applies all changes in order, or none of them.
-    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), Fault>;
+    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), RaftError>;
 }
 
 /// Snapshots, and the `quorum-state` file.
 pub trait Files: Send + 'static {
     /// Returns all snapshots, oldest first, without the bootstrap snapshot.
-    fn snapshots(&self) -> Result<Vec<SnapshotId>, Fault>;
+    fn snapshots(&self) -> Result<Vec<SnapshotId>, RaftError>;
     /// Reads a snapshot.
-    fn read(&self, id: SnapshotId) -> Result<Bytes, Fault>;
+    fn read(&self, id: SnapshotId) -> Result<Bytes, RaftError>;
     /// Returns the size of a snapshot in bytes.
-    fn size(&self, id: SnapshotId) -> Result<u64, Fault>;
+    fn size(&self, id: SnapshotId) -> Result<u64, RaftError>;
     /// Writes a snapshot atomically and syncs it. Waits for room on a full disk.
-    fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault>;
+    fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError>;
     /// Same as [`write`](Self::write), but writes nothing and returns false on a full disk.
-    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, Fault> {
+    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
         self.write(id, batches).map(|()| true)
     }
     /// Deletes a snapshot.
-    fn remove(&mut self, id: SnapshotId) -> Result<(), Fault>;
+    fn remove(&mut self, id: SnapshotId) -> Result<(), RaftError>;
     /// Takes a damaged snapshot out of use, and logs the reason `why`.
-    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), Fault>;
+    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError>;
     /// Returns the path of a snapshot, for messages.
     fn path(&self, id: SnapshotId) -> PathBuf;
     /// Records the leader, for a Kafka controller that takes over the directory.
-    fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), Fault>;
+    fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
     /// Returns the recorded leader epoch.
-    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, Fault>;
+    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError>;
 }
 
 /// All persistent data of a member.
@@ -100,19 +100,19 @@ impl Disk {
 struct StoreKeys(Store, Arc<AtomicBool>);
 
 impl Keys for StoreKeys {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError> {
         Ok(self.0.get(Family::Raft, key)?)
     }
 
-    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, Fault> {
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, RaftError> {
         Ok(self.0.last(Family::Raft, from, to)?)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fault> {
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), RaftError> {
         Ok(self.0.scan(Family::Raft, from, to, visit)?)
     }
 
-    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), Fault> {
+    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), RaftError> {
         wait_for_room(&self.1, || {
             let mut batch = self.0.changes();
             for change in &changes {
@@ -127,10 +127,10 @@ impl Keys for StoreKeys {
 }
 
 /// Repeats a write until the disk has room or the node stops. The quorum cannot continue without the write.
-pub(crate) fn wait_for_room<T, E: Into<Fault>>(
+pub(crate) fn wait_for_room<T, E: Into<RaftError>>(
     stopping: &AtomicBool,
     mut write: impl FnMut() -> Result<T, E>,
-) -> Result<T, Fault> {
+) -> Result<T, RaftError> {
     let mut is_reported = false;
     loop {
         match write().map_err(Into::into) {
@@ -150,31 +150,31 @@ pub(crate) fn wait_for_room<T, E: Into<Fault>>(
 struct DirFiles(PathBuf, Arc<AtomicBool>);
 
 impl Files for DirFiles {
-    fn snapshots(&self) -> Result<Vec<SnapshotId>, Fault> {
+    fn snapshots(&self) -> Result<Vec<SnapshotId>, RaftError> {
         checkpoint::list(&self.0)
     }
 
-    fn read(&self, id: SnapshotId) -> Result<Bytes, Fault> {
+    fn read(&self, id: SnapshotId) -> Result<Bytes, RaftError> {
         checkpoint::bytes(&self.0, id)
     }
 
-    fn size(&self, id: SnapshotId) -> Result<u64, Fault> {
+    fn size(&self, id: SnapshotId) -> Result<u64, RaftError> {
         checkpoint::size(&self.0, id)
     }
 
-    fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
+    fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
         wait_for_room(&self.1, || checkpoint::add(&self.0, id, batches))
     }
 
-    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, Fault> {
+    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
         checkpoint::if_room(&self.0, batches, || checkpoint::add(&self.0, id, batches))
     }
 
-    fn remove(&mut self, id: SnapshotId) -> Result<(), Fault> {
+    fn remove(&mut self, id: SnapshotId) -> Result<(), RaftError> {
         checkpoint::remove(&self.0, id)
     }
 
-    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), Fault> {
+    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError> {
         checkpoint::set_aside(&self.0, id, why)
     }
 
@@ -182,11 +182,11 @@ impl Files for DirFiles {
         id.path(&self.0)
     }
 
-    fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), Fault> {
+    fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
         quorum_state::write(&self.0, leader, epoch)
     }
 
-    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, Fault> {
+    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
         quorum_state::epoch(&self.0)
     }
 }

@@ -22,8 +22,8 @@ use raft::eraftpb::Message;
 use tokio::sync::watch;
 
 use crate::{
-    Codec, Core, Disk, Fault, Handle, Membership, Options, Output, Status, SubmitError, VoterEndpoint,
-    handle::{Changed, Event, Reply, Shared},
+    Codec, Core, Disk, Handle, Membership, Options, Output, RaftError, Status, SubmitError, VoterEndpoint,
+    handle::{Changed, Event, HandleState, Reply},
 };
 
 /// Capacity of the event queue. Beyond it, commands fail with [`SubmitError::Busy`] and messages are dropped.
@@ -97,7 +97,7 @@ impl<M: Machine> Running<M> {
 
 /// Recovers the state from disk, publishes it and starts the thread. Commands can be submitted at once. They
 /// wait until this member leads, which a single voter does almost immediately.
-pub fn start<M>(options: Options, parts: Parts<M>) -> Result<Running<M>, Fault>
+pub fn start<M>(options: Options, parts: Parts<M>) -> Result<Running<M>, RaftError>
 where
     M: Machine + 'static,
     M::State: Send,
@@ -112,7 +112,7 @@ where
     let mut ctx = Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut *rng };
     let core = Core::open(options, codec, initial, disk, &mut ctx)?;
     publish(core.committed());
-    let shared = Arc::new(Shared::default());
+    let shared = Arc::new(HandleState::default());
     let handle = Handle { events, status: watching, shared: shared.clone(), raft_id: core.raft_id() };
     let (waiting, changing) = Default::default();
     let started = clock.monotonic();
@@ -131,7 +131,7 @@ where
         leaderless_since: Some(started),
     };
     let thread = Thread::start("raft-io-thread", move || driver.run())
-        .map_err(|source| Fault::File { path: PathBuf::from("raft-io-thread"), source })?;
+        .map_err(|source| RaftError::File { path: PathBuf::from("raft-io-thread"), source })?;
     Ok(Running { handle, thread, stopping })
 }
 
@@ -182,7 +182,7 @@ struct Driver<M: Machine> {
     rng: Box<dyn FnMut() -> u64 + Send>,
     queue: Receiver<Event<M>>,
     status: watch::Sender<Status>,
-    shared: Arc<Shared>,
+    shared: Arc<HandleState>,
     next_token: u64,
     /// Time at which a stopping leader no longer waits for its successor. `None` before the stop.
     leave_by: Option<Millis>,
@@ -216,7 +216,7 @@ impl<M: Machine> Driver<M> {
 
     /// Handles events in rounds. After [`Event::Stop`], continues until another member leads or `leave_by`
     /// has passed.
-    fn serve(&mut self) -> Result<(), Fault> {
+    fn serve(&mut self) -> Result<(), RaftError> {
         self.process()?;
         while let Some(first) = self.wait() {
             let mut next = first;
@@ -279,7 +279,7 @@ impl<M: Machine> Driver<M> {
     }
 
     /// Lets the core process the events, and performs its effects.
-    fn process(&mut self) -> Result<(), Fault> {
+    fn process(&mut self) -> Result<(), RaftError> {
         let Self { core, effects, clock, rng, .. } = self;
         let mut ctx = Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut **rng };
         // Callers read the voters as soon as their change is answered. Publish the new view first.

@@ -48,14 +48,14 @@ pub(crate) enum Event<M: Machine> {
 
 /// State that handles and the driver share.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct HandleState {
     view: Mutex<Arc<QuorumView>>,
     observers: Mutex<HashMap<(NodeId, Uuid), Observer>>,
     /// Connection over which each peer was heard last.
     connections: Mutex<PeerConnections<PeerInfo>>,
 }
 
-impl Shared {
+impl HandleState {
     pub(crate) fn set_view(&self, view: QuorumView) {
         *self.view.lock() = Arc::new(view);
     }
@@ -74,7 +74,7 @@ struct Observer {
 pub struct Handle<M: Machine> {
     pub(crate) events: SyncSender<Event<M>>,
     pub(crate) status: watch::Receiver<Status>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<HandleState>,
     pub(crate) raft_id: u64,
 }
 

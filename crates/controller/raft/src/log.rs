@@ -3,7 +3,7 @@
 use ottla_records::{Batch, Stamped};
 use ottla_types::Offset;
 
-use crate::Fault;
+use crate::RaftError;
 
 /// A log of record batches with offsets. A crash may remove batches that were appended after the last
 /// [`sync`](Self::sync). They are then restored from raft's log, which keeps all entries since that sync.
@@ -13,18 +13,22 @@ pub trait MetadataLog: Send + 'static {
     /// Returns the offset of the next record.
     fn end(&self) -> Offset;
     /// Appends batches. Their offsets must continue the log without a gap.
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), Fault>;
+    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError>;
     /// Makes all appended batches durable.
-    fn sync(&mut self) -> Result<(), Fault>;
+    fn sync(&mut self) -> Result<(), RaftError>;
     /// Calls `each` with every batch in order, beginning at offset `from`. Stops when `each` fails.
-    fn read(&self, from: Offset, each: &mut dyn FnMut(Batch) -> Result<(), Fault>) -> Result<(), Fault>;
+    fn read(
+        &self,
+        from: Offset,
+        each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
+    ) -> Result<(), RaftError>;
     /// Removes all batches from `end` on. `end` must be the base offset of a batch.
-    fn truncate(&mut self, end: Offset) -> Result<(), Fault>;
+    fn truncate(&mut self, end: Offset) -> Result<(), RaftError>;
     /// Removes all batches; the next record gets offset `start`. Used before a leader's snapshot is
     /// installed.
-    fn reset(&mut self, start: Offset) -> Result<(), Fault>;
+    fn reset(&mut self, start: Offset) -> Result<(), RaftError>;
     /// Moves the start of the log to `start`. Records before it may stay on disk for a while.
-    fn advance_start(&mut self, start: Offset) -> Result<(), Fault>;
+    fn advance_start(&mut self, start: Offset) -> Result<(), RaftError>;
     /// Returns the size of the log in bytes.
     fn size(&self) -> u64;
 }

@@ -11,8 +11,8 @@ use ottla_records::{Batch, Stamped};
 use ottla_types::{LeaderEpoch, NodeId, Offset};
 
 use crate::{
-    Disk, Fault, MetadataLog, SnapshotId,
-    disk::{Change, Files, Keys, Pair, Visit},
+    Disk, MetadataLog, RaftError, SnapshotId,
+    disk::{Change, Files, Keys, Pair, Visitor},
 };
 
 /// A metadata log in memory.
@@ -43,7 +43,7 @@ impl MetadataLog for MemoryLog {
         self.batches.last().map_or(self.start, |batch| batch.header.next_offset())
     }
 
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
         for stamped in batches {
             assert_eq!(stamped.header.base_offset, self.end(), "offsets are not consecutive");
             self.batches.push(stamped.to_batch());
@@ -51,25 +51,29 @@ impl MetadataLog for MemoryLog {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), Fault> {
+    fn sync(&mut self) -> Result<(), RaftError> {
         Ok(())
     }
 
-    fn read(&self, from: Offset, each: &mut dyn FnMut(Batch) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn read(
+        &self,
+        from: Offset,
+        each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
+    ) -> Result<(), RaftError> {
         self.batches.iter().filter(|batch| batch.header.next_offset() > from).cloned().try_for_each(each)
     }
 
-    fn truncate(&mut self, end: Offset) -> Result<(), Fault> {
+    fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
         self.batches.retain(|batch| batch.header.next_offset() <= end);
         Ok(())
     }
 
-    fn reset(&mut self, start: Offset) -> Result<(), Fault> {
+    fn reset(&mut self, start: Offset) -> Result<(), RaftError> {
         *self = Self { start, batches: Vec::new() };
         Ok(())
     }
 
-    fn advance_start(&mut self, start: Offset) -> Result<(), Fault> {
+    fn advance_start(&mut self, start: Offset) -> Result<(), RaftError> {
         self.start = self.start.max(start.min(self.end()));
         self.batches.retain(|batch| batch.header.next_offset() > start);
         Ok(())
@@ -95,9 +99,9 @@ struct Contents {
 
 impl Contents {
     /// Counts a write. Fails if the limit is reached.
-    fn write(&mut self) -> Result<(), Fault> {
+    fn write(&mut self) -> Result<(), RaftError> {
         match &mut self.writes_left {
-            Some(0) => Err(Fault::Log("the disk accepts no more writes".into())),
+            Some(0) => Err(RaftError::Log("the disk accepts no more writes".into())),
             Some(left) => {
                 *left -= 1;
                 Ok(())
@@ -117,7 +121,7 @@ impl MemoryDisk {
     }
 
     /// Changes the contents, unless the disk accepts no more writes.
-    fn change(&self, change: impl FnOnce(&mut Contents) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn change(&self, change: impl FnOnce(&mut Contents) -> Result<(), RaftError>) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
         change(&mut contents)
@@ -159,24 +163,24 @@ impl MemoryDisk {
 }
 
 impl Keys for MemoryDisk {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError> {
         Ok(self.contents().keys.get(key).cloned())
     }
 
-    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, Fault> {
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, RaftError> {
         let contents = self.contents();
         let pair = contents.keys.range(from.to_vec()..to.to_vec()).next_back();
         Ok(pair.map(|(key, value)| (key.clone(), value.clone())))
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fault> {
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), RaftError> {
         let contents = self.contents();
         let _ =
             contents.keys.range(from.to_vec()..to.to_vec()).try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
 
-    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), Fault> {
+    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
         for change in changes {
@@ -205,31 +209,35 @@ impl MetadataLog for MemoryDisk {
         self.contents().log.end()
     }
 
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
         self.change(|contents| contents.log.append(batches))
     }
 
-    fn sync(&mut self) -> Result<(), Fault> {
+    fn sync(&mut self) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
         contents.synced_log = contents.log.clone();
         Ok(())
     }
 
-    fn read(&self, from: Offset, each: &mut dyn FnMut(Batch) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn read(
+        &self,
+        from: Offset,
+        each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
+    ) -> Result<(), RaftError> {
         let log = self.log();
         log.read(from, each)
     }
 
-    fn truncate(&mut self, end: Offset) -> Result<(), Fault> {
+    fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
         self.change(|contents| contents.log.truncate(end))
     }
 
-    fn reset(&mut self, start: Offset) -> Result<(), Fault> {
+    fn reset(&mut self, start: Offset) -> Result<(), RaftError> {
         self.change(|contents| contents.log.reset(start))
     }
 
-    fn advance_start(&mut self, start: Offset) -> Result<(), Fault> {
+    fn advance_start(&mut self, start: Offset) -> Result<(), RaftError> {
         self.change(|contents| {
             contents.log.advance_start(start)?;
             contents.synced_log.advance_start(start)
@@ -242,30 +250,30 @@ impl MetadataLog for MemoryDisk {
 }
 
 impl Files for MemoryDisk {
-    fn snapshots(&self) -> Result<Vec<SnapshotId>, Fault> {
+    fn snapshots(&self) -> Result<Vec<SnapshotId>, RaftError> {
         Ok(self.contents().files.keys().copied().filter(|id| *id != SnapshotId::BOOTSTRAP).collect())
     }
 
-    fn read(&self, id: SnapshotId) -> Result<Bytes, Fault> {
+    fn read(&self, id: SnapshotId) -> Result<Bytes, RaftError> {
         self.contents().files.get(&id).cloned().ok_or_else(|| missing(id))
     }
 
-    fn size(&self, id: SnapshotId) -> Result<u64, Fault> {
+    fn size(&self, id: SnapshotId) -> Result<u64, RaftError> {
         Files::read(self, id).map(|bytes| bytes.len() as u64)
     }
 
-    fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), Fault> {
+    fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
         contents.files.insert(id, batches.concat().into());
         Ok(())
     }
 
-    fn remove(&mut self, id: SnapshotId) -> Result<(), Fault> {
+    fn remove(&mut self, id: SnapshotId) -> Result<(), RaftError> {
         self.contents().files.remove(&id).map(drop).ok_or_else(|| missing(id))
     }
 
-    fn set_aside(&mut self, id: SnapshotId, _: &str) -> Result<(), Fault> {
+    fn set_aside(&mut self, id: SnapshotId, _: &str) -> Result<(), RaftError> {
         self.remove(id)
     }
 
@@ -273,16 +281,16 @@ impl Files for MemoryDisk {
         id.path(Path::new(""))
     }
 
-    fn note_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), Fault> {
+    fn note_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
         self.contents().noted = Some(epoch);
         Ok(())
     }
 
-    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, Fault> {
+    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
         Ok(self.contents().noted)
     }
 }
 
-fn missing(id: SnapshotId) -> Fault {
-    Fault::Log(format!("there is no snapshot {id:?}"))
+fn missing(id: SnapshotId) -> RaftError {
+    RaftError::Log(format!("there is no snapshot {id:?}"))
 }

@@ -10,24 +10,24 @@ use std::{
 
 use ottla_types::{LeaderEpoch, NodeId};
 
-use crate::Fault;
+use crate::RaftError;
 
 const NAME: &str = "quorum-state";
 
 /// Returns the epoch of the last known leader; `None` if the file is missing or has none.
-pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, Fault> {
+pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
     let path = dir.join(NAME);
     let text = match fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(Fault::File { path, source }),
+        Err(source) => return Err(RaftError::File { path, source }),
     };
     let value: Option<serde_json::Value> = serde_json::from_slice(&text).ok();
     Ok(value.and_then(|value| value.get("leaderEpoch")?.as_i64()).and_then(|epoch| i32::try_from(epoch).ok()))
 }
 
 /// Writes the leader in version 1 of the format, which belongs to `kraft.version` 1.
-pub(crate) fn write(dir: &Path, leader: NodeId, epoch: LeaderEpoch) -> Result<(), Fault> {
+pub(crate) fn write(dir: &Path, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
     let path = dir.join(NAME);
     let part = dir.join("quorum-state.tmp");
     let text = format!(
@@ -41,7 +41,7 @@ pub(crate) fn write(dir: &Path, leader: NodeId, epoch: LeaderEpoch) -> Result<()
         file.sync_all()?;
         fs::rename(&part, &path)
     };
-    write().map_err(|source| Fault::File { path, source })
+    write().map_err(|source| RaftError::File { path, source })
 }
 
 #[cfg(test)]

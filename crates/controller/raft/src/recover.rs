@@ -13,7 +13,7 @@ use ottla_types::Offset;
 use raft::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeV2, Entry, EntryType};
 
 use crate::{
-    Codec, Disk, Fault, MetadataLog, Options,
+    Codec, Disk, MetadataLog, Options, RaftError,
     disk::Files,
     store::{CompactionPoint, RaftStore},
 };
@@ -44,7 +44,7 @@ pub(crate) fn recover<M: Machine>(
     initial: M::State,
     disk: Disk,
     options: &Options,
-) -> Result<Recovered<M::State>, Fault> {
+) -> Result<Recovered<M::State>, RaftError> {
     let Disk { keys, mut log, mut files, .. } = disk;
     let old = RaftStore::open(keys)?;
     let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten();
@@ -62,7 +62,7 @@ pub(crate) fn recover<M: Machine>(
         let mut points = CompactionPoints::new(raft.cut(), options.max_entries);
         match last_applied(raft, log.end(), &replayed.headers, &mut points) {
             Ok(applied) => progress = Some((applied, points)),
-            Err(fault @ Fault::Contradiction { .. }) => damage = Some(fault),
+            Err(fault @ RaftError::Contradiction { .. }) => damage = Some(fault),
             Err(fault) => return Err(fault),
         }
     }
@@ -72,7 +72,7 @@ pub(crate) fn recover<M: Machine>(
         raft.is_none() && replayed.end == 0 && noted_term > 0 && replayed.quorum.kraft_version > 0;
     let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
     if is_alone && has_lost_all {
-        damage = Some(Fault::Damaged { offset: 0, why: format!("it is empty in epoch {noted_term}") });
+        damage = Some(RaftError::Damaged { offset: 0, why: format!("it is empty in epoch {noted_term}") });
     }
     let is_alone = is_alone && !has_lost_all;
     let (mut store, (applied, compaction_points)) = match (old, progress, damage) {
@@ -126,7 +126,7 @@ fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
 
 /// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries
 /// are missing in between.
-fn end_of(raft: &RaftStore) -> Result<Option<Offset>, Fault> {
+fn end_of(raft: &RaftStore) -> Result<Option<Offset>, RaftError> {
     let cut = raft.cut();
     let mut index = cut.index;
     let mut end = cut.offset;
@@ -147,8 +147,8 @@ fn end_of(raft: &RaftStore) -> Result<Option<Offset>, Fault> {
 }
 
 /// Returns the batch that an entry adds to the metadata log, if any.
-pub(crate) fn batch_of(entry: &Entry) -> Result<Option<Batch>, Fault> {
-    let bad = |why| Fault::InvalidRecords { offset: -1, why };
+pub(crate) fn batch_of(entry: &Entry) -> Result<Option<Batch>, RaftError> {
+    let bad = |why| RaftError::InvalidRecords { offset: -1, why };
     let change;
     let data: &[u8] = if entry.data.is_empty() || entry.entry_type == EntryType::EntryNormal as i32 {
         &entry.data
@@ -163,9 +163,9 @@ pub(crate) fn batch_of(entry: &Entry) -> Result<Option<Batch>, Fault> {
 }
 
 /// Decodes an entry that changes the members.
-pub(crate) fn conf_change(entry: &Entry) -> Result<ConfChangeV2, Fault> {
+pub(crate) fn conf_change(entry: &Entry) -> Result<ConfChangeV2, RaftError> {
     use prost::Message as _;
-    let bad = |_| Fault::BadStore { what: "a change of the members" };
+    let bad = |_| RaftError::BadStore { what: "a change of the members" };
     if entry.entry_type == EntryType::EntryConfChange as i32 {
         let old = ConfChange::decode(&*entry.data).map_err(bad)?;
         let single = ConfChangeSingle { change_type: old.change_type, node_id: old.node_id };
@@ -214,14 +214,14 @@ fn last_applied(
     log_end: Offset,
     headers: &[Header],
     compaction_points: &mut CompactionPoints,
-) -> Result<u64, Fault> {
+) -> Result<u64, RaftError> {
     let cut = raft.cut();
     let mut applied = cut.index;
     let mut offset = cut.offset;
     while applied < raft.last() && offset < log_end {
         let entries = raft.read(applied + 1, raft.last() + 1, 1 << 20)?;
         if entries.is_empty() {
-            return Err(Fault::BadStore { what: "an entry" });
+            return Err(RaftError::BadStore { what: "an entry" });
         }
         for entry in entries {
             if offset >= log_end {
@@ -235,7 +235,7 @@ fn last_applied(
                 });
                 // The log before the newest snapshot was not read, so there is nothing to compare with.
                 if !same && headers.first().is_some_and(|(first, _, _)| offset >= *first) {
-                    return Err(Fault::Contradiction { offset });
+                    return Err(RaftError::Contradiction { offset });
                 }
                 offset += i64::from(batch.header.last_offset_delta) + 1;
             }
@@ -244,7 +244,7 @@ fn last_applied(
         }
     }
     if offset != log_end {
-        return Err(Fault::Contradiction { offset });
+        return Err(RaftError::Contradiction { offset });
     }
     Ok(applied)
 }

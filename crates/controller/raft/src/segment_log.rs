@@ -6,7 +6,7 @@ use ottla_records::{Batch, Stamped};
 use ottla_storage::{Collect, Loader, Log, LogConfig, LogDir, ReadError};
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
-use crate::{Fault, MetadataLog, disk::wait_for_room};
+use crate::{MetadataLog, RaftError, disk::wait_for_room};
 
 /// The metadata log of a log dir.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ impl SegmentLog {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn open(dir: &LogDir, config: LogConfig) -> Result<Self, Fault> {
+    pub fn open(dir: &LogDir, config: LogConfig) -> Result<Self, RaftError> {
         let partition = TopicPartition::new(METADATA_TOPIC, 0);
         let collect = Collect::new(config);
         let loader = collect.begin(&partition, TopicId::METADATA);
@@ -55,7 +55,7 @@ impl MetadataLog for SegmentLog {
         self.log.log_end()
     }
 
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
         wait_for_room(&self.stopping, || {
             // An earlier attempt may have written the first batches.
             let end = self.log.log_end();
@@ -67,12 +67,16 @@ impl MetadataLog for SegmentLog {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), Fault> {
+    fn sync(&mut self) -> Result<(), RaftError> {
         self.log.flush()?;
         Ok(())
     }
 
-    fn read(&self, from: Offset, each: &mut dyn FnMut(Batch) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn read(
+        &self,
+        from: Offset,
+        each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
+    ) -> Result<(), RaftError> {
         if from >= self.log.log_end() {
             return Ok(());
         }
@@ -80,9 +84,9 @@ impl MetadataLog for SegmentLog {
         for batch in self.log.reader().batches_from(from) {
             let batch = batch.map_err(|error| match error {
                 ReadError::Fault(ottla_storage::Fault::Segment { what, .. }) => {
-                    Fault::Damaged { offset: next, why: what.into() }
+                    RaftError::Damaged { offset: next, why: what.into() }
                 }
-                error => Fault::Log(error.to_string()),
+                error => RaftError::Log(error.to_string()),
             })?;
             next = batch.header.next_offset();
             each(batch)?;
@@ -90,15 +94,15 @@ impl MetadataLog for SegmentLog {
         Ok(())
     }
 
-    fn truncate(&mut self, end: Offset) -> Result<(), Fault> {
+    fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
         Ok(self.log.truncate_to(end)?)
     }
 
-    fn reset(&mut self, start: Offset) -> Result<(), Fault> {
+    fn reset(&mut self, start: Offset) -> Result<(), RaftError> {
         Ok(self.log.truncate_fully_and_start_at(start)?)
     }
 
-    fn advance_start(&mut self, start: Offset) -> Result<(), Fault> {
+    fn advance_start(&mut self, start: Offset) -> Result<(), RaftError> {
         self.log.advance_log_start(start, b"")?;
         // Older records are in a snapshot, so whole segments of them can be deleted.
         self.log.delete_below_start()?;

@@ -48,6 +48,6 @@ pub struct Status {
     pub high_watermark: Offset,
     /// `kraft.version`.
     pub kraft_version: i16,
-    /// Fault that stopped the driver, if one did.
+    /// RaftError that stopped the driver, if one did.
     pub fault: Option<String>,
 }

@@ -21,7 +21,7 @@ use raft::{
 };
 
 use crate::{
-    Fault,
+    RaftError,
     disk::{Change, Keys},
 };
 
@@ -64,9 +64,9 @@ impl CompactionPoint {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Fault> {
+    fn decode(bytes: &[u8]) -> Result<Self, RaftError> {
         let bytes: &[u8; 24] =
-            bytes.try_into().map_err(|_| Fault::BadStore { what: "the start of the log" })?;
+            bytes.try_into().map_err(|_| RaftError::BadStore { what: "the start of the log" })?;
         let part = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
         Ok(Self { index: part(0), term: part(8), offset: part(16).cast_signed() })
     }
@@ -110,19 +110,19 @@ fn delete_entries(from: u64, to: u64) -> Change {
     Change::DeleteRange(entry_key(from).to_vec(), entry_key(to).to_vec())
 }
 
-fn decoded<T: Message + Default>(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<T>, Fault> {
-    bytes.map(|bytes| T::decode(&*bytes).map_err(|_| Fault::BadStore { what })).transpose()
+fn decoded<T: Message + Default>(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<T>, RaftError> {
+    bytes.map(|bytes| T::decode(&*bytes).map_err(|_| RaftError::BadStore { what })).transpose()
 }
 
-fn number(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, Fault> {
+fn number(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, RaftError> {
     let number = |bytes: Vec<u8>| bytes.try_into().map(u64::from_be_bytes);
-    bytes.map(|bytes| number(bytes).map_err(|_| Fault::BadStore { what })).transpose()
+    bytes.map(|bytes| number(bytes).map_err(|_| RaftError::BadStore { what })).transpose()
 }
 
 impl RaftStore {
     /// Opens an existing store. Returns the keys unchanged if raft has never run on them, or its first keys
     /// are lost.
-    pub(crate) fn open(keys: Box<dyn Keys>) -> Result<Result<Self, Box<dyn Keys>>, Fault> {
+    pub(crate) fn open(keys: Box<dyn Keys>) -> Result<Result<Self, Box<dyn Keys>>, RaftError> {
         let Some(cut) = keys.get(CUT)? else { return Ok(Err(keys)) };
         let cut = CompactionPoint::decode(&cut)?;
         let hard_state = decoded(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
@@ -134,7 +134,7 @@ impl RaftStore {
         let last = match keys.last(&entry_key(0), &entry_key(u64::MAX))? {
             Some((key, _)) => {
                 let index = key.get(1..9).and_then(|index| index.try_into().ok());
-                u64::from_be_bytes(index.ok_or(Fault::BadStore { what: "an entry's key" })?)
+                u64::from_be_bytes(index.ok_or(RaftError::BadStore { what: "an entry's key" })?)
             }
             None => cut.index,
         };
@@ -147,7 +147,7 @@ impl RaftStore {
     }
 
     /// Creates raft's state. The same write deletes the `old` state, or the remains of one.
-    pub(crate) fn create(old: Result<Self, Box<dyn Keys>>, beginning: Beginning) -> Result<Self, Fault> {
+    pub(crate) fn create(old: Result<Self, Box<dyn Keys>>, beginning: Beginning) -> Result<Self, RaftError> {
         let Beginning { raft_id, voters, term, offset, lost_term } = beginning;
         // Index 1 stands for all records before raft started. A new member lacks this entry, so the leader
         // sends it a snapshot.
@@ -182,7 +182,7 @@ impl RaftStore {
     }
 
     /// Records durably whether this member rejoins. Writes nothing if that is recorded already.
-    pub(crate) fn set_rejoining(&mut self, is_rejoining: bool) -> Result<(), Fault> {
+    pub(crate) fn set_rejoining(&mut self, is_rejoining: bool) -> Result<(), RaftError> {
         if is_rejoining == self.lost_term.is_some() {
             return Ok(());
         }
@@ -255,7 +255,7 @@ impl RaftStore {
         entries: Vec<Entry>,
         hard_state: Option<&HardState>,
         sync: bool,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), RaftError> {
         if let Some(hard_state) = hard_state {
             self.hard_state = hard_state.clone();
         }
@@ -299,7 +299,7 @@ impl RaftStore {
     }
 
     /// Writes the members after the change in the entry at `index`.
-    pub(crate) fn set_conf_state(&mut self, conf_state: ConfState, index: u64) -> Result<(), Fault> {
+    pub(crate) fn set_conf_state(&mut self, conf_state: ConfState, index: u64) -> Result<(), RaftError> {
         self.conf_state = conf_state;
         self.conf_index = index;
         // A snapshot lists the members. A new member would refuse a snapshot that does not list it.
@@ -309,7 +309,7 @@ impl RaftStore {
     }
 
     /// Deletes entries up to `cut`. The metadata log must hold them durably.
-    pub(crate) fn compact(&mut self, cut: CompactionPoint) -> Result<(), Fault> {
+    pub(crate) fn compact(&mut self, cut: CompactionPoint) -> Result<(), RaftError> {
         let changes =
             vec![put(CUT, cut.encode().to_vec()), delete_entries(self.cut.index + 1, cut.index + 1)];
         self.cut = cut;
@@ -327,7 +327,7 @@ impl RaftStore {
         cut: CompactionPoint,
         conf_state: ConfState,
         hard_state: &HardState,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), RaftError> {
         let changes = vec![
             delete_entries(0, u64::MAX),
             put(CUT, cut.encode().to_vec()),
@@ -368,7 +368,7 @@ impl RaftStore {
 
     /// Reads entries with `low <= index < high`, from the cache or the store. Stops before `max_bytes`, but
     /// returns at least one entry.
-    pub(crate) fn read(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, Fault> {
+    pub(crate) fn read(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, RaftError> {
         let mut entries = Vec::new();
         let mut bytes = 0u64;
         // Raft cannot continue without at least one entry.
@@ -396,13 +396,13 @@ impl RaftStore {
             }
         })?;
         if damaged {
-            return Err(Fault::BadStore { what: "an entry" });
+            return Err(RaftError::BadStore { what: "an entry" });
         }
         Ok(entries)
     }
 }
 
-fn other(fault: Fault) -> raft::Error {
+fn other(fault: RaftError) -> raft::Error {
     raft::Error::Store(StorageError::Other(Box::new(fault)))
 }
 
@@ -486,7 +486,10 @@ mod tests {
         };
         for key in [RAFT_ID, CONF_INDEX, REJOINING] {
             for wrong in [&b""[..], &[0; 7], &[0; 9]] {
-                assert!(matches!(founded()(key, wrong), Some(Fault::BadStore { .. })), "{key:?} {wrong:?}");
+                assert!(
+                    matches!(founded()(key, wrong), Some(RaftError::BadStore { .. })),
+                    "{key:?} {wrong:?}"
+                );
             }
             assert!(founded()(key, &[0; 8]).is_none());
         }

@@ -19,7 +19,7 @@ use ottla_types::{TopicId, TopicPartitionId};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    modern::{self, Assigned, Fact, Keys, MemberView, ModernGroup, Profile, Rules},
+    modern::{self, Assigned, Keys, MemberView, ModernGroup, ModernRecord, Profile, Rules},
     order::IntoTree,
     turn::Turn,
 };
@@ -55,8 +55,8 @@ impl Subscriptions {
 
     /// Returns the hash of the topics of all members.
     fn hash(&self, turn: &mut Turn<'_, '_>) -> i64 {
-        let topics = self.existing_topics(&turn.catalog.image);
-        turn.catalog.hash(topics.keys())
+        let topics = self.existing_topics(&turn.cluster.image);
+        turn.cluster.hash(topics.keys())
     }
 
     /// Returns the assignor that most members prefer, or the broker's first one.
@@ -104,7 +104,7 @@ impl Rules for Consumer {
         &config.consumer.modern
     }
 
-    fn record(group: Arc<str>, fact: Fact<Self>) -> Record {
+    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {
         Record::Consumer(group, fact)
     }
 
@@ -157,7 +157,7 @@ impl Rules for Consumer {
     }
 
     fn assignor(group: &ConsumerGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
-        let image = turn.catalog.image.clone();
+        let image = turn.cluster.image.clone();
         let resolved = group.own.resolved.clone();
         let topics = group.own.existing_topics(&image);
         let size = topics.values().map(|topic| topic.partitions.len() + group.len()).sum();

@@ -24,14 +24,14 @@ use ottla_types::{ApiError, ErrorCode, Millis, ProducerId};
 use crate::{
     Answer, Command, GroupsConfig, ListGroups, ListedGroup, MetadataChange, OffsetsCommand, Record, Timer,
     Work,
-    catalog::Catalog,
+    cluster::ClusterView,
     consumer::{ConsumerCommand, ConsumerHeartbeat},
     group::{Group, Members},
     modern::ModernTimer,
     order::sort_by,
     share::ShareCommand,
     streams::StreamsCommand,
-    turn::{Shared, Turn, Undo},
+    turn::{GroupsContext, Turn, Undo},
 };
 use refusal::Journal;
 use replay::OpenTransactions;
@@ -43,7 +43,7 @@ type Decided = DecisionOf<Groups>;
 #[derive(Clone, Debug)]
 pub struct Groups {
     groups: HashMap<Arc<str>, Group>,
-    shared: Shared,
+    shared: GroupsContext,
     open: OpenTransactions,
     /// Tombstones that the log lacks, by group. Their keys belong to an earlier type.
     missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
@@ -53,11 +53,11 @@ pub struct Groups {
 impl Groups {
     /// Returns a coordinator without groups. [`Command::Metadata`] reports later images.
     pub fn new(config: Arc<GroupsConfig>, image: Arc<Image>) -> Self {
-        let catalog = Catalog::new(image);
+        let cluster = ClusterView::new(image);
         let timers = TimerQueue::default();
         Self {
             groups: HashMap::new(),
-            shared: Shared { config, catalog, timers, notes: Vec::new(), work: Vec::new() },
+            shared: GroupsContext { config, cluster, timers, notes: Vec::new(), work: Vec::new() },
             open: OpenTransactions::default(),
             missing_tombstones: BTreeMap::new(),
             journal: Journal::default(),
@@ -148,7 +148,7 @@ impl Groups {
     }
 
     fn on_metadata(&mut self, ctx: &mut Ctx<'_>, from: Token, change: &MetadataChange) -> Decided {
-        self.shared.catalog.apply(change);
+        self.shared.cluster.apply(change);
         let mut turn = self.shared.turn(ctx);
         if !change.deleted.is_empty() {
             let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();

@@ -16,8 +16,8 @@
 
 mod answer;
 mod asks;
-mod catalog;
 mod classic;
+mod cluster;
 mod command;
 mod config;
 pub mod consumer;
@@ -37,8 +37,8 @@ pub use answer::{
     LeaveAnswer, LeftMember, ListedGroup, OffsetCommitAnswer, OffsetDeleteAnswer, OffsetFetchAnswer,
     SyncAnswer,
 };
-pub use catalog::{DeletedTopic, MetadataChange};
 pub use classic::Member;
+pub use cluster::{DeletedTopic, MetadataChange};
 pub use command::{
     ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, DeleteGroup,
     DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,

@@ -49,7 +49,7 @@ pub(crate) struct Keys {
 }
 
 /// The rules in which the types differ.
-pub(crate) trait Rules: Kind {
+pub(crate) trait Rules: GroupKind {
     /// The state that only this type has.
     type State: Clone + Debug + Default;
     const TYPE: GroupType;
@@ -57,7 +57,7 @@ pub(crate) trait Rules: Kind {
 
     fn config(config: &GroupsConfig) -> &ModernConfig;
 
-    fn record(group: Arc<str>, fact: Fact<Self>) -> Record;
+    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record;
 
     fn command(assigned: Assigned<Self>) -> Command;
 
@@ -85,25 +85,25 @@ pub(crate) trait Rules: Kind {
     }
 
     /// False if the member does not subscribe to the unit any more.
-    fn wants(_: &Self::State, _: &Image, _: &Profile<Self>, _: &Self::Unit) -> bool {
+    fn wants(_: &Self::State, _: &Image, _: &Profile<Self>, _: &Self::Assignable) -> bool {
         true
     }
 
     /// True if another member must give up something before this member gets the unit.
-    fn must_wait(group: &ModernGroup<Self>, member_id: &str, unit: &Self::Unit) -> bool;
+    fn must_wait(group: &ModernGroup<Self>, member_id: &str, unit: &Self::Assignable) -> bool;
 
     /// True if at most one member may have the unit. Other units are standby copies, or shared.
-    fn is_exclusive(_: &Self::Unit) -> bool {
+    fn is_exclusive(_: &Self::Assignable) -> bool {
         true
     }
 
     /// Returns the other copies of the same task. A member turns one copy into another without a pause.
-    fn other_copies(_: &Self::Unit) -> impl Iterator<Item = Self::Unit> {
+    fn other_copies(_: &Self::Assignable) -> impl Iterator<Item = Self::Assignable> {
         std::iter::empty()
     }
 
     /// Returns the unit whose owner commits the offsets of a partition.
-    fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Unit>;
+    fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Assignable>;
 
     /// True if a short heartbeat interval would harm the members.
     fn needs_full_interval(_: &Self::State) -> bool {
@@ -134,7 +134,7 @@ pub(crate) struct ModernGroup<K: Rules> {
     /// Instance id to member id (KIP-345).
     statics: HashMap<Arc<str>, Arc<str>>,
     /// The members that have each unit, or must give it up.
-    holders: HashMap<K::Unit, SmallVec<[Arc<str>; 1]>>,
+    holders: HashMap<K::Assignable, SmallVec<[Arc<str>; 1]>>,
     /// The assignment that is being computed. The next one starts after its result has come.
     job: Option<u64>,
     /// True if the result of `job` does not fit the group any more.
@@ -173,33 +173,37 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     /// Applies a record and adds it to the decision.
-    pub(crate) fn put(&mut self, turn: &mut Turn<'_, '_>, fact: Fact<K>) {
+    pub(crate) fn put(&mut self, turn: &mut Turn<'_, '_>, fact: ModernRecord<K>) {
         let former = self.apply(fact.clone());
         turn.will_undo(Undo::Apply(K::record(self.id.clone(), former)));
         turn.records.push(K::record(self.id.clone(), fact));
     }
 
     /// Applies a record, in any order. Returns the record with the key's former value.
-    pub(crate) fn apply(&mut self, fact: Fact<K>) -> Fact<K> {
+    pub(crate) fn apply(&mut self, fact: ModernRecord<K>) -> ModernRecord<K> {
         match fact {
-            Fact::Epoch(epoch) => Fact::Epoch(mem::replace(&mut self.epoch, epoch)),
-            Fact::TargetEpoch(target) => Fact::TargetEpoch(mem::replace(&mut self.target, target)),
-            Fact::Member(id, profile) => {
+            ModernRecord::Epoch(epoch) => ModernRecord::Epoch(mem::replace(&mut self.epoch, epoch)),
+            ModernRecord::TargetEpoch(target) => {
+                ModernRecord::TargetEpoch(mem::replace(&mut self.target, target))
+            }
+            ModernRecord::Member(id, profile) => {
                 let former = replace(&mut self.profiles, &id, profile.clone());
                 former.iter().for_each(|former| self.index_profile(&id, former, false));
                 profile.iter().for_each(|profile| self.index_profile(&id, profile, true));
                 let [old, new] = [&former, &profile].map(|it| it.as_ref().map(|it| &it.details));
                 K::recount(&mut self.own, old, new);
-                Fact::Member(id, former)
+                ModernRecord::Member(id, former)
             }
-            Fact::Target(id, target) => Fact::Target(id.clone(), replace(&mut self.targets, &id, target)),
-            Fact::Current(id, current) => {
+            ModernRecord::Target(id, target) => {
+                ModernRecord::Target(id.clone(), replace(&mut self.targets, &id, target))
+            }
+            ModernRecord::Current(id, current) => {
                 let former = replace(&mut self.currents, &id, current.clone());
                 former.iter().for_each(|former| self.index_units(&id, former, false));
                 current.iter().for_each(|current| self.index_units(&id, current, true));
-                Fact::Current(id, former)
+                ModernRecord::Current(id, former)
             }
-            Fact::Own(own) => Fact::Own(K::apply(&mut self.own, own)),
+            ModernRecord::Own(own) => ModernRecord::Own(K::apply(&mut self.own, own)),
         }
     }
 
@@ -237,28 +241,33 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     pub(crate) fn records(&self) -> Vec<Record> {
-        let mut facts = vec![Fact::Epoch(self.epoch.clone())];
-        facts.extend(K::own_records(&self.own).into_iter().map(|[record, _]| Fact::Own(record)));
+        let mut facts = vec![ModernRecord::Epoch(self.epoch.clone())];
+        facts.extend(K::own_records(&self.own).into_iter().map(|[record, _]| ModernRecord::Own(record)));
         for id in self.ids() {
-            facts.push(Fact::Member(id.clone(), self.profiles.get(id).cloned()));
-            facts.push(Fact::Target(id.clone(), self.targets.get(id).cloned()));
-            facts.push(Fact::Current(id.clone(), self.currents.get(id).cloned()));
+            facts.push(ModernRecord::Member(id.clone(), self.profiles.get(id).cloned()));
+            facts.push(ModernRecord::Target(id.clone(), self.targets.get(id).cloned()));
+            facts.push(ModernRecord::Current(id.clone(), self.currents.get(id).cloned()));
         }
-        facts.push(Fact::TargetEpoch(self.target));
+        facts.push(ModernRecord::TargetEpoch(self.target));
         let values = facts.into_iter().filter(|fact| !fact.is_tombstone());
         values.map(|fact| K::record(self.id.clone(), fact)).collect()
     }
 
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let members = self.ids().into_iter().flat_map(Self::member_tombstones);
-        let own = K::own_records(&self.own).into_iter().map(|[_, tombstone]| Fact::Own(tombstone));
-        let facts = members.chain([Fact::TargetEpoch(None)]).chain(own).chain([Fact::Epoch(None)]);
+        let own = K::own_records(&self.own).into_iter().map(|[_, tombstone]| ModernRecord::Own(tombstone));
+        let facts =
+            members.chain([ModernRecord::TargetEpoch(None)]).chain(own).chain([ModernRecord::Epoch(None)]);
         facts.map(|fact| K::record(self.id.clone(), fact)).collect()
     }
 
     /// Returns the tombstones of a member. Kafka's loader fails if they have another order.
-    fn member_tombstones(id: &Arc<str>) -> [Fact<K>; 3] {
-        [Fact::Current(id.clone(), None), Fact::Target(id.clone(), None), Fact::Member(id.clone(), None)]
+    fn member_tombstones(id: &Arc<str>) -> [ModernRecord<K>; 3] {
+        [
+            ModernRecord::Current(id.clone(), None),
+            ModernRecord::Target(id.clone(), None),
+            ModernRecord::Member(id.clone(), None),
+        ]
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -286,7 +295,11 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     /// Returns the members other than `member_id` that have the unit, or must give it up.
-    pub(crate) fn other_holders(&self, member_id: &str, unit: &K::Unit) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn other_holders(
+        &self,
+        member_id: &str,
+        unit: &K::Assignable,
+    ) -> impl Iterator<Item = &Arc<str>> {
         self.holders.get(unit).into_iter().flatten().filter(move |holder| ***holder != *member_id)
     }
 

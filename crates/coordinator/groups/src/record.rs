@@ -8,7 +8,7 @@ use ottla_types::{ProducerEpoch, ProducerId, TopicId};
 
 use crate::{
     GroupType,
-    types::{consumer::Consumer, modern::Fact, share::Share, streams::Streams},
+    types::{consumer::Consumer, modern::ModernRecord, share::Share, streams::Streams},
 };
 
 pub use ottla_state_machine::RecordError;
@@ -54,11 +54,11 @@ pub enum Record {
         group: Arc<str>,
     },
     /// A record of the consumer group with this id.
-    Consumer(Arc<str>, Fact<Consumer>),
+    Consumer(Arc<str>, ModernRecord<Consumer>),
     /// A record of the Streams group with this id.
-    Streams(Arc<str>, Fact<Streams>),
+    Streams(Arc<str>, ModernRecord<Streams>),
     /// A record of the share group with this id.
-    Share(Arc<str>, Fact<Share>),
+    Share(Arc<str>, ModernRecord<Share>),
     /// An offset in an open transaction. It takes effect when the transaction commits.
     Pending {
         /// The producer of the transaction.
@@ -158,9 +158,9 @@ impl Record {
     pub(crate) fn deleted_group(&self) -> Option<&Arc<str>> {
         match self {
             Self::GroupTombstone { group }
-            | Self::Consumer(group, Fact::Epoch(None))
-            | Self::Streams(group, Fact::Epoch(None))
-            | Self::Share(group, Fact::Epoch(None)) => Some(group),
+            | Self::Consumer(group, ModernRecord::Epoch(None))
+            | Self::Streams(group, ModernRecord::Epoch(None))
+            | Self::Share(group, ModernRecord::Epoch(None)) => Some(group),
             _ => None,
         }
     }
@@ -182,9 +182,9 @@ impl Record {
         let is_target = |record: &Self| {
             matches!(
                 record,
-                Self::Consumer(_, Fact::Target(_, Some(_)))
-                    | Self::Streams(_, Fact::Target(_, Some(_)))
-                    | Self::Share(_, Fact::Target(_, Some(_)))
+                Self::Consumer(_, ModernRecord::Target(_, Some(_)))
+                    | Self::Streams(_, ModernRecord::Target(_, Some(_)))
+                    | Self::Share(_, ModernRecord::Target(_, Some(_)))
             )
         };
         match (self.about_members(), next.about_members()) {

@@ -21,7 +21,7 @@ use ottla_types::{TopicId, TopicPartitionId};
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     consumer::{count, existing},
-    modern::{self, Assigned, Fact, GroupState, Keys, ModernGroup, Profile, Rules},
+    modern::{self, Assigned, GroupState, Keys, ModernGroup, ModernRecord, Profile, Rules},
     order::sort_by,
     turn::Turn,
 };
@@ -59,8 +59,8 @@ impl Sharing {
 
     /// Returns the hash of the topics of all members.
     fn hash(&self, turn: &mut Turn<'_, '_>) -> i64 {
-        let image = turn.catalog.image.clone();
-        turn.catalog.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
+        let image = turn.cluster.image.clone();
+        turn.cluster.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
     }
 
     pub(crate) fn state_partitions(&self) -> Arc<StatePartitions> {
@@ -82,7 +82,7 @@ impl Rules for Share {
         &config.share.modern
     }
 
-    fn record(group: Arc<str>, fact: Fact<Self>) -> Record {
+    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {
         Record::Share(group, fact)
     }
 
@@ -114,7 +114,7 @@ impl Rules for Share {
     }
 
     fn assignor(group: &ShareGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
-        let image = turn.catalog.image.clone();
+        let image = turn.cluster.image.clone();
         let state = group.own.state_partitions();
         let partitions: usize = group.own.existing_topics(&image).iter().map(|it| it.partitions.len()).sum();
         let names: usize = group.profiles.values().map(|it| it.details.len()).sum();

@@ -16,7 +16,7 @@ use descriptions::Description;
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    modern::{self, Assigned, Fact, Keys, ModernGroup, ModernTimer, Rules},
+    modern::{self, Assigned, Keys, ModernGroup, ModernRecord, ModernTimer, Rules},
     turn::Turn,
 };
 
@@ -76,7 +76,7 @@ impl Rules for Streams {
         &config.streams.modern
     }
 
-    fn record(group: Arc<str>, fact: Fact<Self>) -> Record {
+    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {
         Record::Streams(group, fact)
     }
 

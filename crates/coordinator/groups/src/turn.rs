@@ -5,24 +5,24 @@ use std::sync::Arc;
 use ottla_state_machine::{Ctx, Decision, TimerQueue, Token};
 use ottla_types::{ErrorCode, Millis};
 
-use crate::{Answer, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, catalog::Catalog};
+use crate::{Answer, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, cluster::ClusterView};
 
 /// The parts that all groups of a partition use.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared {
+pub(crate) struct GroupsContext {
     pub(crate) config: Arc<GroupsConfig>,
-    pub(crate) catalog: Catalog,
+    pub(crate) cluster: ClusterView,
     pub(crate) timers: TimerQueue<Timer>,
     /// Log lines for operators. The driver takes them after every decision.
     pub(crate) notes: Vec<String>,
     pub(crate) work: Vec<Work>,
 }
 
-impl Shared {
+impl GroupsContext {
     /// Begins a decision.
     pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> Turn<'a, 'c> {
-        let Self { config, catalog, timers, notes, work } = self;
-        Turn { config, catalog, timers, notes, work, ctx, records: vec![], answers: vec![], undo: vec![] }
+        let Self { config, cluster, timers, notes, work } = self;
+        Turn { config, cluster, timers, notes, work, ctx, records: vec![], answers: vec![], undo: vec![] }
     }
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Undo {
 /// One decision in progress.
 pub(crate) struct Turn<'a, 'c> {
     pub(crate) config: &'a GroupsConfig,
-    pub(crate) catalog: &'a mut Catalog,
+    pub(crate) cluster: &'a mut ClusterView,
     pub(crate) timers: &'a mut TimerQueue<Timer>,
     pub(crate) notes: &'a mut Vec<String>,
     pub(crate) work: &'a mut Vec<Work>,

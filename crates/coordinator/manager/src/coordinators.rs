@@ -18,7 +18,7 @@ use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Topi
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
-    Kind, Pending, TopicLog,
+    Hosted, Pending, TopicLog,
     driver::{Driver, World},
     load::load_with_retries,
     timer::{self, Alarm},
@@ -28,7 +28,7 @@ use crate::{
 const STALLED_MS: i64 = 500;
 
 /// The coordinators of one kind on this broker.
-pub struct Coordinators<C: Kind = Groups> {
+pub struct Coordinators<C: Hosted = Groups> {
     pub(crate) node_id: NodeId,
     /// Number of partitions that the topic will be created with.
     initial_partitions: i32,
@@ -40,7 +40,7 @@ pub struct Coordinators<C: Kind = Groups> {
     timers: OnceLock<Task>,
 }
 
-struct Shards<C: Kind> {
+struct Shards<C: Hosted> {
     /// Number of partitions of the topic. Before the topic exists, the number that it will be created with.
     partitions: i32,
     /// The topic that the partitions in `led` belong to.
@@ -48,13 +48,13 @@ struct Shards<C: Kind> {
     led: BTreeMap<i32, Arc<Driver<C>>>,
 }
 
-impl<C: Kind> Shards<C> {
+impl<C: Hosted> Shards<C> {
     fn all(&self) -> Vec<Arc<Driver<C>>> {
         self.led.values().cloned().collect()
     }
 }
 
-impl<C: Kind> Coordinators<C> {
+impl<C: Hosted> Coordinators<C> {
     /// Starts without partitions; [`apply_image`](Self::apply_image) adds them. Before the topic exists, keys
     /// belong to one of `initial_partitions`. `rng` returns random numbers for new ids.
     #[must_use]
@@ -287,7 +287,7 @@ impl<C: Kind> Coordinators<C> {
     }
 }
 
-impl<C: Kind> Drop for Coordinators<C> {
+impl<C: Hosted> Drop for Coordinators<C> {
     fn drop(&mut self) {
         // Ends the tasks that load shards or wait for their logs.
         self.close();

@@ -18,7 +18,7 @@ use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use crate::{Durable, Kind, TopicLog, timer::Alarm};
+use crate::{Durable, Hosted, TopicLog, timer::Alarm};
 
 /// Pause after an error of the log, before the driver asks again whether the records are durable.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -51,7 +51,7 @@ enum Submitted<A> {
 }
 
 /// Log, clock and other parts that all shards of a topic share.
-pub(crate) struct World<C: Kind> {
+pub(crate) struct World<C: Hosted> {
     pub(crate) parts: C::Parts,
     /// The newest image. If a record names a topic that is not in this image, the topic was deleted.
     pub(crate) image: ImageCell,
@@ -65,7 +65,7 @@ pub(crate) struct World<C: Kind> {
     pub(crate) counts: C::Counts,
 }
 
-impl<C: Kind> World<C> {
+impl<C: Hosted> World<C> {
     fn with_ctx<R>(&self, work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
         let mut rng = || (self.rng.lock())();
         work(&mut Ctx { now: self.clock.ticks(), wall: self.clock.wall(), rng: &mut rng })
@@ -73,13 +73,13 @@ impl<C: Kind> World<C> {
 }
 
 /// A partition that this broker leads, and the requests that wait for its coordinator.
-pub struct Driver<C: Kind> {
+pub struct Driver<C: Hosted> {
     pub(crate) partition: i32,
     pub(crate) world: Arc<World<C>>,
     state: Mutex<State<C>>,
 }
 
-struct State<C: Kind> {
+struct State<C: Hosted> {
     shard: Shard<C>,
     waiting: HashMap<Token, oneshot::Sender<Outcome<C::Answer>>>,
     next_token: u64,
@@ -89,7 +89,7 @@ struct State<C: Kind> {
     is_watched: bool,
 }
 
-impl<C: Kind> Driver<C> {
+impl<C: Hosted> Driver<C> {
     pub(crate) fn new(partition: i32, epoch: LeaderEpoch, world: Arc<World<C>>) -> Self {
         let timeout_ms = i64::try_from(world.log.commit_timeout().as_millis()).unwrap_or(i64::MAX);
         let state = State {
@@ -325,7 +325,7 @@ impl<C: Kind> Driver<C> {
     }
 }
 
-impl<C: Kind> State<C> {
+impl<C: Hosted> State<C> {
     fn new_token(&mut self) -> Token {
         self.next_token += 1;
         Token(self.next_token)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_groups::{
     Command, Computation, Groups, GroupsConfig, ListGroups, ListedGroup, MetadataChange, Record, Work,
-    modern::Fact,
+    modern::ModernRecord,
 };
 use ottla_metadata::Image;
 use ottla_metrics::Counter;
@@ -16,7 +16,7 @@ use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::{Brokers, Coordinators, Kind, StateStore, driver::Driver};
+use crate::{Brokers, Coordinators, Hosted, StateStore, driver::Driver};
 
 /// Maximum number of threads for a [`Computation`], as in Kafka by default. Further ones wait.
 const COMPUTATIONS: usize = 2;
@@ -42,7 +42,7 @@ impl GroupParts {
     }
 }
 
-impl Kind for Groups {
+impl Hosted for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
     type Parts = GroupParts;
     type Counts = GroupCounts;
@@ -53,9 +53,9 @@ impl Kind for Groups {
                 Record::Offset { .. } | Record::Pending { .. } => counts.commits.add(1),
                 Record::OffsetTombstone { .. } if asked && !record.is_barrier() => counts.deletions.add(1),
                 Record::Group { value, .. } if !value.members.is_empty() => counts.rebalances.add(1),
-                Record::Consumer(_, Fact::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
-                Record::Streams(_, Fact::Epoch(Some(_))) => counts.streams_rebalances.add(1),
-                Record::Share(_, Fact::Epoch(Some(_))) => counts.share_rebalances.add(1),
+                Record::Consumer(_, ModernRecord::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
+                Record::Streams(_, ModernRecord::Epoch(Some(_))) => counts.streams_rebalances.add(1),
+                Record::Share(_, ModernRecord::Epoch(Some(_))) => counts.share_rebalances.add(1),
                 _ => {}
             }
         }

@@ -7,7 +7,7 @@ use ottla_records::{Batch, BatchError};
 use ottla_replica_manager::Marker;
 use ottla_types::{Backoff, ErrorCode};
 
-use crate::{Kind, TopicLog, driver::Driver};
+use crate::{Hosted, TopicLog, driver::Driver};
 
 /// Pause before a failed load is retried.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
@@ -17,7 +17,7 @@ const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 /// The cause of a failure may go away without new metadata, for example if file descriptors were used up.
 /// Meanwhile no other broker can serve this partition. `image` is the metadata that made this broker the
 /// leader.
-pub(crate) async fn load_with_retries<C: Kind>(driver: Arc<Driver<C>>, image: Arc<Image>) {
+pub(crate) async fn load_with_retries<C: Hosted>(driver: Arc<Driver<C>>, image: Arc<Image>) {
     let mut backoff = BACKOFF;
     let started = driver.world.clock.monotonic();
     while let Err(error) = load_when_settled(&driver, C::new(&driver.world.parts, &image)).await {
@@ -38,7 +38,7 @@ pub(crate) async fn load_with_retries<C: Kind>(driver: Arc<Driver<C>>, image: Ar
 }
 
 /// Waits until all in-sync replicas have the log's records, then reads the log on a thread that may block.
-async fn load_when_settled<C: Kind>(driver: &Arc<Driver<C>>, mut core: C) -> Result<(), ErrorCode> {
+async fn load_when_settled<C: Hosted>(driver: &Arc<Driver<C>>, mut core: C) -> Result<(), ErrorCode> {
     let epoch = driver.with_shard(|shard| shard.epoch());
     if let Some(settled) = driver.world.log.settled(driver.partition, epoch)? {
         settled.await?;
@@ -57,7 +57,7 @@ async fn load_when_settled<C: Kind>(driver: &Arc<Driver<C>>, mut core: C) -> Res
 /// Applies all records of a partition to `core`, and returns their number. Blocks.
 ///
 /// Stops early when `is_closed` returns true: leadership was lost.
-pub(crate) fn load<C: Kind>(
+pub(crate) fn load<C: Hosted>(
     log: &dyn TopicLog,
     partition: i32,
     core: &mut C,
@@ -79,7 +79,7 @@ pub(crate) fn load<C: Kind>(
     Ok(loaded)
 }
 
-fn load_batch<C: Kind>(core: &mut C, batch: &Batch) -> Result<usize, BatchError> {
+fn load_batch<C: Hosted>(core: &mut C, batch: &Batch) -> Result<usize, BatchError> {
     let producer = batch.header.is_transactional().then_some(batch.header.producer_id);
     let mut records = batch.records()?;
     let mut loaded = 0;

@@ -52,7 +52,7 @@ impl TopicLog for ReplicasLog {
     }
 
     fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
-        Ok(durable(self.replica(partition)?.settle(epoch)?))
+        Ok(durable(self.replica(partition)?.durable_to_end(epoch)?))
     }
 
     fn commits_alone(&self, partition: i32, epoch: LeaderEpoch) -> bool {

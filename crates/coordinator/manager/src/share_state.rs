@@ -10,7 +10,7 @@ use ottla_share_core::state::{Command, Prune, Question, Record, ShareStates, Sta
 use ottla_types::{ApiError, Offset, SHARE_STATE_TOPIC};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::{Coordinators, Kind, Pending, driver::Driver};
+use crate::{Coordinators, Hosted, Pending, driver::Driver};
 
 /// The parts that all share coordinators of this broker share.
 pub struct StateParts {
@@ -36,7 +36,7 @@ pub struct StateCounts {
     pub write_times: RecentTimes,
 }
 
-impl Kind for ShareStates {
+impl Hosted for ShareStates {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
     type Parts = StateParts;
     type Counts = StateCounts;

@@ -17,7 +17,7 @@ use ottla_transactions::{
 use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition, millis};
 use tokio::time::{Instant, sleep};
 
-use crate::{Brokers, Coordinators, Kind, MarkerSender, driver::Driver};
+use crate::{Brokers, Coordinators, Hosted, MarkerSender, driver::Driver};
 
 /// First wait before partitions are added again, while the previous transaction is not complete. The wait
 /// doubles after every attempt, up to `add.partitions.to.txn.retry.backoff.ms`. Kafka always waits that long.
@@ -40,7 +40,7 @@ fn version(image: &Image) -> i16 {
     image.features.level(feature::TRANSACTION_VERSION)
 }
 
-impl Kind for Transactions {
+impl Hosted for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
     type Counts = ();
     type Parts = TransactionParts;

@@ -13,7 +13,7 @@ use ottla_controller_core::Command;
 use ottla_types::Millis;
 
 use crate::{
-    Fault,
+    PlantedFault,
     broker::{Broker, REQUEST_TIMEOUT_MS},
     env::{Addr, Env, Note},
     message::Message,
@@ -125,17 +125,17 @@ impl Balancer {
 
     fn step(&mut self, env: &mut Env<'_>, host: &Broker, survey: &Survey) {
         let mut cluster = survey.cluster();
-        if env.has(Fault::MissCordon) {
+        if env.has(PlantedFault::MissCordon) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.cordoned = false);
         }
         let Report { mut actions, progress, problems, .. } = self.rules.step(&cluster, &POLICY, env.now);
-        if env.has(Fault::KeepThrottles) {
+        if env.has(PlantedFault::KeepThrottles) {
             actions.settings.retain(|setting| setting.value.is_some());
         }
         if progress.pause.is_some() || !problems.is_empty() {
             env.trace_line(|| format!("the balancer waits: {:?}, {problems:?}", progress.pause));
         }
-        let commands = requests::of(&actions, env.has(Fault::MoveToOneReplica));
+        let commands = requests::of(&actions, env.has(PlantedFault::MoveToOneReplica));
         if !commands.is_empty() {
             env.note(Note::Balances(actions));
         }

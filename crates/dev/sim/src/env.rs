@@ -8,7 +8,7 @@ use ottla_state_machine::Ctx;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{
-    Fault,
+    PlantedFault,
     holding::{Confirmation, Holding},
     log::{Batch, Entry},
     message::Message,
@@ -101,7 +101,7 @@ pub(crate) struct Env<'a> {
     pub(crate) remote: &'a mut Remote,
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
     pub(crate) notes: &'a mut Vec<Note>,
-    pub(crate) fault: Option<Fault>,
+    pub(crate) fault: Option<PlantedFault>,
     pub(crate) variant: &'a Variant,
     pub(crate) next_id: &'a mut u64,
 }
@@ -125,7 +125,7 @@ impl Env<'_> {
         self.notes.push(Note::Trace(text()));
     }
 
-    pub(crate) fn has(&self, fault: Fault) -> bool {
+    pub(crate) fn has(&self, fault: PlantedFault) -> bool {
         self.fault == Some(fault)
     }
 

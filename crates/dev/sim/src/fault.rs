@@ -10,11 +10,11 @@ macro_rules! faults {
     ($($(#[doc = $doc:literal])* $name:ident = $text:literal, seed $seed:literal;)*) => {
         /// A planted fault.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Fault {
+        pub enum PlantedFault {
             $($(#[doc = $doc])* $name,)*
         }
 
-        impl Fault {
+        impl PlantedFault {
             /// All faults.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
@@ -175,7 +175,7 @@ faults! {
     MoveToOneReplica = "move-to-one-replica", seed 0;
 }
 
-impl Fault {
+impl PlantedFault {
     /// Returns the fault with this name.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {

@@ -13,7 +13,7 @@ pub(crate) const STATEFUL: &str = "orders";
 
 /// A partition, or one copy of a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Unit {
+pub(crate) struct Assignable {
     pub(crate) source: Source,
     pub(crate) partition: i32,
     pub(crate) is_standby: bool,
@@ -27,7 +27,7 @@ pub(crate) enum Source {
     Subtopology(Arc<str>),
 }
 
-impl Unit {
+impl Assignable {
     /// Returns a partition of a topic.
     pub(crate) fn of_topic(topic: TopicId, partition: i32) -> Self {
         Self { source: Source::Topic(topic), partition, is_standby: false }
@@ -50,14 +50,14 @@ pub(crate) struct Holding {
     /// The member's epoch or generation; 0 while it is not in the group.
     pub(crate) epoch: i32,
     /// The last assignment that the member got.
-    pub(crate) assigned: BTreeSet<Unit>,
+    pub(crate) assigned: BTreeSet<Assignable>,
     /// Units of earlier assignments that the member still uses.
-    pub(crate) revoking: BTreeSet<Unit>,
+    pub(crate) revoking: BTreeSet<Assignable>,
 }
 
 impl Holding {
     /// Returns all units that the member uses.
-    pub(crate) fn used(&self) -> BTreeSet<Unit> {
+    pub(crate) fn used(&self) -> BTreeSet<Assignable> {
         &self.assigned | &self.revoking
     }
 }
@@ -70,5 +70,5 @@ pub(crate) struct Confirmation {
     /// The time at which the member sent the request.
     pub(crate) sent: Millis,
     /// The units that the member used at that time.
-    pub(crate) used: BTreeSet<Unit>,
+    pub(crate) used: BTreeSet<Assignable>,
 }

@@ -32,7 +32,7 @@
 //!
 //! Disks of partitions also damage batches, hang and fill. The real rules of repair then run (ADR 0027).
 //!
-//! [`Fault`] plants a fault in the drivers, to show that the checks find it.
+//! [`PlantedFault`] plants a fault in the drivers, to show that the checks find it.
 
 mod balancer;
 mod broker;
@@ -62,7 +62,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
-pub use fault::Fault;
+pub use fault::PlantedFault;
 pub use oracle::{BalanceCounts, Violation};
 pub use sharing::ShareCounts;
 pub use tiering::TierCounts;
@@ -84,7 +84,7 @@ pub struct Options {
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
     /// A fault to plant.
-    pub fault: Option<Fault>,
+    pub fault: Option<PlantedFault>,
 }
 
 impl Default for Options {

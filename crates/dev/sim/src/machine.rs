@@ -11,12 +11,12 @@ use ottla_metadata::Fact;
 use ottla_state_machine::{Ctx, Decision, Machine, Token};
 use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicId};
 
-use crate::Fault;
+use crate::PlantedFault;
 
 thread_local! {
     /// The planted fault. It is thread-local, because the functions of [`Machine`] have no `self`. Each
     /// simulation runs on one thread.
-    static PLANTED: Cell<Option<Fault>> = const { Cell::new(None) };
+    static PLANTED: Cell<Option<PlantedFault>> = const { Cell::new(None) };
     static RECORDS: RefCell<Vec<Fact>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn take_records() -> Vec<Fact> {
 }
 
 /// Plants a fault in all controllers of this thread.
-pub(crate) fn plant(fault: Option<Fault>) {
+pub(crate) fn plant(fault: Option<PlantedFault>) {
     PLANTED.set(fault);
 }
 
@@ -53,17 +53,19 @@ impl Machine for Faulty {
         command: Command,
     ) -> Decision<Fact, Answer> {
         let wanted = match (&command, PLANTED.get()) {
-            (Command::AlterPartition(request), Some(Fault::FencedIntoIsr)) => Some(request.clone()),
+            (Command::AlterPartition(request), Some(PlantedFault::FencedIntoIsr)) => Some(request.clone()),
             _ => None,
         };
         let decision = Controller::decide(state, soft, ctx, from, command);
-        if PLANTED.get() == Some(Fault::ApplyUncommitted) {
+        if PLANTED.get() == Some(PlantedFault::ApplyUncommitted) {
             RECORDS.set(decision.records.clone());
         }
         match wanted {
             Some(request) => accept_any_proposal(state, &request, decision),
-            None if PLANTED.get() == Some(Fault::UncleanWhereForbidden) => elect_any_replica(state, decision),
-            None if PLANTED.get() == Some(Fault::ForgetEligible) => clear_eligible(decision),
+            None if PLANTED.get() == Some(PlantedFault::UncleanWhereForbidden) => {
+                elect_any_replica(state, decision)
+            }
+            None if PLANTED.get() == Some(PlantedFault::ForgetEligible) => clear_eligible(decision),
             None => decision,
         }
     }

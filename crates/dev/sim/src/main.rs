@@ -10,7 +10,7 @@ use std::{
 };
 
 use lexopt::prelude::*;
-use ottla_sim::{Failure, Fault, Options, Report, run};
+use ottla_sim::{Failure, Options, PlantedFault, Report, run};
 
 const USAGE: &str = "\
 Runs simulated clusters, one per seed. Checks at every step that no record is lost, duplicated or out of order.
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Ok(Asked::ListFaults) => {
-            Fault::ALL.iter().for_each(|fault| println!("{}", fault.name()));
+            PlantedFault::ALL.iter().for_each(|fault| println!("{}", fault.name()));
             ExitCode::SUCCESS
         }
         Ok(Asked::Run(arguments)) => run_seeds(&arguments),
@@ -86,7 +86,7 @@ fn parse() -> Result<Asked, lexopt::Error> {
                 if name == "list" {
                     return Ok(Asked::ListFaults);
                 }
-                let fault = Fault::by_name(&name)
+                let fault = PlantedFault::by_name(&name)
                     .ok_or(format!("no fault is named {name}; --fault list prints all names"))?;
                 arguments.options.fault = Some(fault);
             }

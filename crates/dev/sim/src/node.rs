@@ -21,7 +21,7 @@ pub(crate) struct Node {
     pub(crate) disk: Disk,
     pub(crate) up: bool,
     /// Number of starts.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) paused_until: u64,
     /// The broker gets no metadata before this time.
     pub(crate) stale_until: u64,
@@ -43,7 +43,7 @@ impl Node {
             balancer: None,
             disk: Disk::default(),
             up: false,
-            life: 0,
+            incarnation: 0,
             paused_until: 0,
             stale_until: 0,
             hung_until: 0,

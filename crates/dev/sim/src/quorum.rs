@@ -7,15 +7,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_controller_core::{Answer, Command, Settings, State, bootstrap_features};
 use ottla_metadata::{Fact, records};
 use ottla_raft::{
-    Change, Codec, Core, Fault as RaftFault, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog,
-    Options, Output, Pair, PeerInfo, SubmitError, Visit, Voter, VoterEndpoint, node_of, raft_id,
+    Change, Codec, Core, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog, Options, Output, Pair,
+    PeerInfo, RaftError, SubmitError, Visit, Voter, VoterEndpoint, node_of, raft_id,
 };
 use ottla_state_machine::Token;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use uuid::Uuid;
 
 use crate::{
-    Fault,
+    PlantedFault,
     broker::CLUSTER,
     disk::Disk,
     env::{Addr, Env, Note},
@@ -106,19 +106,19 @@ impl QuorumDisk {
 struct Unsynced(Box<dyn Keys>);
 
 impl Keys for Unsynced {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftFault> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError> {
         self.0.get(key)
     }
 
-    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, RaftFault> {
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, RaftError> {
         self.0.last(from, to)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), RaftFault> {
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), RaftError> {
         self.0.scan(from, to, visit)
     }
 
-    fn write(&mut self, changes: Vec<Change>, _: bool) -> Result<(), RaftFault> {
+    fn write(&mut self, changes: Vec<Change>, _: bool) -> Result<(), RaftError> {
         self.0.write(changes, false)
     }
 }
@@ -217,7 +217,7 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
     let initial_voters = match (dynamic, founders.contains(&node) && !is_new) {
         (false, _) => InitialVoters::Static(controllers.iter().map(fixed).collect()),
         (true, true) => InitialVoters::Dynamic(founders.iter().map(|id| voter(*id)).collect()),
-        (true, false) if env.has(Fault::JoinerFounds) => InitialVoters::Dynamic(vec![voter(node)]),
+        (true, false) if env.has(PlantedFault::JoinerFounds) => InitialVoters::Dynamic(vec![voter(node)]),
         (true, false) => InitialVoters::Join,
     };
     let mut options = Options::new(node, directory(if is_new { node + 100 } else { node }), initial_voters);
@@ -244,23 +244,25 @@ impl Controller {
         let dynamic = env.variant.is_dynamic();
         let mut raft_disk = disk.quorum.disk.open();
         let keys = &mut raft_disk.keys;
-        if env.has(Fault::ForgetHardState) {
+        if env.has(PlantedFault::ForgetHardState) {
             // Raft's hard state has the key `h`.
             keys.write(vec![Change::DeleteRange(b"h".to_vec(), b"i".to_vec())], true)
                 .expect("writes to memory cannot fail");
         }
-        if env.has(Fault::VoteAlone) && keys.get(b"c").expect("reads from memory cannot fail").is_some() {
+        if env.has(PlantedFault::VoteAlone)
+            && keys.get(b"c").expect("reads from memory cannot fail").is_some()
+        {
             // Raft's members have the key `c`. Voters are field 1 of the value.
             let directory = if dynamic { directory(env.node) } else { Uuid::nil() };
             let alone = [vec![8], varint(raft_id(env.node, directory))].concat();
             keys.write(vec![Change::Put(b"c".to_vec(), alone)], true).expect("writes to memory cannot fail");
         }
-        if env.has(Fault::RaftForgetsToSync) {
+        if env.has(PlantedFault::RaftForgetsToSync) {
             raft_disk.keys = Box::new(Unsynced(raft_disk.keys));
         }
         let options = options(env, controllers, &disk.quorum);
         let directory = options.directory_id;
-        if env.has(Fault::WipedVoterVotes) && disk.quorum.is_replacement {
+        if env.has(PlantedFault::WipedVoterVotes) && disk.quorum.is_replacement {
             // The first start creates raft's state. A member that rejoins has the key `r`.
             drop(open(env, options.clone(), disk.quorum.disk.open()));
             let forget = vec![Change::DeleteRange(b"r".to_vec(), b"s".to_vec())];
@@ -318,7 +320,7 @@ impl Controller {
                 let token = Token(env.id());
                 self.asked.insert(token, (from, id));
                 env.with_ctx(|ctx| self.core.command(token, *command, ctx));
-                if env.has(Fault::ApplyUncommitted) {
+                if env.has(PlantedFault::ApplyUncommitted) {
                     self.publish_early(env, disk);
                 }
             }

@@ -10,7 +10,7 @@ use ottla_replica_core::{
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
 use crate::{
-    Fault,
+    PlantedFault,
     broker::ShardId,
     env::{Addr, Env, Note},
     log::{Batch, Log},
@@ -114,7 +114,7 @@ impl Replica {
         if let Some(epoch) = self.leads()
             && before != Some(epoch)
         {
-            if env.has(Fault::ForgetProducers) {
+            if env.has(PlantedFault::ForgetProducers) {
                 let event = Event::Truncated { end: log.end(), producers: Box::default() };
                 self.partition.on(env.now, event, &mut effects);
             }
@@ -198,8 +198,8 @@ impl Replica {
         ticket: Ticket,
         done: &mut Vec<Done>,
     ) {
-        let skips = env.has(Fault::NoSyncWhenAlone)
-            || (env.has(Fault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
+        let skips = env.has(PlantedFault::NoSyncWhenAlone)
+            || (env.has(PlantedFault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
         let needs_sync = env.variant.always_syncs || (self.partition.is_alone() && !skips);
         if needs_sync && log.recovery_point() < end {
             let due = env.now.plus(env.rng.between(1, SYNC_MS));
@@ -232,7 +232,7 @@ impl Replica {
         if env.hangs || env.is_full {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let skips = env.has(Fault::SkipSequenceCheck) && origin.is_client();
+        let skips = env.has(PlantedFault::SkipSequenceCheck) && origin.is_client();
         let origin = if skips { Origin::Coordinator } else { origin };
         let admitted = self.partition.admit(&batch.facts, origin, true).map_err(|refusal| refusal.code())?;
         match admitted {
@@ -259,7 +259,7 @@ impl Replica {
     /// Acknowledges an append with acks=all when everything before `end` is durable.
     fn wait(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, ticket: Ticket, done: &mut Vec<Done>) {
         let replicated = self.partition.high_watermark() >= end;
-        if env.has(Fault::AckBeforeReplication) {
+        if env.has(PlantedFault::AckBeforeReplication) {
             done.push((self.tp, ticket, ErrorCode::NONE));
         } else if !replicated {
             self.waiting.add(end, ticket);
@@ -335,16 +335,16 @@ impl Replica {
         let mut proposal = None;
         let bound = match reader {
             Reader::Consumer => self.partition.high_watermark(),
-            Reader::Committed if env.has(Fault::ReadUnstable) => self.partition.high_watermark(),
+            Reader::Committed if env.has(PlantedFault::ReadUnstable) => self.partition.high_watermark(),
             Reader::Committed => self.partition.last_stable_offset(),
             Reader::Follower { broker, broker_epoch } => {
-                let broker_epoch = if env.has(Fault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
+                let broker_epoch = if env.has(PlantedFault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
                 let names_epoch = asked.position.current_leader_epoch >= 0;
                 if let Err(error) = self.partition.check_follower(broker, broker_epoch, names_epoch) {
                     found.error = error;
                     return (found, None);
                 }
-                let early = env.has(Fault::HighWatermarkEarly);
+                let early = env.has(PlantedFault::HighWatermarkEarly);
                 let offset = if early { self.partition.log_end() } else { asked.position.from };
                 let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
                 proposal = self.on(env, log, Event::FollowerFetched(fetch), done);
@@ -356,7 +356,7 @@ impl Replica {
             Ok(batches) => found.batches = batches,
             Err(error) => found.error = error,
         }
-        if reader == Reader::Committed && !env.has(Fault::HideAborted) {
+        if reader == Reader::Committed && !env.has(PlantedFault::HideAborted) {
             found.aborted = self.partition.producers().aborted(asked.position.from, bound).collect();
         }
         (found, proposal)
@@ -366,7 +366,7 @@ impl Replica {
         if env.hangs {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        if env.has(Fault::IgnoreLeaderEpochs) {
+        if env.has(PlantedFault::IgnoreLeaderEpochs) {
             (position.current_leader_epoch, position.last_fetched_epoch) = (-1, -1);
         }
         let epochs = self.partition.epochs();

@@ -1,7 +1,7 @@
 //! Optional behaviour of a run. A separate random generator chooses the options from the seed. So a new
 //! option does not change the runs that do not use it.
 
-use crate::{Fault, rng::Rng};
+use crate::{PlantedFault, rng::Rng};
 
 /// Runs from this seed up to [`FIRST_TIERED_SEED`] have a share group.
 pub const FIRST_SHARE_SEED: u64 = 1_000_000;
@@ -74,63 +74,73 @@ pub(crate) struct Variant {
 impl Variant {
     /// Returns the options of the run with this seed. With a planted fault, the run has only the options that
     /// the fault needs. Other options would make the fault rarer.
-    pub(crate) fn of(seed: u64, fault: Option<Fault>) -> Self {
+    pub(crate) fn of(seed: u64, fault: Option<PlantedFault>) -> Self {
         match fault {
             None if seed >= FIRST_BALANCE_SEED => Self::draw_with_balancer(seed),
             None if seed >= FIRST_TIERED_SEED => Self::draw_with_tiers(seed),
             None if seed >= FIRST_SHARE_SEED => Self::draw_with_share_group(seed),
             None => Self::draw(seed),
-            Some(Fault::ClaimLogByName | Fault::ServeDeletedTopics) => {
+            Some(PlantedFault::ClaimLogByName | PlantedFault::ServeDeletedTopics) => {
                 Self { deletes: true, ..Self::default() }
             }
-            Some(Fault::JoinerFounds | Fault::VoteAlone) => Self { joiners: 2, ..Self::default() },
-            Some(Fault::DeleteUncommitted | Fault::AnswerDeletionEarly) => {
+            Some(PlantedFault::JoinerFounds | PlantedFault::VoteAlone) => {
+                Self { joiners: 2, ..Self::default() }
+            }
+            Some(PlantedFault::DeleteUncommitted | PlantedFault::AnswerDeletionEarly) => {
                 Self { deletes_records: true, ..Self::default() }
             }
-            Some(fault) if (Fault::MarkerLost..=Fault::HideAborted).contains(&fault) => {
+            Some(fault) if (PlantedFault::MarkerLost..=PlantedFault::HideAborted).contains(&fault) => {
                 Self { transactions: Some(2), ..Self::default() }
             }
-            Some(Fault::NoSyncWhileProposing) => Self { single: true, ..Self::default() },
-            Some(Fault::TrustPageCache) => Self { single: true, fails_syncs: true, ..Self::default() },
-            Some(Fault::FollowerSkipsSync) => Self { always_syncs: true, blackouts: true, ..Self::default() },
+            Some(PlantedFault::NoSyncWhileProposing) => Self { single: true, ..Self::default() },
+            Some(PlantedFault::TrustPageCache) => Self { single: true, fails_syncs: true, ..Self::default() },
+            Some(PlantedFault::FollowerSkipsSync) => {
+                Self { always_syncs: true, blackouts: true, ..Self::default() }
+            }
             Some(
-                Fault::ElectLastLeader
-                | Fault::ForgetHardState
-                | Fault::RaftForgetsToSync
-                | Fault::ClaimCleanShutdown
-                | Fault::IgnoreBrokerEpochs,
+                PlantedFault::ElectLastLeader
+                | PlantedFault::ForgetHardState
+                | PlantedFault::RaftForgetsToSync
+                | PlantedFault::ClaimCleanShutdown
+                | PlantedFault::IgnoreBrokerEpochs,
             ) => Self { blackouts: true, ..Self::default() },
-            Some(Fault::FencedIntoIsr | Fault::LoadUnsettled | Fault::TellPastTimeouts) => {
-                Self { stormy: true, reports_gone_brokers: true, ..Self::default() }
-            }
-            Some(Fault::ForgetProposal) => Self { stormy: true, hides_decisions: true, ..Self::default() },
-            Some(Fault::HideLoss) => Self { loses_files: true, ..Self::default() },
-            Some(Fault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
-            Some(Fault::ServeDamage | Fault::StartOverInSync) => Self { rots: true, ..Self::default() },
-            Some(Fault::AssignBeforeDurable) => Self { modern_groups: true, stormy: true, ..Self::default() },
             Some(
-                Fault::ConfirmRevocation
-                | Fault::AcceptZombieCommit
-                | Fault::LoseWork
-                | Fault::LoseMetadataChange,
-            ) => Self { modern_groups: true, ..Self::default() },
-            Some(Fault::ConfirmBeforeStored | Fault::SkipHoles | Fault::IgnoreFailedWrite) => {
-                Self { share_groups: true, stormy: true, always_syncs: true, ..Self::default() }
+                PlantedFault::FencedIntoIsr | PlantedFault::LoadUnsettled | PlantedFault::TellPastTimeouts,
+            ) => Self { stormy: true, reports_gone_brokers: true, ..Self::default() },
+            Some(PlantedFault::ForgetProposal) => {
+                Self { stormy: true, hides_decisions: true, ..Self::default() }
             }
-            Some(Fault::DropKeys) => Self { share_groups: true, orders_keys: true, ..Self::default() },
-            Some(Fault::FinishBeforeDeadLetter | Fault::EndLocksEarly) => {
+            Some(PlantedFault::HideLoss) => Self { loses_files: true, ..Self::default() },
+            Some(PlantedFault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
+            Some(PlantedFault::ServeDamage | PlantedFault::StartOverInSync) => {
+                Self { rots: true, ..Self::default() }
+            }
+            Some(PlantedFault::AssignBeforeDurable) => {
+                Self { modern_groups: true, stormy: true, ..Self::default() }
+            }
+            Some(
+                PlantedFault::ConfirmRevocation
+                | PlantedFault::AcceptZombieCommit
+                | PlantedFault::LoseWork
+                | PlantedFault::LoseMetadataChange,
+            ) => Self { modern_groups: true, ..Self::default() },
+            Some(
+                PlantedFault::ConfirmBeforeStored | PlantedFault::SkipHoles | PlantedFault::IgnoreFailedWrite,
+            ) => Self { share_groups: true, stormy: true, always_syncs: true, ..Self::default() },
+            Some(PlantedFault::DropKeys) => Self { share_groups: true, orders_keys: true, ..Self::default() },
+            Some(PlantedFault::FinishBeforeDeadLetter | PlantedFault::EndLocksEarly) => {
                 Self { share_groups: true, ..Self::default() }
             }
-            Some(Fault::IgnoreLineage) => {
+            Some(PlantedFault::IgnoreLineage) => {
                 Self { tiers: true, unclean: &["orders", "events"], stormy: true, ..Self::default() }
             }
             Some(
-                Fault::TrustStartedCopy
-                | Fault::SweepUncovered
-                | Fault::ForgetRemoteStart
-                | Fault::NeverSweep,
+                PlantedFault::TrustStartedCopy
+                | PlantedFault::SweepUncovered
+                | PlantedFault::ForgetRemoteStart
+                | PlantedFault::NeverSweep,
             ) => Self { tiers: true, ..Self::default() },
-            Some(Fault::KeepThrottles | Fault::MissCordon | Fault::MoveToOneReplica) => {
+            Some(PlantedFault::KeepThrottles | PlantedFault::MissCordon | PlantedFault::MoveToOneReplica) => {
                 Self { balances: true, ..Self::default() }
             }
             Some(_) => Self::default(),

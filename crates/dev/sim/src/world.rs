@@ -11,7 +11,7 @@ use std::{
 use ottla_types::NodeId;
 
 use crate::{
-    Fault,
+    PlantedFault,
     broker::Broker,
     client::{Client, Known},
     env::{Addr, Env},
@@ -34,11 +34,11 @@ struct ClientEntry {
 }
 
 enum Event {
-    /// `life` is the number of the process that the message was sent to.
+    /// `incarnation` is the number of the process that the message was sent to.
     Deliver {
         from: Addr,
         to: Addr,
-        life: u64,
+        incarnation: u64,
         sent: u64,
         message: Box<Message>,
     },
@@ -103,11 +103,11 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     pub(crate) steps: u64,
     pub(crate) variant: Variant,
-    fault: Option<Fault>,
+    fault: Option<PlantedFault>,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, fault: Option<Fault>, trace: usize) -> Self {
+    pub(crate) fn new(seed: u64, fault: Option<PlantedFault>, trace: usize) -> Self {
         let mut rng = Rng::new(seed);
         let network = Network::default();
         let nemesis = Nemesis::draw(&mut rng);
@@ -193,7 +193,9 @@ impl World {
         match event {
             Event::Deliver { sent, message, .. } if delivery::is_too_late(&message, sent, at) => Ok(()),
             Event::Deliver { from, message, .. } if self.is_overtaken(from, &message) => Ok(()),
-            Event::Deliver { from, to, life, sent, message } => self.deliver((from, to), life, sent, message),
+            Event::Deliver { from, to, incarnation, sent, message } => {
+                self.deliver((from, to), incarnation, sent, message)
+            }
             Event::Wake(addr) => self.wake(at, addr),
             Event::Nemesis => {
                 crate::nemesis::cause_fault(self);
@@ -209,8 +211,8 @@ impl World {
         (until > self.now).then(|| until - self.now)
     }
 
-    fn life(&self, addr: Addr) -> u64 {
-        self.nodes.get(&addr).map_or(0, |node| node.life)
+    fn incarnation(&self, addr: Addr) -> u64 {
+        self.nodes.get(&addr).map_or(0, |node| node.incarnation)
     }
 
     fn wake(&mut self, at: u64, addr: Addr) -> Result<(), Violation> {
@@ -243,7 +245,7 @@ impl World {
             return Ok(());
         }
         node.up = true;
-        node.life += 1;
+        node.incarnation += 1;
         (node.paused_until, node.hung_until) = (0, 0);
         self.trace_line(id, "starts");
         self.act(id, |actor, env| {

@@ -6,13 +6,13 @@ mod size;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ottla_sim::{Fault, Options, run};
+use ottla_sim::{Options, PlantedFault, run};
 
 /// Number of seeds to try if the stored one no longer shows a fault. The test fails if none of them does.
 const SEEDS: u64 = 2_000;
 
 /// Returns a seed that shows the fault, and the check that found it.
-fn find(fault: Fault) -> Option<(u64, &'static str)> {
+fn find(fault: PlantedFault) -> Option<(u64, &'static str)> {
     let options = Options { fault: Some(fault), ..Options::default() };
     let mut seeds = std::iter::once(fault.seed()).chain(0..SEEDS);
     seeds.find_map(|seed| run(seed, &options).err().map(|failure| (seed, failure.violation.check)))
@@ -25,7 +25,9 @@ fn finds_a_fault_when_it_is_planted() {
     let missed: Vec<&str> = std::thread::scope(|scope| {
         let look = || {
             let mut missed = Vec::new();
-            while let Some(fault) = Fault::ALL.get(next.fetch_add(size::sized(5, 1), Ordering::Relaxed)) {
+            while let Some(fault) =
+                PlantedFault::ALL.get(next.fetch_add(size::sized(5, 1), Ordering::Relaxed))
+            {
                 match find(*fault) {
                     Some((seed, check)) => {
                         let advice =

@@ -1,7 +1,7 @@
 //! Partitions of the coordinators: Kafka's `group-coordinator-metrics`, `transaction-coordinator-metrics` and
 //! `share-coordinator-metrics`.
 
-use ottla_coordinator_manager::{Coordinators, Kind, ShardState, transactions::Transactions};
+use ottla_coordinator_manager::{Coordinators, Hosted, ShardState, transactions::Transactions};
 use ottla_metrics::{Labels, RecentTimes, Text};
 use ottla_share_core::state::ShareStates;
 
@@ -35,7 +35,7 @@ pub(crate) fn write_share(text: &mut Text, states: &Coordinators<ShareStates>) {
     }
 }
 
-fn write_partitions<C: Kind>(text: &mut Text, coordinator: &str, shards: &Coordinators<C>) {
+fn write_partitions<C: Hosted>(text: &mut Text, coordinator: &str, shards: &Coordinators<C>) {
     let name = format!("kafka_server_{coordinator}_coordinator_metrics_num_partitions");
     let help = format!("Partitions of {} that this broker leads", C::TOPIC);
     let mut partitions = text.gauge(&name, &help);

@@ -5,26 +5,26 @@
 use std::sync::Arc;
 
 use ottla_metrics::{Labels, Text};
-use ottla_security_core::quotas::{Group, Kind, Quotas, Usage};
+use ottla_security_core::quotas::{Group, QuotaType, Quotas, Usage};
 use ottla_types::Millis;
 
 pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {
     if quotas.generation() == 0 {
         return;
     }
-    let mut used: Vec<(Kind, Labels, Arc<Usage>)> = Vec::new();
-    for kind in Kind::ALL {
+    let mut used: Vec<(QuotaType, Labels, Arc<Usage>)> = Vec::new();
+    for kind in QuotaType::ALL {
         let mut groups = quotas.used(kind, now);
         groups.sort_by(|(a, _), (b, _)| (&a.user, &a.client_id).cmp(&(&b.user, &b.client_id)));
         used.extend(groups.into_iter().map(|(group, usage)| (kind, labels(kind, &group), usage)));
     }
     let mut family = text.gauge("kafka_server_quota_byte_rate", "Bytes per second of clients with quotas");
-    for (_, labels, usage) in used.iter().filter(|(kind, ..)| *kind != Kind::Request) {
+    for (_, labels, usage) in used.iter().filter(|(kind, ..)| *kind != QuotaType::Request) {
         family.sample(labels, usage.rate(now));
     }
     let help = "Time that requests of clients with quotas take, in percent of one thread";
     let mut family = text.gauge("kafka_server_quota_request_time", help);
-    for (_, labels, usage) in used.iter().filter(|(kind, ..)| *kind == Kind::Request) {
+    for (_, labels, usage) in used.iter().filter(|(kind, ..)| *kind == QuotaType::Request) {
         family.sample(labels, usage.rate(now));
     }
     let help = "Average milliseconds that clients had to wait because of their quotas";
@@ -35,7 +35,7 @@ pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {
 }
 
 /// Returns the labels of a group. Like Kafka's MBeans, they have no empty names.
-fn labels(kind: Kind, group: &Group) -> Labels {
+fn labels(kind: QuotaType, group: &Group) -> Labels {
     let mut labels = Labels::new(&[("resource", &format_args!("{kind:?}"))]);
     for (name, value) in [("user", &group.user), ("clientId", &group.client_id)] {
         if !value.is_empty() {

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::{
     ErrorCodes,
     api::Api,
-    guard::{Field, Kind, MessageShape, Shape},
+    guard::{Field, FieldType, MessageShape, Shape},
     wire::{self, Sink, Wire},
 };
 
@@ -41,21 +41,22 @@ pub(crate) fn by_key(key: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key == key)
 }
 
-const fn always(kind: Kind) -> Field {
+const fn always(kind: FieldType) -> Field {
     Field::new(kind, 0, 0)
 }
 
-static ENDPOINT: Shape = Shape(&[always(Kind::String), always(Kind::String), always(Kind::Fixed(2))]);
+static ENDPOINT: Shape =
+    Shape(&[always(FieldType::String), always(FieldType::String), always(FieldType::Fixed(2))]);
 static RAFT_REQUEST: Shape = Shape(&[
-    always(Kind::String),
-    always(Kind::Fixed(4)),
-    always(Kind::Fixed(16)),
-    always(Kind::Fixed(4)),
-    always(Kind::Array(&Kind::Struct(&ENDPOINT))),
-    always(Kind::Array(&Kind::Bytes)),
-    always(Kind::Fixed(8)).tagged(0, 0),
+    always(FieldType::String),
+    always(FieldType::Fixed(4)),
+    always(FieldType::Fixed(16)),
+    always(FieldType::Fixed(4)),
+    always(FieldType::Array(&FieldType::Struct(&ENDPOINT))),
+    always(FieldType::Array(&FieldType::Bytes)),
+    always(FieldType::Fixed(8)).tagged(0, 0),
 ]);
-static RAFT_RESPONSE: Shape = Shape(&[always(Kind::Fixed(2))]);
+static RAFT_RESPONSE: Shape = Shape(&[always(FieldType::Fixed(2))]);
 
 static REQUEST: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &RAFT_REQUEST };
 static RESPONSE: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &RAFT_RESPONSE };

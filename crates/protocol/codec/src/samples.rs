@@ -5,7 +5,7 @@
 //! are malformed, but that Kafka can read.
 
 use crate::generated::shapes;
-use crate::guard::{Field, Kind, MessageShape, Shape};
+use crate::guard::{Field, FieldType, MessageShape, Shape};
 
 /// How many optional parts a body has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -196,21 +196,23 @@ impl Sample<'_> {
         self.value(field.kind, field.may_be_null(self.version), fill);
     }
 
-    fn value<L: Copy>(&mut self, kind: Kind<L>, nullable: bool, fill: Fill) {
+    fn value<L: Copy>(&mut self, kind: FieldType<L>, nullable: bool, fill: Fill) {
         let null = nullable && fill == Fill::Some && self.below(3) == 0;
         match kind {
-            Kind::Fixed(size) => self.fixed(size, fill),
-            Kind::String => self.content(null, false, fill),
-            Kind::Bytes => self.content(null, true, fill),
-            Kind::Struct(_) if null => self.out.push(if self.form == Form::Malformed { 0x80 } else { 0xff }),
-            Kind::Struct(shape) => {
+            FieldType::Fixed(size) => self.fixed(size, fill),
+            FieldType::String => self.content(null, false, fill),
+            FieldType::Bytes => self.content(null, true, fill),
+            FieldType::Struct(_) if null => {
+                self.out.push(if self.form == Form::Malformed { 0x80 } else { 0xff })
+            }
+            FieldType::Struct(shape) => {
                 if nullable {
                     self.out.push(if self.form == Form::Malformed { 0 } else { 1 });
                 }
                 self.structure(shape, fill);
             }
-            Kind::Array(_) if null => self.length(None, true),
-            Kind::Array(element) => {
+            FieldType::Array(_) if null => self.length(None, true),
+            FieldType::Array(element) => {
                 let count = fill.count(self.depth, (self.random)());
                 self.length(Some(count), true);
                 self.depth += 1;
@@ -263,7 +265,7 @@ impl Sample<'_> {
             let is_present = match fill {
                 Fill::All => true,
                 Fill::Some => self.below(2) == 0,
-                Fill::Wide { .. } => matches!(field.kind, Kind::Array(_)),
+                Fill::Wide { .. } => matches!(field.kind, FieldType::Array(_)),
             };
             if is_present {
                 present.push(field);
@@ -276,7 +278,7 @@ impl Sample<'_> {
             // or empty.
             let outer = std::mem::take(&mut self.out);
             self.field(field, if fill == Fill::Some { Fill::All } else { fill });
-            if matches!(field.kind, Kind::Struct(_)) && field.may_be_null(self.version) {
+            if matches!(field.kind, FieldType::Struct(_)) && field.may_be_null(self.version) {
                 // In a tagged field, the presence is a varint. There 0 is null.
                 self.out[0] = 1;
             }

@@ -24,8 +24,8 @@ use crate::{
     end::End,
     frame_reader::{Arrived, FrameReader, SLOW_AFTER},
     outbox::{Answer, Answers, Outbox, Queued, send_ready},
-    response_memory::Kind,
-    shared::{Shared, Turn, drain_begins},
+    response_memory::ResponseKind,
+    shared::{ServerState, Turn, drain_begins},
     transport::Transport,
 };
 
@@ -38,7 +38,11 @@ const HELD_MIN: usize = 1 << 10;
 pub(crate) const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Serves one connection until it ends.
-pub(crate) async fn serve(shared: &Shared, transport: Transport, mut session: Box<dyn AnySession>) -> End {
+pub(crate) async fn serve(
+    shared: &ServerState,
+    transport: Transport,
+    mut session: Box<dyn AnySession>,
+) -> End {
     let mut draining = shared.draining.clone();
     let login_ends = Instant::now() + shared.limits.login;
     loop {
@@ -71,7 +75,7 @@ pub(crate) async fn serve(shared: &Shared, transport: Transport, mut session: Bo
 /// Waits as long as the client must wait because of its quota, at most until the idle limit. Holds no buffer
 /// meanwhile.
 async fn pause(
-    shared: &Shared,
+    shared: &ServerState,
     transport: &Transport,
     session: &mut dyn AnySession,
     draining: &mut watch::Receiver<bool>,
@@ -95,7 +99,7 @@ async fn pause(
 
 /// A connection with requests in flight or partly read.
 struct ActiveConnection<'a> {
-    shared: &'a Shared,
+    shared: &'a ServerState,
     transport: &'a Transport,
     reader: FrameReader,
     arrived: VecDeque<Arrived>,
@@ -120,7 +124,7 @@ struct ActiveConnection<'a> {
 }
 
 impl<'a> ActiveConnection<'a> {
-    fn new(shared: &'a Shared, transport: &'a Transport, login_ends: Instant) -> Self {
+    fn new(shared: &'a ServerState, transport: &'a Transport, login_ends: Instant) -> Self {
         Self {
             shared,
             transport,
@@ -199,12 +203,13 @@ impl<'a> ActiveConnection<'a> {
             return false;
         }
         let ready = self.queued.as_ref().map_or(0, |queued| queued.bytes.load(Ordering::Relaxed));
-        let adds_to_shortage = self.holds(Kind::Encoded) && self.shared.responses.is_full(Kind::Encoded);
+        let adds_to_shortage =
+            self.holds(ResponseKind::Encoded) && self.shared.responses.is_full(ResponseKind::Encoded);
         self.answers.len() < self.shared.limits.in_flight_max.max(1) && ready < READY_MAX && !adds_to_shortage
     }
 
     /// True if finished responses wait for earlier ones, and count against this budget.
-    fn holds(&self, kind: Kind) -> bool {
+    fn holds(&self, kind: ResponseKind) -> bool {
         self.queued.as_ref().is_some_and(|queued| queued.counted[kind as usize].load(Ordering::Relaxed) > 0)
     }
 
@@ -382,10 +387,10 @@ impl<'a> ActiveConnection<'a> {
             return Err(End::Peer);
         }
         let now = Instant::now();
-        let is_overdue = |kind: Kind| {
+        let is_overdue = |kind: ResponseKind| {
             now >= self.awaited + kind.unsent_max() && self.holds(kind) && self.shared.responses.is_full(kind)
         };
-        if Kind::ALL.into_iter().any(is_overdue) {
+        if ResponseKind::ALL.into_iter().any(is_overdue) {
             return Err(self.shared.responses.close());
         }
         let is_paused = self.paused.is_some_and(|end| end > now);

@@ -18,7 +18,7 @@ use crate::{
     connection,
     end::End,
     pacing::{self, Remote},
-    shared::{Shared, drain_begins},
+    shared::{ServerState, drain_begins},
     transport::Transport,
 };
 
@@ -163,7 +163,7 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
 }
 
 /// Accepts the connections of a listener until it closes.
-pub(crate) async fn accept(bound: Bound, shared: Arc<Shared>, admission: Arc<Admission>) {
+pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Arc<Admission>) {
     let mut draining = shared.draining.clone();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
     loop {
@@ -214,7 +214,7 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<Shared>, admission: Arc<Adm
     }
 }
 
-fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<Shared>, admitted: Admitted) {
+fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerState>, admitted: Admitted) {
     if let Err(e) = stream.set_nodelay(true) {
         debug!("Connection from {peer} lost: {e}");
         return;
@@ -254,7 +254,7 @@ async fn handshake(
     tls: &Tls,
     stream: TcpStream,
     mut info: ConnectionInfo,
-    shared: &Shared,
+    shared: &ServerState,
 ) -> Result<(Transport, ConnectionInfo), End> {
     let config = tls.server().ok_or_else(|| End::Handshake("the listener has no certificate".into()))?;
     let mut draining = shared.draining.clone();

@@ -19,8 +19,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::{
     Frame,
     end::End,
-    response_memory::{Counted, Kind, ResponseMemory},
-    shared::Shared,
+    response_memory::{Counted, ResponseKind, ResponseMemory},
+    shared::ServerState,
     transport::{Transport, WriteLimits},
 };
 
@@ -69,7 +69,7 @@ impl Outbox {
         self.last || self.bytes >= GATHERED
     }
 
-    pub(crate) async fn send(self, shared: &Shared, transport: &Transport) -> Result<(), End> {
+    pub(crate) async fn send(self, shared: &ServerState, transport: &Transport) -> Result<(), End> {
         if !self.frame.is_empty() {
             let limits =
                 WriteLimits { idle: shared.limits.idle, scarce: UNREAD_SCARCE, memory: &shared.memory };
@@ -93,7 +93,7 @@ pub(crate) type Answers = FuturesOrdered<BoxFuture<'static, Answer>>;
 
 /// Sends a response, and all following ones that are ready.
 pub(crate) async fn send_ready(
-    shared: &Shared,
+    shared: &ServerState,
     transport: &Transport,
     answers: &mut Answers,
     first: Answer,
@@ -115,7 +115,7 @@ pub(crate) struct Queued {
     /// Their length in bytes.
     pub(crate) bytes: AtomicUsize,
     /// Number of those that count against each budget for responses.
-    pub(crate) counted: [AtomicUsize; Kind::ALL.len()],
+    pub(crate) counted: [AtomicUsize; ResponseKind::ALL.len()],
 }
 
 /// Counts a finished response until it is sent.

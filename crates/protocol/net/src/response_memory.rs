@@ -26,14 +26,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The kinds of responses. Each has its own budget.
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum ResponseKind {
     /// Responses to other requests than Fetch.
     Encoded,
     /// Responses to Fetch. Many consumers may share the same records, so these delay no request.
     Records,
 }
 
-impl Kind {
+impl ResponseKind {
     pub(crate) const ALL: [Self; 2] = [Self::Encoded, Self::Records];
 
     /// Returns the longest time that a response may stay unsent while its budget is used up. Then its
@@ -49,7 +49,7 @@ impl Kind {
 /// The bytes of unsent responses.
 pub(crate) struct ResponseMemory {
     /// Bytes of each kind.
-    used: [AtomicUsize; Kind::ALL.len()],
+    used: [AtomicUsize; ResponseKind::ALL.len()],
     /// Limit in bytes for each kind.
     limit: usize,
     freed: Notify,
@@ -66,7 +66,7 @@ impl ResponseMemory {
         let in_memory = frame.0.iter().filter(|part| matches!(part, Part::Bytes(_)));
         let bytes = Some(in_memory.map(Part::len).sum()).filter(|bytes| *bytes >= COUNTED_MIN)?;
         // Only the responses to Fetch have several parts.
-        let kind = if frame.0.len() > 1 { Kind::Records } else { Kind::Encoded };
+        let kind = if frame.0.len() > 1 { ResponseKind::Records } else { ResponseKind::Encoded };
         self.used[kind as usize].fetch_add(bytes, Ordering::SeqCst);
         self.counts.bytes.add(bytes as i64);
         Some(Counted { memory: self.clone(), bytes, kind })
@@ -76,11 +76,12 @@ impl ResponseMemory {
     /// few have large responses. Such is the JoinGroup of a large group's leader.
     pub(crate) fn is_excess(&self, frame: &Frame) -> bool {
         matches!(&frame.0[..], [only] if only.len() >= DROPPED_MIN)
-            && self.used[Kind::Encoded as usize].load(Ordering::SeqCst) >= self.limit.saturating_mul(2)
+            && self.used[ResponseKind::Encoded as usize].load(Ordering::SeqCst)
+                >= self.limit.saturating_mul(2)
     }
 
     /// True if a budget is used up.
-    pub(crate) fn is_full(&self, kind: Kind) -> bool {
+    pub(crate) fn is_full(&self, kind: ResponseKind) -> bool {
         self.used[kind as usize].load(Ordering::SeqCst) >= self.limit
     }
 
@@ -88,7 +89,7 @@ impl ResponseMemory {
     pub(crate) async fn room(&self) {
         loop {
             let freed = self.freed.notified();
-            if !self.is_full(Kind::Encoded) {
+            if !self.is_full(ResponseKind::Encoded) {
                 return;
             }
             freed.await;
@@ -96,7 +97,7 @@ impl ResponseMemory {
     }
 
     /// Returns when a response that is ready now has stayed unsent for too long.
-    pub(crate) async fn overdue(&self, kind: Kind) -> End {
+    pub(crate) async fn overdue(&self, kind: ResponseKind) -> End {
         sleep(kind.unsent_max()).await;
         while !self.is_full(kind) {
             sleep(CHECK_INTERVAL).await;
@@ -115,7 +116,7 @@ impl ResponseMemory {
 pub(crate) struct Counted {
     memory: Arc<ResponseMemory>,
     pub(crate) bytes: usize,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ResponseKind,
 }
 
 impl Drop for Counted {

@@ -15,7 +15,7 @@ use crate::{
     listener::accept,
     memory::Memory,
     response_memory::ResponseMemory,
-    shared::{OnClose, Shared, Turns},
+    shared::{OnClose, ServerState, Turns},
 };
 
 /// Serves the connections of several listeners with one service. All connections share the limits and the
@@ -33,7 +33,7 @@ pub struct Server {
 
 /// A listener that accepts connections.
 struct Open {
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     /// Set to true to close the listener and its connections.
     draining: watch::Sender<bool>,
     accepting: Task,
@@ -73,7 +73,7 @@ impl Server {
         let mut listeners = self.open.lock();
         let Some(listeners) = listeners.as_mut() else { return };
         let (draining, receiver) = watch::channel(false);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ServerState {
             open_session: self.open_session.clone(),
             on_close: self.on_close.clone(),
             limits: self.limits.clone(),
@@ -117,7 +117,7 @@ impl Open {
 }
 
 /// Waits until the last connection has released the shared state, but at most `bound`.
-async fn wait_for_connections(shared: Arc<Shared>, bound: Duration) {
+async fn wait_for_connections(shared: Arc<ServerState>, bound: Duration) {
     let until_last = async {
         while Arc::strong_count(&shared) > 1 {
             tokio::time::sleep(Duration::from_millis(2)).await;

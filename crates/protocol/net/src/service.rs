@@ -95,7 +95,7 @@ pub trait FrameService: Send + Sync + 'static {
     /// Called when a connection is ready for requests, with TLS after the handshake.
     fn open(&self, connection: ConnectionInfo) -> Self::Session;
 
-    /// True once the client has authenticated. Until then, [`Limits::login`] limits the life of the
+    /// True once the client has authenticated. Until then, [`Limits::login`] limits the lifetime of the
     /// connection.
     fn is_authenticated(&self, session: &Self::Session) -> bool {
         let _ = session;

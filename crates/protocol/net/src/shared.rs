@@ -27,7 +27,7 @@ const TURN: Duration = Duration::from_secs(1);
 /// Gets the id of each connection that has ended.
 pub(crate) type OnClose = Arc<dyn Fn(u64) + Send + Sync>;
 
-pub(crate) struct Shared {
+pub(crate) struct ServerState {
     pub(crate) open_session: OpenSession,
     pub(crate) on_close: OnClose,
     pub(crate) limits: Limits,
@@ -63,7 +63,7 @@ impl Turns {
     }
 }
 
-impl Shared {
+impl ServerState {
     /// Waits until a call may begin. The call keeps the result until it ends.
     pub(crate) async fn turn(&self, work: Work) -> Turn {
         match work {

@@ -228,7 +228,7 @@ impl Replica {
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
-    pub fn settle(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
+    pub fn durable_to_end(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
         let ticket = |owned: &mut Owned| {
             if owned.partition.role() != Role::Leader(epoch) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -246,7 +246,7 @@ impl Replica {
 
     /// Returns a ticket that is ready when the readable records before `end` are as safe as with acks=all.
     /// Consumers can read a record before that, if this broker must sync it.
-    pub fn secure(&self, end: Offset) -> Ticket {
+    pub fn durable_before(&self, end: Offset) -> Ticket {
         if self.place().reader.recovery_point() >= end {
             return Ticket::DONE;
         }

@@ -270,7 +270,7 @@ impl Dirs {
 
     /// Waits until each disk has answered a probe, or hangs. The caller can then use the dirs that do not
     /// hang. With one dir, there is no other one to protect.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn wait_for_probes(&self) {
         if self.opened.len() > 1 {
             let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
             for (dir, number) in probes {

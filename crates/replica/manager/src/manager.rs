@@ -180,7 +180,7 @@ impl ReplicaManager {
     pub fn apply_image(&self, image: &Arc<Image>, config: &Arc<BrokerConfig>) {
         if self.parts.dirs.opened().len() > 1 && self.is_changed_by(image, config) {
             // This thread must not be caught by a disk that has just begun to hang.
-            self.parts.dirs.settle();
+            self.parts.dirs.wait_for_probes();
         }
         self.hosting.lock().apply(image, config);
     }
@@ -415,7 +415,7 @@ impl ReplicaManager {
     /// Waits until each disk has answered a probe, or hangs. Moves after this call do not wait for a hung
     /// disk.
     pub fn probe_dirs(&self) {
-        self.parts.dirs.settle();
+        self.parts.dirs.wait_for_probes();
     }
 
     /// Waits until the controller knows the log dirs of all replicas (KIP-858).

@@ -38,7 +38,7 @@ struct Queue {
 }
 
 #[derive(Default)]
-struct Shared {
+struct SyncState {
     queue: Mutex<Queue>,
     arrived: Condvar,
     /// Number of syncs since the start.
@@ -47,7 +47,7 @@ struct Shared {
 
 /// The queue of the threads. The network limits the requests in flight, and thereby the jobs.
 pub(crate) struct Syncer {
-    shared: Arc<Shared>,
+    shared: Arc<SyncState>,
     threads: Mutex<Vec<Thread>>,
 }
 
@@ -57,7 +57,7 @@ impl Syncer {
         name: &str,
         failed: impl Fn(&Fault) + Clone + Send + 'static,
     ) -> std::io::Result<Self> {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SyncState::default());
         let start = |_| {
             let run = Arc::clone(&shared);
             let failed = failed.clone();
@@ -106,7 +106,7 @@ impl Drop for Syncer {
     }
 }
 
-impl Shared {
+impl SyncState {
     fn work(&self, failed: &dyn Fn(&Fault)) {
         let mut next = self.next(None);
         while let Some((log, jobs)) = next {

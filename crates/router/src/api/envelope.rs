@@ -198,7 +198,7 @@ mod tests {
     };
     use ottla_controller_core::{Answer, Command};
     use ottla_raft::SubmitError;
-    use ottla_security_core::quotas::{Kind, Quotas};
+    use ottla_security_core::quotas::{QuotaType, Quotas};
     use ottla_types::{Clock, Millis};
 
     use super::*;
@@ -332,7 +332,7 @@ mod tests {
     async fn time_of_forwarded_requests_counts_for_the_client() {
         let senders = Arc::new(Senders::default());
         let inner = Table::of(vec![Line::<Arc<Senders>>::new(Clone::clone)], &senders);
-        let quotas = testing::quota_of_all_users(Kind::Request, 1.0);
+        let quotas = testing::quota_of_all_users(QuotaType::Request, 1.0);
         let meter = Meter::new(Arc::new(quotas), Arc::<Advancing>::default());
         let node = Envelope::new(Arc::new(inner), meter);
         let mut throttled = Vec::new();

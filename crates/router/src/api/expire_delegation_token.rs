@@ -1,6 +1,6 @@
 //! ExpireDelegationToken (40), versions 1–2 (KIP-48).
 //!
-//! Shortens the life of a delegation token, or removes it. Version 2 is flexible.
+//! Shortens the lifetime of a delegation token, or removes it. Version 2 is flexible.
 
 use std::ops::RangeInclusive;
 

@@ -86,10 +86,10 @@ pub(crate) struct FetchOptions {
 
 /// Serves Fetch.
 pub(crate) struct Fetch {
-    shared: Arc<Shared>,
+    shared: Arc<FetchContext>,
 }
 
-struct Shared {
+struct FetchContext {
     replicas: Arc<ReplicaManager>,
     sessions: Mutex<FetchSessions>,
     max_bytes: usize,
@@ -136,7 +136,7 @@ impl Fetch {
         let sessions =
             FetchSessions::new(session_slots, seed, replicas.full_check_interval_ms(), Arc::clone(sessions));
         let sessions = Mutex::new(sessions);
-        Self { shared: Arc::new(Shared { replicas, sessions, max_bytes, by_rack }) }
+        Self { shared: Arc::new(FetchContext { replicas, sessions, max_bytes, by_rack }) }
     }
 }
 
@@ -252,7 +252,7 @@ impl Fetch {
     }
 }
 
-impl Shared {
+impl FetchContext {
     /// Locks the sessions. A request of a large session holds the lock for long.
     fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
         lock(&self.sessions)

@@ -1,6 +1,6 @@
 //! RenewDelegationToken (39), versions 1–2 (KIP-48).
 //!
-//! Extends the life of a delegation token. Version 2 is flexible.
+//! Extends the lifetime of a delegation token. Version 2 is flexible.
 
 use std::ops::RangeInclusive;
 

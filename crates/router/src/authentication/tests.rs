@@ -52,7 +52,7 @@ fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcom
         peer: ([127, 0, 0, 1], 1234).into(),
         principal: None,
         client: Arc::default(),
-        visit: None,
+        remote_client: None,
         sasl: Some(sasl),
         quotas: None,
     };

@@ -9,7 +9,9 @@ use ottla_codec::messages::{
     alter_configs_request::AlterConfigsResource as Replacement,
     incremental_alter_configs_request::{AlterConfigsResource as Changes, AlterableConfig},
 };
-use ottla_config::{BrokerResource, Kind, Layers, Overrides, Scope, Settings, table, validate_broker_change};
+use ottla_config::{
+    BrokerResource, ConfigType, Layers, Overrides, Scope, Settings, table, validate_broker_change,
+};
 use ottla_controller_core::{apply_config_operation, named_twice};
 use ottla_metadata::{ConfigResource, ImageCell, ResourceType};
 use ottla_types::{ApiError, ErrorCode, NodeId};
@@ -162,7 +164,7 @@ fn check_operation(config: &AlterableConfig) -> Result<(), ApiError> {
     };
     let name = config.name.as_str();
     let problem = match table::find(Scope::Broker, name) {
-        Some(key) if key.kind == Kind::List => return Ok(()),
+        Some(key) if key.kind == ConfigType::List => return Ok(()),
         Some(_) => format!("Config value {what} is not allowed for config key: {name}"),
         None => format!("Unknown config name: {name}"),
     };

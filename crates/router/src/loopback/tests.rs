@@ -22,9 +22,9 @@ fn connection(listener: &str, host: &str) -> ConnectionInfo {
 #[tokio::test(start_paused = true)]
 async fn warns_once_when_client_only_asks_for_metadata() {
     let listeners = listeners("PLAINTEXT://localhost:9092");
-    let visit = || listeners.observe(&connection("PLAINTEXT", ELSEWHERE));
-    let mut first = visit().expect("unknown");
-    let mut second = visit().expect("unknown");
+    let remote_client = || listeners.observe(&connection("PLAINTEXT", ELSEWHERE));
+    let mut first = remote_client().expect("unknown");
+    let mut second = remote_client().expect("unknown");
     assert!(first.request(api::API_VERSIONS).is_none());
     let warning = first.request(api::METADATA).expect("the first one");
     assert!(first.request(api::METADATA).is_none());
@@ -37,32 +37,35 @@ async fn warns_once_when_client_only_asks_for_metadata() {
          (KAFKA_ADVERTISED_LISTENERS) to a host name that the client can resolve, for example PLAINTEXT://HOST:9092"
     );
     assert_eq!(also.await, None);
-    assert!(visit().is_none());
+    assert!(remote_client().is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn names_other_listener_when_there_is_one() {
     let listeners = listeners("HOST://127.0.0.1:9092,DOCKER://broker:29092");
     assert!(listeners.observe(&connection("DOCKER", ELSEWHERE)).is_none());
-    let mut visit = listeners.observe(&connection("HOST", ELSEWHERE)).expect("unknown");
-    let text = visit.request(api::METADATA).expect("the first one").await.expect("the client has not come");
+    let mut remote_client = listeners.observe(&connection("HOST", ELSEWHERE)).expect("unknown");
+    let text =
+        remote_client.request(api::METADATA).expect("the first one").await.expect("the client has not come");
     assert!(text.ends_with("lead to this broker: connect to broker:29092 (listener DOCKER) there"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn is_silent_when_client_comes_or_leaves() {
     let listeners = listeners("PLAINTEXT://localhost:9092");
-    let visit = |host| listeners.observe(&connection("PLAINTEXT", host));
-    let mut gone = visit(ELSEWHERE).expect("unknown");
+    let remote_client = |host| listeners.observe(&connection("PLAINTEXT", host));
+    let mut gone = remote_client(ELSEWHERE).expect("unknown");
     let warning = gone.request(api::METADATA).expect("the first one");
     drop(gone);
     assert_eq!(warning.await, None);
-    let mut asking = visit(ELSEWHERE).expect("unknown");
-    let mut coming = visit(ELSEWHERE).expect("unknown");
+    let mut asking = remote_client(ELSEWHERE).expect("unknown");
+    let mut coming = remote_client(ELSEWHERE).expect("unknown");
     let warning = asking.request(api::METADATA).expect("the first one");
     assert!(coming.request(api::PRODUCE).is_none());
     assert_eq!(warning.await, None);
     assert!(
-        visit(ELSEWHERE).is_none() && visit("127.0.0.1").is_none() && visit("::ffff:127.0.0.1").is_none()
+        remote_client(ELSEWHERE).is_none()
+            && remote_client("127.0.0.1").is_none()
+            && remote_client("::ffff:127.0.0.1").is_none()
     );
 }

@@ -32,7 +32,7 @@ pub use usage::Usage;
 
 /// A quota that brokers enforce on single requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum QuotaType {
     /// Bytes per second of Produce requests.
     Produce,
     /// Bytes per second of responses to consumers' Fetch requests.
@@ -41,7 +41,7 @@ pub enum Kind {
     Request,
 }
 
-impl Kind {
+impl QuotaType {
     /// All kinds.
     pub const ALL: [Self; 3] = [Self::Produce, Self::Fetch, Self::Request];
 
@@ -102,8 +102,8 @@ struct Books {
     changes: u64,
     /// True if there is any quota of users or clients.
     is_used: bool,
-    /// One book for each of [`Kind::ALL`].
-    books: [Book; Kind::ALL.len()],
+    /// One book for each of [`QuotaType::ALL`].
+    books: [Book; QuotaType::ALL.len()],
 }
 
 /// The quotas of one kind.
@@ -118,13 +118,13 @@ struct Book {
 pub struct ClientQuotas {
     /// Value of [`Quotas::generation`] for which this is true.
     pub generation: u64,
-    usages: [Option<Arc<Usage>>; Kind::ALL.len()],
+    usages: [Option<Arc<Usage>>; QuotaType::ALL.len()],
 }
 
 impl ClientQuotas {
     /// Returns the client's use of one quota.
     #[must_use]
-    pub fn of(&self, kind: Kind) -> Option<&Usage> {
+    pub fn of(&self, kind: QuotaType) -> Option<&Usage> {
         self.usages[kind as usize].as_deref()
     }
 }
@@ -152,7 +152,7 @@ impl Quotas {
     /// Replaces the quotas. The records are those of the metadata image.
     pub fn update<'a>(&self, records: impl Iterator<Item = &'a ClientQuotaRecord> + Clone) {
         let mut books = self.lock();
-        for (kind, book) in Kind::ALL.into_iter().zip(&mut books.books) {
+        for (kind, book) in QuotaType::ALL.into_iter().zip(&mut books.books) {
             book.limits = Limits::of(kind.key(), records.clone());
             for (group, usage) in book.groups.iter() {
                 usage.set_limit(book.limits.of_group(group));
@@ -192,7 +192,7 @@ impl Quotas {
 
     /// Returns the groups of clients that share a quota of this kind, with what they have used.
     #[must_use]
-    pub fn used(&self, kind: Kind, now: Millis) -> Vec<(Group, Arc<Usage>)> {
+    pub fn used(&self, kind: QuotaType, now: Millis) -> Vec<(Group, Arc<Usage>)> {
         let mut books = self.lock();
         let groups = &mut books.books[kind as usize].groups;
         let has_forgotten = groups.forget_idle(now);
@@ -223,7 +223,7 @@ mod tests {
     fn needs_no_look_up_without_quotas() {
         let quotas = Quotas::default();
         assert_eq!(quotas.generation(), 0);
-        let own = [quota(Some("ann"), None, Kind::Produce.key(), 100.0)];
+        let own = [quota(Some("ann"), None, QuotaType::Produce.key(), 100.0)];
         quotas.update(own.iter());
         let first = quotas.generation();
         assert!(first > 0);
@@ -234,28 +234,29 @@ mod tests {
         let mutations = [quota(Some("ann"), None, mutations::KEY, 1.0)];
         quotas.update(mutations.iter());
         assert!(quotas.generation() > 0);
-        assert!(quotas.client("ann", "c", NOW).of(Kind::Produce).is_none());
+        assert!(quotas.client("ann", "c", NOW).of(QuotaType::Produce).is_none());
     }
 
     #[test]
     fn connections_of_a_user_share_its_quota() {
         let quotas = Quotas::default();
-        quotas.update([quota(Some("ann"), None, Kind::Produce.key(), 100.0)].iter());
+        quotas.update([quota(Some("ann"), None, QuotaType::Produce.key(), 100.0)].iter());
         let [one, two] = ["one", "two"].map(|client| quotas.client("ann", client, NOW));
-        let charge = |client: &ClientQuotas| client.of(Kind::Produce).expect("has quotas").charge(NOW, 900.0);
+        let charge =
+            |client: &ClientQuotas| client.of(QuotaType::Produce).expect("has quotas").charge(NOW, 900.0);
         assert_eq!((charge(&one), charge(&two)), (0, 8000), "1800 bytes in 10 seconds");
-        assert!(quotas.client("bob", "one", NOW).of(Kind::Produce).is_none());
-        assert_eq!(quotas.used(Kind::Produce, NOW).len(), 1, "bob has no quota");
-        assert!(one.of(Kind::Fetch).is_none(), "there is no quota of this kind");
+        assert!(quotas.client("bob", "one", NOW).of(QuotaType::Produce).is_none());
+        assert_eq!(quotas.used(QuotaType::Produce, NOW).len(), 1, "bob has no quota");
+        assert!(one.of(QuotaType::Fetch).is_none(), "there is no quota of this kind");
     }
 
     #[test]
     fn changed_limits_apply_to_what_was_used() {
         let quotas = Quotas::default();
-        let limit = |limit| [quota(None, Some("app"), Kind::Fetch.key(), limit)];
+        let limit = |limit| [quota(None, Some("app"), QuotaType::Fetch.key(), limit)];
         quotas.update(limit(1000.0).iter());
         let client = quotas.client("ann", "app", NOW);
-        let usage = client.of(Kind::Fetch).expect("has quotas");
+        let usage = client.of(QuotaType::Fetch).expect("has quotas");
         assert_eq!(usage.charge(NOW, 5000.0), 0);
         quotas.update(limit(100.0).iter());
         assert_eq!(usage.throttle_ms(NOW), 40_000);
@@ -267,27 +268,27 @@ mod tests {
     #[test]
     fn forgets_clients_when_there_are_too_many() {
         let quotas = Quotas::default();
-        quotas.update([quota(None, Some("*"), Kind::Produce.key(), 1.0)].iter());
+        quotas.update([quota(None, Some("*"), QuotaType::Produce.key(), 1.0)].iter());
         let known = quotas.client("ann", "known", NOW);
         for number in 0..3 * groups::MAX_GROUPS {
             let _ = quotas.client("ann", &format!("client-{number}"), Millis(NOW.0 + number as i64));
         }
-        assert!(quotas.used(Kind::Produce, NOW).len() <= groups::MAX_GROUPS);
+        assert!(quotas.used(QuotaType::Produce, NOW).len() <= groups::MAX_GROUPS);
         assert_ne!(known.generation, quotas.generation(), "the connection must look for its quotas again");
     }
 
     #[test]
     fn remembers_a_client_that_must_wait() {
         let quotas = Quotas::default();
-        quotas.update([quota(None, Some("*"), Kind::Produce.key(), 1.0)].iter());
+        quotas.update([quota(None, Some("*"), QuotaType::Produce.key(), 1.0)].iter());
         let client = || quotas.client("ann", "waits", NOW);
         let usage = client();
-        let usage = usage.of(Kind::Produce).expect("has quotas");
+        let usage = usage.of(QuotaType::Produce).expect("has quotas");
         let ms = usage.charge(NOW, 100_000.0);
         usage.throttled(NOW, ms);
         for number in 0..3 * groups::MAX_GROUPS {
             let _ = quotas.client("ann", &format!("client-{number}"), Millis(NOW.0 + number as i64));
         }
-        assert!(client().of(Kind::Produce).expect("has quotas").throttle_ms(NOW) > 0);
+        assert!(client().of(QuotaType::Produce).expect("has quotas").throttle_ms(NOW) > 0);
     }
 }

@@ -70,7 +70,7 @@ pub fn has_room<'a>(owner: &Principal, tokens: impl Iterator<Item = &'a Delegati
     tokens.filter(|token| *token.owner == *owner.as_str()).map(size).sum::<usize>() < MAX_OWNED_BYTES
 }
 
-/// True if the client may renew the token and end its life. `client` has the form `User:alice`.
+/// True if the client may renew the token and end its lifetime. `client` has the form `User:alice`.
 pub fn belongs_to(token: &DelegationTokenRecord, client: &str) -> bool {
     *token.owner == *client || token.renewers.iter().any(|renewer| **renewer == *client)
 }

@@ -97,8 +97,8 @@ impl Tokens {
         };
         match fetch(provider).await {
             Ok(token) => {
-                let life = token_expiry(&token).map_or(0, |expires| expires.since(wall).max(0));
-                *last = Last::Token(token.clone(), wall.plus(provider.refresh.after_ms(life, random)));
+                let lifetime = token_expiry(&token).map_or(0, |expires| expires.since(wall).max(0));
+                *last = Last::Token(token.clone(), wall.plus(provider.refresh.after_ms(lifetime, random)));
                 Ok(token)
             }
             Err(why) => {

@@ -8,7 +8,7 @@ use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_config::BrokerConfig;
 use ottla_controller_core::bootstrap_features;
 use ottla_metadata::records;
-use ottla_raft::{Fault, InitialVoters, Membership, SnapshotId, Voter, VoterEndpoint, checkpoint};
+use ottla_raft::{InitialVoters, Membership, RaftError, SnapshotId, Voter, VoterEndpoint, checkpoint};
 use uuid::Uuid;
 
 /// Returns the first members of the quorum. `dir` is the directory of the metadata log.
@@ -88,7 +88,7 @@ pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
     let mut others = Vec::new();
     let batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
         Ok(batches) => batches,
-        Err(Fault::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+        Err(RaftError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
             return Ok(FirstRecords { features, others });
         }
         Err(fault) => return Err(fault.into()),

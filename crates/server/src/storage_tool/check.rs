@@ -71,7 +71,7 @@ fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
     problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
     for log in &mut logs {
         for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {
-            left += if settle(log, ranges, args)? { 0 } else { ranges.len() };
+            left += if offer_to_cut(log, ranges, args)? { 0 } else { ranges.len() };
         }
     }
     let was_clean = dir.was_clean();
@@ -133,7 +133,7 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
 
 /// Prints the damaged ranges of one segment, and cuts them out if the operator agrees. Returns true if they
 /// are gone.
-fn settle(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
+fn offer_to_cut(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
     let name = log.partition().clone();
     let path = log.reader().segment_path(ranges[0].segment);
     for Damage { bytes, offsets, .. } in ranges {

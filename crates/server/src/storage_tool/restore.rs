@@ -67,7 +67,7 @@ fn restore(
             .filter(|id| *id != config.node_id)
             .collect(),
         dirs: log_dirs.map(|(_, id)| *id).collect(),
-        life: TopicId(random_id(rng)),
+        incarnation: TopicId(random_id(rng)),
         now: clock.wall(),
     };
     let summary = plan.summary(&target);

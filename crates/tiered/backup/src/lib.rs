@@ -3,7 +3,7 @@
 //! Tiered segments alone make no cluster. So a backup adds the metadata, the committed offsets and the log
 //! starts. [`restore`] reads all of this, and prepares the first node of a new cluster.
 //!
-//! Each *life* of a cluster has its own backup. Its id is the topic id of `__remote_log_metadata`, which is
+//! Each *incarnation* of a cluster has its own backup. Its id is the topic id of `__remote_log_metadata`, which is
 //! new after each format and each restore. So an empty cluster never overwrites the backup of a lost one.
 
 mod contents;

@@ -114,8 +114,8 @@ pub(crate) fn all_backups(prefix: &str) -> String {
 }
 
 /// Returns the common beginning of the names of one backup's objects, with the final slash.
-pub(crate) fn one_backup(prefix: &str, life: TopicId) -> String {
-    format!("{}{life}/", all_backups(prefix))
+pub(crate) fn one_backup(prefix: &str, incarnation: TopicId) -> String {
+    format!("{}{incarnation}/", all_backups(prefix))
 }
 
 #[cfg(test)]

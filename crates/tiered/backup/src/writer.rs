@@ -66,10 +66,10 @@ async fn run(parts: BackupParts) {
     loop {
         let mut pause = interval.min(RETRY);
         let at = parts.clock.wall();
-        let life = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
-        if let Some(life) = life {
-            if memory.life != life {
-                memory = Memory { life, ..Memory::default() };
+        let incarnation = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
+        if let Some(incarnation) = incarnation {
+            if memory.incarnation != incarnation {
+                memory = Memory { incarnation, ..Memory::default() };
             }
             let outcome = round(&parts, &mut memory, at).await.unwrap_or_else(Outcome::Failed);
             if memory.has_metadata && !matches!(outcome, Outcome::Incomplete(_)) {
@@ -89,7 +89,7 @@ async fn run(parts: BackupParts) {
 /// Facts that one round leaves to the next.
 #[derive(Default)]
 struct Memory {
-    life: TopicId,
+    incarnation: TopicId,
     /// The newest object of each part, with the hash of its entries.
     written: HashMap<Part, (Name, u64)>,
     /// Log starts, also of partitions that this broker has led earlier. Their next leaders may not have
@@ -101,7 +101,7 @@ struct Memory {
 
 /// Writes the parts that have changed, and deletes their older objects.
 async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<Outcome, String> {
-    let dir = one_backup(parts.bucket.prefix(), memory.life);
+    let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
     let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
     let listed: Vec<Name> =
         objects.iter().filter_map(|object| Name::parse(object.name.strip_prefix(dir.as_str())?)).collect();

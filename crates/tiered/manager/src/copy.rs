@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::{
     expiry,
     metadata::NOT_READY,
-    shared::{NO_DISK, Shared, Term, local},
+    shared::{JobContext, Leadership, NO_DISK, local},
 };
 
 /// Longest sleep of a copy above the quota, in ms. Then it checks the quota again, which may have changed.
@@ -32,10 +32,10 @@ const MAX_QUOTA_SLEEP_MS: i64 = 500;
 ///
 /// # Errors
 /// The reason with the remedy.
-pub(crate) fn roll(term: &Term, base: Offset) -> Result<(), String> {
+pub(crate) fn roll(leadership: &Leadership, base: Offset) -> Result<(), String> {
     block_in_place(|| {
-        term.replica.roll_for_copy(term.epoch, base);
-        let is_active = term.log()?.segments.last().is_some_and(|active| active.base == base);
+        leadership.replica.roll_for_copy(leadership.epoch, base);
+        let is_active = leadership.log()?.segments.last().is_some_and(|active| active.base == base);
         if is_active { Err(NO_DISK.to_owned()) } else { Ok(()) }
     })
 }
@@ -44,17 +44,17 @@ pub(crate) fn roll(term: &Term, base: Offset) -> Result<(), String> {
 ///
 /// # Errors
 /// The reason with the remedy.
-pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
-    term.shared.probe.pass(term).await?;
-    let Some((source, segment)) = block_in_place(|| prepare(term, base))? else { return Ok(()) };
-    let shared = &*term.shared;
-    let began = term.shared.clock.ticks();
+pub(crate) async fn copy(leadership: &Leadership, base: Offset) -> Result<(), String> {
+    leadership.shared.probe.pass(leadership).await?;
+    let Some((source, segment)) = block_in_place(|| prepare(leadership, base))? else { return Ok(()) };
+    let shared = &*leadership.shared;
+    let began = leadership.shared.clock.ticks();
     let counts = shared.counts.of(&segment.topic);
     counts.copy_requests.add(1);
     let resets = shared.metadata.resets();
-    term.run(shared.metadata.write(&[Record::Added(segment.clone())], &|| false)).await?;
-    if let Err(reason) = upload(term, source, &segment).await {
-        if term.lasts() {
+    leadership.run(shared.metadata.write(&[Record::Added(segment.clone())], &|| false)).await?;
+    if let Err(reason) = upload(leadership, source, &segment).await {
+        if leadership.lasts() {
             shared.probe.require();
         }
         discard(shared, &segment).await;
@@ -62,7 +62,7 @@ pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
     }
     // Replicas may rely on the objects from here on, even if the write seems to fail.
     let finished = Record::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
-    term.run(shared.metadata.write(&[finished], &|| term.lasts())).await?;
+    leadership.run(shared.metadata.write(&[finished], &|| leadership.lasts())).await?;
     let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
     if state != Some(Some(SegmentState::CopyFinished)) {
         if state.is_some() && shared.metadata.resets() == resets {
@@ -71,7 +71,7 @@ pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
         return Err("the segment was deleted during its copy. It is copied again".to_owned());
     }
     counts.copy_bytes.add(segment.size.into());
-    let name = term.replica.name();
+    let name = leadership.replica.name();
     let last = segment.offsets.end - 1;
     let ms = shared.clock.ticks().since(began);
     info!("Copied offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
@@ -80,9 +80,9 @@ pub(crate) async fn copy(term: &Term, base: Offset) -> Result<(), String> {
 
 /// Returns the segment at `base` and the facts about its copy. `None` if it is not the next one. May wait for
 /// the disk.
-fn prepare(term: &Term, base: Offset) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
-    let Term { shared, replica, epoch, .. } = term;
-    let log = term.log()?;
+fn prepare(leadership: &Leadership, base: Offset) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
+    let Leadership { shared, replica, epoch, .. } = leadership;
+    let log = leadership.log()?;
     let now = shared.clock.wall();
     // The driver has checked the lag.
     let next = shared.metadata.with(replica.id(), |all| all.next_copy(&local(&log), CopyLag::default(), now));
@@ -119,10 +119,10 @@ fn epochs_in(epochs: &[(LeaderEpoch, Offset)], offsets: &Range<Offset>) -> Vec<(
 }
 
 /// Writes the three objects, the manifest last.
-async fn upload(term: &Term, source: SegmentCopy, segment: &RemoteSegment) -> Result<(), String> {
-    let bucket = &term.shared.bucket;
+async fn upload(leadership: &Leadership, source: SegmentCopy, segment: &RemoteSegment) -> Result<(), String> {
+    let bucket = &leadership.shared.bucket;
     let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.to_string())?;
-    let reading = term.clone();
+    let reading = leadership.clone();
     let log = bucket.upload(&names.log);
     let runtime = Handle::current();
     let read = spawn_blocking(move || read_into(&reading, &source, log, &runtime)).await;
@@ -132,12 +132,12 @@ async fn upload(term: &Term, source: SegmentCopy, segment: &RemoteSegment) -> Re
         bucket.put(&names.indexes, indexes.bytes.clone()).await?;
         bucket.put(&names.manifest, Manifest::encode(segment, &indexes)).await
     };
-    term.run(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
+    leadership.run(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
 }
 
 /// Passes the verified batches to the upload and to the indexes. Waits for the disk and for the bucket.
 fn read_into(
-    term: &Term,
+    leadership: &Leadership,
     source: &SegmentCopy,
     mut log: Upload,
     runtime: &Handle,
@@ -146,8 +146,8 @@ fn read_into(
     let mut written = Ok(());
     let read = source.read(|bytes, headers| {
         headers.iter().for_each(|header| indexes.add(header));
-        written = runtime.block_on(term.run(async {
-            take_quota(&term.shared, bytes.len()).await;
+        written = runtime.block_on(leadership.run(async {
+            take_quota(&leadership.shared, bytes.len()).await;
             log.write(bytes).await.map_err(|error| error.to_string())
         }));
         if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -161,7 +161,7 @@ fn read_into(
 }
 
 /// Waits until copies are within their quota (KIP-956), and counts `bytes`.
-async fn take_quota(shared: &Shared, bytes: usize) {
+async fn take_quota(shared: &JobContext, bytes: usize) {
     loop {
         let config = shared.replicas.config();
         let now = shared.clock.ticks();
@@ -174,7 +174,7 @@ async fn take_quota(shared: &Shared, bytes: usize) {
 
 /// Deletes the objects of a copy that no replica can rely on. The store may still complete a write that has
 /// timed out. So the segment stays in the catalog, and expiry deletes its objects again later.
-async fn discard(shared: &Shared, segment: &RemoteSegment) {
+async fn discard(shared: &JobContext, segment: &RemoteSegment) {
     tokio::select! {
         biased;
         () = shared.stopped() => {}

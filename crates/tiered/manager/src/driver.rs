@@ -21,11 +21,11 @@ use tokio::{
 use tracing::{info, warn};
 
 pub(crate) use self::tracked::Measured;
-use self::tracked::{Kind, Stage, Tracked, Work};
+use self::tracked::{JobKind, Stage, Tracked, Work};
 use crate::{
     copy, expiry,
     reader::Reader,
-    shared::{Shared, Term},
+    shared::{JobContext, Leadership},
 };
 
 /// Longest time between two passes, in ms. A roll is noticed within it.
@@ -41,7 +41,7 @@ const LAST_JOBS: Duration = Duration::from_secs(2);
 const LAGGING_MS: i64 = 10 * 60_000;
 
 /// The end of a job. The error is the reason with the remedy.
-type Done = (TopicPartitionId, Kind, Result<(), String>);
+type Done = (TopicPartitionId, JobKind, Result<(), String>);
 
 /// The jobs of one kind.
 #[derive(Default)]
@@ -54,7 +54,7 @@ struct Lane {
 }
 
 struct Driver {
-    shared: Arc<Shared>,
+    shared: Arc<JobContext>,
     /// The image that `tracked` was made from.
     image: Arc<Image>,
     /// The tiered replicas, and former ones with jobs.
@@ -65,7 +65,7 @@ struct Driver {
 }
 
 /// Runs until the broker stops. Keeps the reader alive until then.
-pub(crate) async fn run(shared: Arc<Shared>, reader: Arc<Reader>) {
+pub(crate) async fn run(shared: Arc<JobContext>, reader: Arc<Reader>) {
     let mut images = shared.image.watch();
     let mut driver = Driver {
         shared: Arc::clone(&shared),
@@ -125,8 +125,8 @@ impl Driver {
             shared.metadata.want_topic();
         }
         let config = shared.replicas.config();
-        self.start_jobs(Kind::Copy, config.remote.copiers);
-        self.start_jobs(Kind::Expiry, config.remote.expirers);
+        self.start_jobs(JobKind::Copy, config.remote.copiers);
+        self.start_jobs(JobKind::Expiry, config.remote.expirers);
         next_tick(next, config.remote.task_interval_ms)
     }
 
@@ -154,7 +154,7 @@ impl Driver {
         self.image = image;
     }
 
-    fn start_jobs(&mut self, kind: Kind, limit: usize) {
+    fn start_jobs(&mut self, kind: JobKind, limit: usize) {
         let lane = &mut self.lanes[kind as usize];
         while lane.running < limit.max(1)
             && let Some(id) = lane.queue.pop_front()
@@ -166,8 +166,8 @@ impl Driver {
             lane.running += 1;
             let shared = Arc::clone(&self.shared);
             let replica = Arc::clone(&one.replica);
-            let term = Term { shared, replica, epoch, needs_copies: kind == Kind::Copy };
-            self.jobs.spawn(async move { (id, kind, perform(&term, work).await) });
+            let leadership = Leadership { shared, replica, epoch, needs_copies: kind == JobKind::Copy };
+            self.jobs.spawn(async move { (id, kind, perform(&leadership, work).await) });
         }
     }
 
@@ -188,8 +188,8 @@ impl Driver {
         let name = one.replica.name();
         let counts = self.shared.counts.of(&name.topic);
         match kind {
-            Kind::Copy => counts.copy_errors.add(1),
-            Kind::Expiry => counts.delete_errors.add(1),
+            JobKind::Copy => counts.copy_errors.add(1),
+            JobKind::Expiry => counts.delete_errors.add(1),
         }
         if lane.trouble.warns(now) {
             warn!("{} has failed for {name}, and is tried again: {reason}", kind.name());
@@ -198,7 +198,7 @@ impl Driver {
 
     /// Logs a lagging copy, and the end of problems.
     fn report(&mut self, now: Millis) {
-        for kind in [Kind::Copy, Kind::Expiry] {
+        for kind in [JobKind::Copy, JobKind::Expiry] {
             let fails = self.tracked.values().any(|one| one.jobs[kind as usize].failures > 0);
             if !fails && self.lanes[kind as usize].trouble.ends() {
                 info!("{} does not fail any more", kind.name());
@@ -241,17 +241,17 @@ fn lag_remedy(unstable_from: Option<Offset>) -> String {
     }
 }
 
-/// Does a job. The end of the term is no failure.
-async fn perform(term: &Term, work: Work) -> Result<(), String> {
-    if !term.lasts() {
+/// Does a job. The end of the leadership is no failure.
+async fn perform(leadership: &Leadership, work: Work) -> Result<(), String> {
+    if !leadership.lasts() {
         return Ok(());
     }
     let result = match work {
-        Work::Roll(base) => copy::roll(term, base),
-        Work::Copy(base) => Box::pin(copy::copy(term, base)).await,
-        Work::Expire => Box::pin(expiry::expire(term)).await,
+        Work::Roll(base) => copy::roll(leadership, base),
+        Work::Copy(base) => Box::pin(copy::copy(leadership, base)).await,
+        Work::Expire => Box::pin(expiry::expire(leadership)).await,
     };
-    if term.lasts() { result } else { Ok(()) }
+    if leadership.lasts() { result } else { Ok(()) }
 }
 
 #[cfg(test)]

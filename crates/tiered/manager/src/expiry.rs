@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use crate::{
     metadata::NOT_READY,
-    shared::{NO_DISK, Shared, Term, local},
+    shared::{JobContext, Leadership, NO_DISK, local},
 };
 
 /// Maximum number of a partition's segments that one job deletes. The next job takes the rest.
@@ -27,7 +27,7 @@ pub(crate) struct Expiry {
 
 impl Expiry {
     /// Applies the rules at the wall clock `now`.
-    pub(crate) fn plan(shared: &Shared, segments: &Segments, log: &LeaderLog, now: Millis) -> Self {
+    pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog, now: Millis) -> Self {
         let log_start = segments.retained_start(&local(log), log.retention, now);
         let lineage = Lineage { log_start, ..log.lineage.clone() };
         let obsolete = segments.obsolete(&lineage, log.leader_epoch, shared.abandoned_before(now));
@@ -39,10 +39,10 @@ impl Expiry {
 ///
 /// # Errors
 /// The reason with the remedy.
-pub(crate) async fn expire(term: &Term) -> Result<(), String> {
-    let Term { shared, replica, epoch, .. } = term;
+pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
+    let Leadership { shared, replica, epoch, .. } = leadership;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
-        let log = term.log()?;
+        let log = leadership.log()?;
         let now = shared.clock.wall();
         let plan = shared.metadata.with(replica.id(), |segments| Expiry::plan(shared, segments, &log, now));
         let Expiry { log_start, obsolete } = plan.ok_or(NOT_READY)?;
@@ -50,11 +50,17 @@ pub(crate) async fn expire(term: &Term) -> Result<(), String> {
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
-    term.run(delete(shared, &obsolete, "the log does not need it any more", &|| term.lasts())).await
+    leadership
+        .run(delete(shared, &obsolete, "the log does not need it any more", &|| leadership.lasts()))
+        .await
 }
 
 /// Returns the records that move segments to `state`, unless the topic has them already.
-pub(crate) fn changes(shared: &Shared, segments: &[Arc<RemoteSegment>], state: SegmentState) -> Vec<Record> {
+pub(crate) fn changes(
+    shared: &JobContext,
+    segments: &[Arc<RemoteSegment>],
+    state: SegmentState,
+) -> Vec<Record> {
     let broker = shared.replicas.node();
     let now = shared.clock.wall();
     let records = segments.iter().map(|segment| Record::change(segment, state, broker, now));
@@ -67,7 +73,7 @@ pub(crate) fn changes(shared: &Shared, segments: &[Arc<RemoteSegment>], state: S
 /// # Errors
 /// The reason with the remedy. Some segments may be deleted.
 pub(crate) async fn delete(
-    shared: &Shared,
+    shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
     why: &str,
     is_wanted: &(dyn Fn() -> bool + Sync),
@@ -88,7 +94,7 @@ pub(crate) async fn delete(
 
 /// Deletes the objects of a segment. `why` is for the log.
 pub(crate) async fn delete_objects(
-    shared: &Shared,
+    shared: &JobContext,
     segment: &RemoteSegment,
     why: &str,
 ) -> Result<(), String> {

@@ -41,7 +41,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 pub use self::counts::{Amount, Counts, Progress, TopicCounts};
-use self::{metadata::MetadataLog, probe::Probe, quota::Quota, reader::Reader, shared::Shared};
+use self::{metadata::MetadataLog, probe::Probe, quota::Quota, reader::Reader, shared::JobContext};
 
 /// Parts of the broker that tiered storage needs.
 pub struct TieringParts {
@@ -63,7 +63,7 @@ pub struct TieringParts {
 
 /// Tiered storage on this broker. Dropping it ends its tasks.
 pub struct Tiering {
-    shared: Arc<Shared>,
+    shared: Arc<JobContext>,
     tasks: Mutex<Vec<Task>>,
 }
 
@@ -82,7 +82,7 @@ impl Tiering {
             Reader::new(bucket.clone(), metadata.clone(), replicas.clone(), counts.clone(), clock.clone());
         let remote: Weak<Reader> = Arc::downgrade(&reader);
         replicas.use_remote(remote as Weak<dyn RemoteLogs>);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(JobContext {
             bucket,
             metadata,
             replicas,
@@ -146,7 +146,7 @@ impl Drop for Tiering {
 }
 
 /// Follows the metadata topic, creates it, and sweeps, until the broker stops.
-async fn run_beside_driver(shared: Arc<Shared>) {
+async fn run_beside_driver(shared: Arc<JobContext>) {
     tokio::select! {
         () = shared.stopped() => {}
         () = shared.metadata.follow(&shared.image) => {}

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tracing::debug;
 
-use crate::shared::{Shared, Term};
+use crate::shared::{JobContext, Leadership};
 
 /// Content of the probe's object.
 const TEXT: &[u8] = b"Ottla has tried this store after a failed copy. The object can be deleted.\n";
@@ -36,13 +36,14 @@ impl Probe {
     ///
     /// # Errors
     /// The reason with the remedy.
-    pub(crate) async fn pass(&self, term: &Term) -> Result<(), String> {
-        let _turn = term.run(async { self.turn.acquire().await.map_err(|error| error.to_string()) }).await?;
+    pub(crate) async fn pass(&self, leadership: &Leadership) -> Result<(), String> {
+        let _turn =
+            leadership.run(async { self.turn.acquire().await.map_err(|error| error.to_string()) }).await?;
         if self.is_needed.load(Ordering::Relaxed) {
-            // The probe outlasts the term, so that its object is deleted.
+            // The probe outlasts the leadership, so that its object is deleted.
             tokio::select! {
-                () = term.shared.stopped() => return Err("the broker stops".to_owned()),
-                written = Box::pin(write_and_delete(&term.shared)) => written?,
+                () = leadership.shared.stopped() => return Err("the broker stops".to_owned()),
+                written = Box::pin(write_and_delete(&leadership.shared)) => written?,
             }
             self.is_needed.store(false, Ordering::Relaxed);
         }
@@ -51,7 +52,7 @@ impl Probe {
 }
 
 /// Writes a small object, and deletes it. The name is fixed, so each probe removes the rest of earlier ones.
-async fn write_and_delete(shared: &Shared) -> Result<(), String> {
+async fn write_and_delete(shared: &JobContext) -> Result<(), String> {
     let name = format!("{}ottla-probe-{}", shared.bucket.prefix(), shared.replicas.node());
     shared.bucket.put(&name, Bytes::from_static(TEXT)).await.map_err(|error| error.to_string())?;
     // Copies need no deletions.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::{Counts, driver::Measured, metadata::MetadataLog, probe::Probe, quota::Quota};
 
 /// Parts that the driver and its jobs share.
-pub(crate) struct Shared {
+pub(crate) struct JobContext {
     pub(crate) bucket: Arc<Bucket>,
     pub(crate) metadata: Arc<MetadataLog>,
     pub(crate) replicas: Arc<ReplicaManager>,
@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     pub(crate) stop: watch::Sender<bool>,
 }
 
-impl Shared {
+impl JobContext {
     /// Waits until the broker stops.
     pub(crate) async fn stopped(&self) {
         let mut stop = self.stop.subscribe();
@@ -61,15 +61,15 @@ impl Shared {
 
 /// The time in which this broker leads a partition in one epoch. A job ends with it.
 #[derive(Clone)]
-pub(crate) struct Term {
-    pub(crate) shared: Arc<Shared>,
+pub(crate) struct Leadership {
+    pub(crate) shared: Arc<JobContext>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) epoch: LeaderEpoch,
-    /// True if the term also ends when copying is disabled.
+    /// True if the leadership also ends when copying is disabled.
     pub(crate) needs_copies: bool,
 }
 
-impl Term {
+impl Leadership {
     /// True if the broker runs and still leads, and the partition is still tiered.
     pub(crate) fn lasts(&self) -> bool {
         let view = self.replica.view();
@@ -82,10 +82,10 @@ impl Term {
             && self.replica.tiering().is_some_and(|tiering| tiering.copies || !self.needs_copies)
     }
 
-    /// Runs `work`, and drops it at the end of the term.
+    /// Runs `work`, and drops it at the end of the leadership.
     ///
     /// # Errors
-    /// The error of `work`, or a text about the end of the term.
+    /// The error of `work`, or a text about the end of the leadership.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         let ended = async {
             let mut images = self.shared.image.watch();
@@ -106,7 +106,7 @@ impl Term {
     /// Returns the state of the log. May wait for the partition's lock.
     ///
     /// # Errors
-    /// If the term is over, or the disk does not answer.
+    /// If the leadership is over, or the disk does not answer.
     pub(crate) fn log(&self) -> Result<LeaderLog, String> {
         let log = self.replica.leader_log().filter(|log| log.leader_epoch == self.epoch);
         log.ok_or_else(|| NO_DISK.to_owned())

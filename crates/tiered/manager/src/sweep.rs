@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use crate::{
     expiry::{self, MAX_SEGMENTS},
-    shared::{NO_DISK, Shared},
+    shared::{JobContext, NO_DISK},
 };
 
 /// Shortest time between two searches of the catalog.
@@ -35,7 +35,7 @@ enum Cause {
 }
 
 /// Segments of one partition, at least one.
-struct Doomed {
+struct Deletion {
     id: TopicPartitionId,
     cause: Cause,
     segments: Vec<Arc<RemoteSegment>>,
@@ -52,7 +52,7 @@ struct Memory {
 }
 
 /// Sweeps after changes of the image or of the catalog. Never returns.
-pub(crate) async fn run(shared: &Shared) {
+pub(crate) async fn run(shared: &JobContext) {
     let mut images = shared.image.watch();
     let mut changes = shared.metadata.changes();
     let mut failures = 0_u32;
@@ -80,7 +80,7 @@ pub(crate) async fn run(shared: &Shared) {
     }
 }
 
-async fn sweep(shared: &Shared, memory: &mut Memory) -> Result<(), String> {
+async fn sweep(shared: &JobContext, memory: &mut Memory) -> Result<(), String> {
     let (certain, doubtful): (Vec<_>, Vec<_>) = find(shared, memory)
         .into_iter()
         .partition(|one| one.cause == Cause::Deleted && memory.not_newer.contains(&one.id.topic));
@@ -100,7 +100,7 @@ async fn sweep(shared: &Shared, memory: &mut Memory) -> Result<(), String> {
 }
 
 /// Waits until the image has all changes from before this call. False if no controller confirms that.
-async fn confirm_image(shared: &Shared) -> bool {
+async fn confirm_image(shared: &JobContext) -> bool {
     let config = shared.replicas.config();
     // A replaced controller may give the first answer. It resigns within this time.
     let resigned_ms = 2 * i64::from(config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms));
@@ -113,9 +113,9 @@ async fn confirm_image(shared: &Shared) -> bool {
     true
 }
 
-async fn delete_all(shared: &Shared, doomed: Vec<Doomed>) -> Result<(), String> {
+async fn delete_all(shared: &JobContext, deletions: Vec<Deletion>) -> Result<(), String> {
     let jobs: Vec<BoxFuture<'_, Result<(), String>>> =
-        doomed.into_iter().map(|one| delete(shared, one).boxed()).collect();
+        deletions.into_iter().map(|one| delete(shared, one).boxed()).collect();
     let at_once = shared.replicas.config().remote.expirers.max(1);
     let results = FutureExt::boxed(stream::iter(jobs).buffer_unordered(at_once).collect::<Vec<_>>());
     results.await.into_iter().collect()
@@ -123,9 +123,9 @@ async fn delete_all(shared: &Shared, doomed: Vec<Doomed>) -> Result<(), String> 
 
 /// Returns the segments that this broker must delete, if its image is current. Forgets the finished
 /// partitions.
-fn find(shared: &Shared, memory: &mut Memory) -> Vec<Doomed> {
+fn find(shared: &JobContext, memory: &mut Memory) -> Vec<Deletion> {
     let image = shared.image.get();
-    let mut doomed = Vec::new();
+    let mut deletions = Vec::new();
     let before = std::mem::replace(memory, Memory { image, not_newer: HashSet::new(), awaits_copy: false });
     let abandoned_before = shared.abandoned_before(shared.clock.wall());
     TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
@@ -146,12 +146,16 @@ fn find(shared: &Shared, memory: &mut Memory) -> Vec<Doomed> {
             });
             settled.take(MAX_SEGMENTS).map(|(segment, _)| Arc::clone(segment)).collect::<Vec<_>>()
         });
-        doomed.extend(first.filter(|first| !first.is_empty()).map(|segments| Doomed { id, cause, segments }));
+        deletions.extend(first.filter(|first| !first.is_empty()).map(|segments| Deletion {
+            id,
+            cause,
+            segments,
+        }));
     });
-    doomed
+    deletions
 }
 
-fn cause(shared: &Shared, id: TopicPartitionId) -> Option<Cause> {
+fn cause(shared: &JobContext, id: TopicPartitionId) -> Option<Cause> {
     let image = shared.image.load();
     let node = shared.replicas.node();
     let Some(topic) = image.topic_by_id(id.topic) else {
@@ -167,7 +171,7 @@ fn cause(shared: &Shared, id: TopicPartitionId) -> Option<Cause> {
     (leads && replica.tiering().is_none() && is_off()).then_some(Cause::SwitchedOff)
 }
 
-async fn delete(shared: &Shared, Doomed { id, cause: seen, segments }: Doomed) -> Result<(), String> {
+async fn delete(shared: &JobContext, Deletion { id, cause: seen, segments }: Deletion) -> Result<(), String> {
     let is_wanted = || cause(shared, id) == Some(seen);
     if seen == Cause::SwitchedOff && is_wanted() && !block_in_place(|| drop_remote_offsets(shared, id)) {
         return Err(NO_DISK.to_owned());
@@ -188,7 +192,7 @@ async fn delete(shared: &Shared, Doomed { id, cause: seen, segments }: Doomed) -
 }
 
 /// Moves the log start to the local log, and syncs it. False if that fails.
-fn drop_remote_offsets(shared: &Shared, id: TopicPartitionId) -> bool {
+fn drop_remote_offsets(shared: &JobContext, id: TopicPartitionId) -> bool {
     shared.replicas.by_id(id).is_some_and(|replica| {
         let view = replica.view();
         replica.expire_remote(view.leader_epoch, view.local_start)

@@ -8,7 +8,7 @@ use ottla_types::{ErrorCode, SharedSort as _};
 
 use super::entities::singular;
 use crate::{
-    admin::{Kind, Resource, show_synonym},
+    admin::{ConfigScope, Resource, show_synonym},
     client::Client,
     console::Console,
     exception::Exception,
@@ -16,14 +16,14 @@ use crate::{
 };
 
 /// Returns the kind of a resource, and the number of the source that `--describe` shows without `--all`.
-fn kind_of(kind: &str, name: &str) -> (Kind, Option<i8>) {
+fn kind_of(kind: &str, name: &str) -> (ConfigScope, Option<i8>) {
     match kind {
-        "topics" => (Kind::Topic, Some(1)),
-        "brokers" if name.is_empty() => (Kind::Broker, Some(3)),
-        "brokers" => (Kind::Broker, Some(2)),
-        "client-metrics" => (Kind::ClientMetrics, Some(7)),
-        "groups" => (Kind::Group, Some(8)),
-        _ => (Kind::BrokerLogger, None),
+        "topics" => (ConfigScope::Topic, Some(1)),
+        "brokers" if name.is_empty() => (ConfigScope::Broker, Some(3)),
+        "brokers" => (ConfigScope::Broker, Some(2)),
+        "client-metrics" => (ConfigScope::ClientMetrics, Some(7)),
+        "groups" => (ConfigScope::Group, Some(8)),
+        _ => (ConfigScope::BrokerLogger, None),
     }
 }
 
@@ -90,12 +90,12 @@ async fn names(client: &Client, kind: &str) -> Result<Vec<String>, Exception> {
             java::map_order(topics.into_iter().map(|topic| topic.name).collect(), |name| name)
         }
         "client-metrics" => {
-            client.config_resources(Kind::ClientMetrics).await.map_err(Exception::from_future)?
+            client.config_resources(ConfigScope::ClientMetrics).await.map_err(Exception::from_future)?
         }
         "groups" => {
             let groups = client.groups(&[], &[]).await.map_err(Exception::from_future)?;
             let mut names: BTreeSet<String> = groups.into_iter().map(|group| group.id).collect();
-            match client.config_resources(Kind::Group).await {
+            match client.config_resources(ConfigScope::Group).await {
                 Ok(configured) => names.extend(configured),
                 Err(error)
                     if [ErrorCode::UNSUPPORTED_VERSION, ErrorCode::CLUSTER_AUTHORIZATION_FAILED]
@@ -122,12 +122,12 @@ pub(super) async fn alter(
     let resource = Resource::new(kind_of(kind, name).0, name);
     for key in deleted.iter().chain(added.iter().map(|(key, _)| key)) {
         match resource.kind {
-            Kind::Broker if table::find_broker(key).is_none() => hint(Scope::Broker, key),
-            Kind::Topic if table::find(Scope::Topic, key).is_none() => hint(Scope::Topic, key),
+            ConfigScope::Broker if table::find_broker(key).is_none() => hint(Scope::Broker, key),
+            ConfigScope::Topic if table::find(Scope::Topic, key).is_none() => hint(Scope::Topic, key),
             _ => {}
         }
     }
-    if resource.kind == Kind::BrokerLogger {
+    if resource.kind == ConfigScope::BrokerLogger {
         let configs =
             client.configs(std::slice::from_ref(&resource), false).await.map_err(Exception::from_future)?;
         let keys = deleted.iter().chain(added.iter().map(|(key, _)| key));

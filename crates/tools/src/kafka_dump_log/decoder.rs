@@ -104,10 +104,12 @@ impl Decoder {
         };
         Ok(match coordinator(key, value, names) {
             Ok(printed) => printed,
-            Err(Fault::Type(unknown)) => {
+            Err(PrintError::Type(unknown)) => {
                 (Some(format!("Unknown record type {unknown} at offset {offset}, skipping.")), None)
             }
-            Err(Fault::Other(fault)) => (Some(format!("Error at offset {offset}, skipping. {fault}")), None),
+            Err(PrintError::Other(fault)) => {
+                (Some(format!("Error at offset {offset}, skipping. {fault}")), None)
+            }
         })
     }
 }
@@ -138,7 +140,7 @@ fn screaming(name: &str) -> String {
 }
 
 /// A reason why a coordinator's record cannot be printed.
-enum Fault {
+enum PrintError {
     /// The type of the record is unknown.
     Type(i16),
     Other(String),
@@ -148,15 +150,16 @@ fn coordinator(
     key: &[u8],
     value: Option<&[u8]>,
     names: fn(i16) -> Option<(&'static str, &'static str)>,
-) -> Result<Printed, Fault> {
+) -> Result<Printed, PrintError> {
     let version = |bytes, half| {
-        read_version(bytes).map_err(|_| Fault::Other(format!("Could not read version from {half}'s buffer.")))
+        read_version(bytes)
+            .map_err(|_| PrintError::Other(format!("Could not read version from {half}'s buffer.")))
     };
     let record_type = version(key, "key")?;
-    let (key_name, value_name) = names(record_type).ok_or(Fault::Type(record_type))?;
+    let (key_name, value_name) = names(record_type).ok_or(PrintError::Type(record_type))?;
     let read = |name, version, bytes: &[u8], shown, half| {
         json::read(name, version, Bytes::copy_from_slice(&bytes[2..])).map_err(|fault| {
-            Fault::Other(format!(
+            PrintError::Other(format!(
                 "Could not read record with version {shown} from {half}'s buffer due to: {fault}."
             ))
         })
@@ -167,7 +170,7 @@ fn coordinator(
     let version = version(value, "value")?;
     if !json::has_version(value_name, version) {
         let fault = format!("Found an unknown record version {version} for {record_type} type");
-        return Err(Fault::Other(fault));
+        return Err(PrintError::Other(fault));
     }
     let mut data = read(value_name, version, value, version, "value")?;
     if value_name == "GroupMetadataValue" {

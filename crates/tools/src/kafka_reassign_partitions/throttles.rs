@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::{ConfigChange, Kind, Resource};
+use ottla_client::{ConfigChange, ConfigScope, Resource};
 use ottla_types::{CollectTree as _, NodeId, TopicPartition, java_string_hash};
 
 use super::{
@@ -69,11 +69,11 @@ pub(super) async fn limit_brokers(
     let sides = sides(running, wanted, now);
     let topics = lists(&sides).into_iter().map(|(topic, lists)| {
         let values = REPLICAS.into_iter().map(str::to_owned).zip(lists.map(Some));
-        (Resource::new(Kind::Topic, topic), values.collect())
+        (Resource::new(ConfigScope::Topic, topic), values.collect())
     });
     apply(client, topics.collect()).await?;
     let brokers: BTreeSet<_> = sides.values().flatten().flatten().collect_tree();
-    apply(client, changes(Kind::Broker, brokers, &RATES, Some(rate))).await
+    apply(client, changes(ConfigScope::Broker, brokers, &RATES, Some(rate))).await
 }
 
 /// Limits moves between log dirs to `rate` bytes per second, on the brokers of these replicas.
@@ -82,7 +82,7 @@ pub(super) async fn limit_brokers(
 /// The cluster's error.
 pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Result<(), Exception> {
     let brokers: BTreeSet<_> = wanted.keys().map(|replica| replica.broker).collect();
-    apply(client, changes(Kind::Broker, brokers, &[DIR_RATE], Some(rate))).await
+    apply(client, changes(ConfigScope::Broker, brokers, &[DIR_RATE], Some(rate))).await
 }
 
 /// Removes the limits of all running brokers, and of the brokers and topics of an assignment.
@@ -100,18 +100,18 @@ pub(super) async fn clear(
     let s = plural(brokers.len());
     console.line(format_args!("Clearing broker-level throttles on broker{s} {}", commas(&brokers)));
     console.flush();
-    apply(client, changes(Kind::Broker, brokers, &[RATES[0], RATES[1], DIR_RATE], None)).await?;
+    apply(client, changes(ConfigScope::Broker, brokers, &[RATES[0], RATES[1], DIR_RATE], None)).await?;
     let topics: BTreeSet<&str> = wanted.keys().map(|at| &*at.topic).collect();
     let topics =
         java::hash_order(topics.into_iter().collect(), java::DEFAULT_CAPACITY, |name| java_string_hash(name));
     let s = plural(topics.len());
     console.line(format_args!("Clearing topic-level throttles on topic{s} {}", commas(&topics)));
-    apply(client, changes(Kind::Topic, topics, &REPLICAS, None)).await
+    apply(client, changes(ConfigScope::Topic, topics, &REPLICAS, None)).await
 }
 
 /// Returns changes that give the same value to all keys of all resources.
 fn changes<T: ToString>(
-    kind: Kind,
+    kind: ConfigScope,
     names: impl IntoIterator<Item = T>,
     keys: &[&str],
     value: Option<i64>,

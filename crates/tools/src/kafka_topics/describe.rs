@@ -7,7 +7,7 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 
 use super::{REPORTS, ensure_found, selected, topic_id};
 use crate::{
-    admin::{Config, Kind, Partition, Resource, Topic, in_printed_order},
+    admin::{Config, ConfigScope, Partition, Resource, Topic, in_printed_order},
     client::Client,
     console::Console,
     exception::Exception,
@@ -23,7 +23,8 @@ type Moves = BTreeMap<TopicPartition, Reassignment>;
 
 pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let topics = wanted(client, given).await?;
-    let resources: Vec<_> = topics.iter().map(|topic| Resource::new(Kind::Topic, &*topic.name)).collect();
+    let resources: Vec<_> =
+        topics.iter().map(|topic| Resource::new(ConfigScope::Topic, &*topic.name)).collect();
     let configs = in_printed_order(client.configs(&resources, false).await?);
     let live: Vec<NodeId> = client.cluster().await?.nodes.iter().map(|node| node.id).collect();
     let moves = moves(client).await?;

@@ -10,7 +10,7 @@ use tracing::info;
 
 use crate::{
     html::{self, Tone},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Number of notices that are kept. Beyond it, the oldest one is dropped.
@@ -48,43 +48,49 @@ pub(crate) struct Notices(VecDeque<(String, Option<Principal>, Markup)>);
 
 impl Notices {
     /// Returns the notice that a page's URL names, if it is for this user.
-    pub(crate) fn of(&self, visit: &Visit) -> Option<Markup> {
-        let found = self.0.iter().find(|(id, user, _)| id == visit.text("done") && *user == visit.user);
+    pub(crate) fn of(&self, request: &Request) -> Option<Markup> {
+        let found = self.0.iter().find(|(id, user, _)| id == request.text("done") && *user == request.user);
         found.map(|(.., notice)| notice.clone())
     }
 }
 
 impl Change {
     /// Shows the form. Runs `make` only if the user has sent the form, and has confirmed it.
-    pub(crate) async fn offer(self, visit: &Visit, make: impl Future<Output = Result<()>>) -> Result<Reply> {
-        self.decide(visit, make.boxed_local()).await
+    pub(crate) async fn offer(
+        self,
+        request: &Request,
+        make: impl Future<Output = Result<()>>,
+    ) -> Result<Reply> {
+        self.decide(request, make.boxed_local()).await
     }
 
-    async fn decide(self, visit: &Visit, make: LocalBoxFuture<'_, Result<()>>) -> Result<Reply> {
-        if !visit.may_change() {
+    async fn decide(self, request: &Request, make: LocalBoxFuture<'_, Result<()>>) -> Result<Reply> {
+        if !request.may_change() {
             let text = "This console is read-only. Use the tools, or set ottla.console.mode=on.".into();
-            return Err(Fault { status: StatusCode::FORBIDDEN, text });
+            return Err(PageError { status: StatusCode::FORBIDDEN, text });
         }
-        if !visit.is_post {
-            return Ok(self.form(visit, None));
+        if !request.is_post {
+            return Ok(self.form(request, None));
         }
-        if visit.given("preview").is_some() {
+        if request.given("preview").is_some() {
             return Ok(Reply::Part(self.effects()));
         }
         // An input cannot hold control characters.
-        let is_confirmed = |name: &String| name.replace(char::is_control, "") == visit.text("confirm");
+        let is_confirmed = |name: &String| name.replace(char::is_control, "") == request.text("confirm");
         let outcome = match self.confirm.as_ref().is_none_or(is_confirmed) {
             true => make.await.inspect_err(|_| {
                 // Some brokers may have destroyed their part before the error.
                 if self.confirm.is_some() {
-                    audit(visit, "console_change_failed", "Failed in the console", &self.title);
+                    audit(request, "console_change_failed", "Failed in the console", &self.title);
                 }
             }),
-            false => Err(Fault::invalid("The name does not match, so nothing was changed. Type it exactly.")),
+            false => {
+                Err(PageError::invalid("The name does not match, so nothing was changed. Type it exactly."))
+            }
         };
         Ok(match outcome {
-            Ok(()) => self.finish(visit),
-            Err(fault) => self.form(visit, Some(fault)),
+            Ok(()) => self.finish(request),
+            Err(fault) => self.form(request, Some(fault)),
         })
     }
 
@@ -92,12 +98,12 @@ impl Change {
         html! { (self.preview) (html::command("The same on the command line", &self.command)) }
     }
 
-    fn form(self, visit: &Visit, fault: Option<Fault>) -> Reply {
+    fn form(self, request: &Request, fault: Option<PageError>) -> Reply {
         let body = html! {
             h1 { (self.title) }
             @if let Some(fault) = &fault { (html::alert(Tone::Bad, &html! { (fault.text) })) }
-            form.card.change method="post" action=(visit.here()) {
-                input type="hidden" name="token" value=(visit.token);
+            form.card.change method="post" action=(request.here()) {
+                input type="hidden" name="token" value=(request.token);
                 (self.fields)
                 div #preview { (self.effects()) }
                 @if let Some(name) = &self.confirm {
@@ -115,26 +121,26 @@ impl Change {
         Reply::Page { status: fault.map_or(StatusCode::OK, |fault| fault.status), title: self.title, body }
     }
 
-    fn finish(self, visit: &Visit) -> Reply {
-        visit.shared.parts.counts.changes.add(1);
-        audit(visit, "console_change", "Changed in the console", &self.done);
+    fn finish(self, request: &Request) -> Reply {
+        request.shared.parts.counts.changes.add(1);
+        audit(request, "console_change", "Changed in the console", &self.done);
         let notice = html! {
             p { (self.done) }
             @if self.command.len() <= MAX_COMMAND { (html::command("The same on the command line", &self.command)) }
         };
-        let id = format!("{:x}", (visit.shared.parts.random)());
-        let mut notices = visit.shared.notices.lock();
+        let id = format!("{:x}", (request.shared.parts.random)());
+        let mut notices = request.shared.notices.lock();
         notices.0.truncate(MAX_NOTICES - 1);
-        notices.0.push_front((id.clone(), visit.user.clone(), html::alert(Tone::Good, &notice)));
+        notices.0.push_front((id.clone(), request.user.clone(), html::alert(Tone::Good, &notice)));
         let next = self.next.unwrap_or(self.back);
         Reply::to(format!("{next}{}done={id}", if next.contains('?') { '&' } else { '?' }))
     }
 }
 
 /// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
-fn audit(visit: &Visit, event: &str, outcome: &str, done: &str) {
-    let principal = visit.user.as_ref().map_or("", Principal::as_str);
-    let address = visit.address.ip().to_string();
+fn audit(request: &Request, event: &str, outcome: &str, done: &str) {
+    let principal = request.user.as_ref().map_or("", Principal::as_str);
+    let address = request.address.ip().to_string();
     let done: String = done.chars().take(MAX_LOGGED).collect();
     // Quotes keep a name from forging the rest of the line.
     info!(

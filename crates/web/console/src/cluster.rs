@@ -14,7 +14,7 @@ use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _, TopicPar
 
 use crate::{
     html::{self, Tone},
-    visit::{Fault, Result},
+    request::{PageError, Result},
 };
 
 /// The answers of the brokers to one request.
@@ -78,7 +78,7 @@ pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
         Error::check(answer.error_code, None).map(|()| parse(&answer))
     });
     report.await?.ok_or_else(|| {
-        Fault::invalid("A broker has sent a malformed report. Let all nodes run the same version.")
+        PageError::invalid("A broker has sent a malformed report. Let all nodes run the same version.")
     })
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn topic(client: &Client, name: &str) -> Result<Topic> {
     match client.named_topics(&[name]).await?.pop() {
         Some(Ok(topic)) => Ok(topic),
         Some(Err(error)) if !gone.contains(&error.code()) => Err(error.into()),
-        _ => Err(Fault::missing(format!(
+        _ => Err(PageError::missing(format!(
             "The topic {name} does not exist. Check the name, or create the topic."
         ))),
     }

@@ -9,7 +9,7 @@ use maud::{DOCTYPE, Markup, html};
 use ottla_security_core::Principal;
 pub(crate) use text::*;
 
-use crate::visit::{Fault, Reply, Visit};
+use crate::request::{PageError, Reply, Request};
 
 /// Number of rows on one page of a list.
 pub(crate) const ROWS: usize = 50;
@@ -41,10 +41,10 @@ impl Tone {
 }
 
 /// Returns a whole document.
-pub(crate) fn document(visit: &Visit, title: &str, body: &Markup) -> Markup {
-    let is_current = |path: &str| visit.path == path || (path != "/" && visit.path.starts_with(path));
-    let name = visit.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
-    let notice = visit.shared.notices.lock().of(visit);
+pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup {
+    let is_current = |path: &str| request.path == path || (path != "/" && request.path.starts_with(path));
+    let name = request.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
+    let notice = request.shared.notices.lock().of(request);
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -60,7 +60,7 @@ pub(crate) fn document(visit: &Visit, title: &str, body: &Markup) -> Markup {
                 header {
                     a.skip href="#main" { "Skip to content" }
                     a.brand href="/" { img src="/icon.svg" alt="" width="22" height="22"; "Ottla" }
-                    @if visit.user.is_some() {
+                    @if request.user.is_some() {
                         nav aria-label="Sections" {
                             @for (path, name) in SECTIONS {
                                 a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
@@ -68,11 +68,11 @@ pub(crate) fn document(visit: &Visit, title: &str, body: &Markup) -> Markup {
                         }
                     }
                     div.user {
-                        @if !visit.may_change() { (badge(Tone::Plain, "read-only")) }
+                        @if !request.may_change() { (badge(Tone::Plain, "read-only")) }
                         @if let Some(name) = name { span { (name) } }
-                        @if name.is_some() && !visit.session.is_empty() {
+                        @if name.is_some() && !request.session.is_empty() {
                             form method="post" action="/logout" {
-                                input type="hidden" name="token" value=(visit.token);
+                                input type="hidden" name="token" value=(request.token);
                                 button { "Log out" }
                             }
                         }
@@ -88,7 +88,7 @@ pub(crate) fn document(visit: &Visit, title: &str, body: &Markup) -> Markup {
     }
 }
 
-pub(crate) fn error_page(fault: Fault) -> Reply {
+pub(crate) fn error_page(fault: PageError) -> Reply {
     let title = match fault.status.as_u16() {
         403 => "Not allowed",
         404 => "Not found",
@@ -105,16 +105,16 @@ pub(crate) fn heading(title: &str, actions: &Markup) -> Markup {
 }
 
 /// Returns a button that leads to the form of a change. A read-only console has none.
-pub(crate) fn action(visit: &Visit, name: &str, url: &str) -> Markup {
-    html! { @if visit.may_change() { a.button href=(url) { (name) } } }
+pub(crate) fn action(request: &Request, name: &str, url: &str) -> Markup {
+    html! { @if request.may_change() { a.button href=(url) { (name) } } }
 }
 
 /// Returns links to the views of one object.
-pub(crate) fn tabs(visit: &Visit, tabs: &[(&str, &str)], parameters: &[(&str, &str)]) -> Markup {
+pub(crate) fn tabs(request: &Request, tabs: &[(&str, &str)], parameters: &[(&str, &str)]) -> Markup {
     html! {
         nav.tabs aria-label="Views" {
             @for (path, name) in tabs {
-                a href=(url(path, parameters)) aria-current=[(visit.path == *path).then_some("page")] { (name) }
+                a href=(url(path, parameters)) aria-current=[(request.path == *path).then_some("page")] { (name) }
             }
         }
     }
@@ -165,11 +165,11 @@ pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
 }
 
 /// Returns the rows that the current page shows, and links to the other pages.
-pub(crate) fn pages(visit: &Visit, total: usize) -> (Range<usize>, Markup) {
+pub(crate) fn pages(request: &Request, total: usize) -> (Range<usize>, Markup) {
     let last = total.div_ceil(ROWS).max(1);
-    let page = visit.number("page").ok().flatten().unwrap_or(1).clamp(1, last);
+    let page = request.number("page").ok().flatten().unwrap_or(1).clamp(1, last);
     let rows = (page - 1) * ROWS..total.min(page * ROWS);
-    let link = |to: usize| visit.with(&[("page", &to.to_string())]);
+    let link = |to: usize| request.with(&[("page", &to.to_string())]);
     let links = html! {
         @if last > 1 {
             nav.pages aria-label="Pages" {
@@ -183,11 +183,11 @@ pub(crate) fn pages(visit: &Visit, total: usize) -> (Range<usize>, Markup) {
 }
 
 /// Returns a form that filters a list by the parameter `q`. It keeps the parameters in `kept`.
-pub(crate) fn filter(visit: &Visit, label: &str, kept: &[&str], more: &Markup) -> Markup {
+pub(crate) fn filter(request: &Request, label: &str, kept: &[&str], more: &Markup) -> Markup {
     html! {
-        form.filter role="search" action=(visit.path) {
-            @for name in kept { input type="hidden" name=(name) value=(visit.text(name)); }
-            input type="search" name="q" value=(visit.text("q")) aria-label=(label) placeholder=(label);
+        form.filter role="search" action=(request.path) {
+            @for name in kept { input type="hidden" name=(name) value=(request.text(name)); }
+            input type="search" name="q" value=(request.text("q")) aria-label=(label) placeholder=(label);
             (more)
             button { "Search" }
         }
@@ -195,8 +195,8 @@ pub(crate) fn filter(visit: &Visit, label: &str, kept: &[&str], more: &Markup) -
 }
 
 /// Returns a test for the filter of a list. Case does not matter.
-pub(crate) fn matcher(visit: &Visit) -> impl Fn(&str) -> bool + use<> {
-    let wanted = visit.text("q").trim().to_lowercase();
+pub(crate) fn matcher(request: &Request) -> impl Fn(&str) -> bool + use<> {
+    let wanted = request.text("q").trim().to_lowercase();
     move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
 }
 
@@ -212,20 +212,20 @@ pub(crate) fn field(label: &str, name: &str, value: &str, help: &str) -> Markup 
 }
 
 /// Returns a choice among values, each with its name.
-pub(crate) fn choice(visit: &Visit, label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
+pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
     html! {
         label.field {
             span { (label) }
             select name=(name) {
-                @for (value, text) in options { option value=(value) selected[*value == visit.text(name)] { (text) } }
+                @for (value, text) in options { option value=(value) selected[*value == request.text(name)] { (text) } }
             }
         }
     }
 }
 
-pub(crate) fn check_box(visit: &Visit, label: &str, name: &str) -> Markup {
+pub(crate) fn check_box(request: &Request, label: &str, name: &str) -> Markup {
     html! {
-        label.check { input type="checkbox" name=(name) checked[visit.is_checked(name)]; (label) }
+        label.check { input type="checkbox" name=(name) checked[request.is_checked(name)]; (label) }
         // A browser sends nothing for a cleared box. Without this value, that of the URL would count.
         input type="hidden" name=(name) value="";
     }

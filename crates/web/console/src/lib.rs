@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `server` | the table of pages; runs each request on a thread of its own |
 //! | `guard`, `sessions` | refuse other web pages; remember logins |
-//! | `visit` | one request: its parameters, its user and its client |
+//! | `request` | one request: its parameters, its user and its client |
 //! | `cluster` | asks all brokers, and tolerates those that do not answer |
 //! | `change` | the form, the command and the audit line of each change |
 //! | `records` | reads and searches partitions |
@@ -20,9 +20,9 @@ mod guard;
 mod html;
 mod pages;
 mod records;
+mod request;
 mod server;
 mod sessions;
-mod visit;
 
 use std::{hash::RandomState, net::SocketAddr, sync::Arc};
 
@@ -81,7 +81,7 @@ pub struct Console {
 }
 
 /// The state that all requests share.
-struct Shared {
+struct ConsoleState {
     parts: ConsoleParts,
     /// Name of the session's cookie. It has the port, because browsers share cookies among ports.
     cookie: String,
@@ -115,7 +115,7 @@ impl Console {
             local.to_string()
         };
         info!("The console is at {}://{shown}", if tls.is_some() { "https" } else { "http" });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ConsoleState {
             parts,
             cookie: format!("ottla-{}", local.port()),
             tokens: RandomState::new(),
@@ -135,7 +135,7 @@ impl Console {
     }
 }
 
-impl Shared {
+impl ConsoleState {
     fn config(&self) -> Arc<BrokerConfig> {
         self.parts.configs.borrow().clone()
     }

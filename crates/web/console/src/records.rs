@@ -13,7 +13,7 @@ use ottla_types::SharedSort as _;
 
 use crate::{
     html::ROWS,
-    visit::{Fault, Result, Visit},
+    request::{PageError, Request, Result},
 };
 
 /// Bytes of records after which a window is given up, and a smaller one is tried.
@@ -70,7 +70,7 @@ pub(crate) struct Reader<'a> {
     /// Number of offsets that the next read covers.
     window: i64,
     /// The reason why the partition cannot be read.
-    pub fault: Option<Fault>,
+    pub fault: Option<PageError>,
 }
 
 impl<'a> Reader<'a> {
@@ -144,8 +144,8 @@ impl<'a> Reader<'a> {
 }
 
 /// Takes one page of records from all partitions, in the order of their timestamps.
-pub(crate) async fn browse(visit: &Visit, readers: &mut [Reader<'_>]) -> Vec<Row> {
-    let clock = &visit.shared.parts.clock;
+pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>]) -> Vec<Row> {
+    let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(PAGE_MS);
     let share = (ROWS / readers.len().max(1) + 2) as i64;
     readers.iter_mut().for_each(|reader| reader.window = share);
@@ -173,15 +173,16 @@ pub(crate) async fn browse(visit: &Visit, readers: &mut [Reader<'_>]) -> Vec<Row
 
 /// Runs one step of a search. The partitions take turns, so the step changes their order.
 pub(crate) async fn search(
-    visit: &Visit,
+    request: &Request,
     readers: &mut [Reader<'_>],
     wanted: &Wanted<'_>,
 ) -> Result<Vec<Row>> {
     // One search runs at a time, so searches use one processor at most.
     let place =
-        tokio::time::timeout(std::time::Duration::from_secs(3), visit.shared.searches.acquire()).await;
-    let _place = place.map_err(|_| Fault::busy("Too many searches are running. Try again in a moment."))?;
-    let clock = &visit.shared.parts.clock;
+        tokio::time::timeout(std::time::Duration::from_secs(3), request.shared.searches.acquire()).await;
+    let _place =
+        place.map_err(|_| PageError::busy("Too many searches are running. Try again in a moment."))?;
+    let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(STEP_MS);
     let mut rows = Vec::new();
     readers.iter_mut().for_each(|reader| reader.window = FIRST_SEARCH_WINDOW);

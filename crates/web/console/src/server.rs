@@ -5,7 +5,7 @@ use std::{hash::BuildHasher as _, sync::Arc, time::Duration};
 use axum::{
     Router,
     body::{Body, to_bytes},
-    extract::Request,
+    extract::Request as HttpRequest,
     http::{HeaderMap, HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
     routing::{MethodFilter, on},
@@ -16,10 +16,10 @@ use ottla_security_core::Principal;
 use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use crate::{
-    Shared, guard, html,
+    ConsoleState, guard, html,
     pages::*,
+    request::{PageError, Reply, Request, Result},
     sessions::is_same,
-    visit::{Fault, Reply, Result, Visit},
 };
 
 /// Maximum number of pages that are rendered at a time. Further requests wait.
@@ -34,11 +34,11 @@ const MAX_RECORD_FORM: usize = 4 << 20;
 /// Longest time for the transfer of a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Page = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, Result<Reply>>;
+type Page = for<'a> fn(&'a Request) -> LocalBoxFuture<'a, Result<Reply>>;
 
 macro_rules! pages {
     ($($path:literal => $page:path,)*) => {
-        const PAGES: &[(&str, Page)] = &[$(($path, |visit| $page(visit).boxed_local()),)*];
+        const PAGES: &[(&str, Page)] = &[$(($path, |request| $page(request).boxed_local()),)*];
     };
 }
 
@@ -87,10 +87,10 @@ const ASSETS: [(&str, &str, &str); 3] = [
 ];
 
 /// Returns the routes of all pages.
-pub(crate) fn routes(shared: Arc<Shared>) -> Router {
+pub(crate) fn routes(shared: Arc<ConsoleState>) -> Router {
     let handler = |page: Page| {
         let shared = shared.clone();
-        move |request: Request| answer(shared, page, request).map(protected)
+        move |http: HttpRequest| answer(shared, page, http).map(protected)
     };
     let mut routes = Router::new();
     for (path, page) in PAGES {
@@ -100,7 +100,7 @@ pub(crate) fn routes(shared: Arc<Shared>) -> Router {
         let asset = async move || protected(([(header::CONTENT_TYPE, kind)], text).into_response());
         routes = routes.route(path, on(MethodFilter::GET, asset));
     }
-    routes.fallback(handler(|_| async { Err(Fault::missing("This page does not exist.")) }.boxed_local()))
+    routes.fallback(handler(|_| async { Err(PageError::missing("This page does not exist.")) }.boxed_local()))
 }
 
 fn protected(mut response: Response) -> Response {
@@ -110,8 +110,8 @@ fn protected(mut response: Response) -> Response {
     response
 }
 
-async fn answer(shared: Arc<Shared>, page: Page, request: Request) -> Response {
-    let (visit, upload) = match admit(&shared, request).await {
+async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Response {
+    let (request, upload) = match admit(&shared, http).await {
         Ok(admitted) => admitted,
         Err(refusal) => {
             shared.parts.counts.refused.add(1);
@@ -124,7 +124,7 @@ async fn answer(shared: Arc<Shared>, page: Page, request: Request) -> Response {
     // Large pages and searches would block a worker.
     let rendered = tokio::task::spawn_blocking(move || {
         let _places = (place, upload);
-        visit.shared.run(render(page, &visit))
+        request.shared.run(render(page, &request))
     });
     let stopping =
         (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
@@ -133,10 +133,10 @@ async fn answer(shared: Arc<Shared>, page: Page, request: Request) -> Response {
 
 /// Checks a request, finds its user, and reads its form.
 async fn admit(
-    shared: &Arc<Shared>,
-    request: Request,
-) -> Result<(Visit, Option<OwnedSemaphorePermit>), (StatusCode, &'static str)> {
-    let (head, body) = request.into_parts();
+    shared: &Arc<ConsoleState>,
+    http: HttpRequest,
+) -> Result<(Request, Option<OwnedSemaphorePermit>), (StatusCode, &'static str)> {
+    let (head, body) = http.into_parts();
     let config = shared.config();
     let is_post = head.method == Method::POST;
     let names =
@@ -163,15 +163,15 @@ async fn admit(
         .await
         .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The form came too slowly. Try again."))?;
     let form = form.map_err(|_| (StatusCode::PAYLOAD_TOO_LARGE, "The form is too large. Use a client."))?;
-    let visit =
-        Visit::new(shared.clone(), (path, query, &form), (user, session, remote.address), token, is_post);
-    if is_post && !is_same(visit.text("token"), &visit.token) {
+    let request =
+        Request::new(shared.clone(), (path, query, &form), (user, session, remote.address), token, is_post);
+    if is_post && !is_same(request.text("token"), &request.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
     }
-    if ["topic", "group", "id"].iter().any(|name| visit.text(name).len() > i16::MAX as usize) {
+    if ["topic", "group", "id"].iter().any(|name| request.text(name).len() > i16::MAX as usize) {
         return Err((StatusCode::BAD_REQUEST, "The name is longer than Kafka's protocol allows."));
     }
-    Ok((visit, upload))
+    Ok((request, upload))
 }
 
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -180,23 +180,23 @@ fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
-async fn render(page: Page, visit: &Visit) -> Response {
-    let reply = match visit.user {
-        None if visit.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &visit.here())]))),
-        _ => page(visit).await,
+async fn render(page: Page, request: &Request) -> Response {
+    let reply = match request.user {
+        None if request.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &request.here())]))),
+        _ => page(request).await,
     };
     let document = |status, text: maud::Markup| {
         (status, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], text.into_string()).into_response()
     };
-    match reply.unwrap_or_else(|fault| html::error_page(with_hint(fault, visit))) {
-        Reply::Page { status, title, body } => document(status, html::document(visit, &title, &body)),
+    match reply.unwrap_or_else(|fault| html::error_page(with_hint(fault, request))) {
+        Reply::Page { status, title, body } => document(status, html::document(request, &title, &body)),
         Reply::Part(part) => document(StatusCode::OK, part),
         Reply::Redirect { to, session } => {
             let mut response = (StatusCode::SEE_OTHER, [(header::LOCATION, to)]).into_response();
-            let secure = if visit.shared.parts.tls.is_some() { "; Secure" } else { "" };
+            let secure = if request.shared.parts.tls.is_some() { "; Secure" } else { "" };
             // With `Lax`, a link from another page finds the session. A form from there does not.
             let cookie = session
-                .map(|id| format!("{}={id}; Path=/; HttpOnly; SameSite=Lax{secure}", visit.shared.cookie));
+                .map(|id| format!("{}={id}; Path=/; HttpOnly; SameSite=Lax{secure}", request.shared.cookie));
             response
                 .headers_mut()
                 .extend(cookie.and_then(|text| Some((header::SET_COOKIE, text.parse().ok()?))));
@@ -206,12 +206,12 @@ async fn render(page: Page, visit: &Visit) -> Response {
 }
 
 /// Adds the likely cause, if a node without the broker role reaches no broker.
-fn with_hint(mut fault: Fault, visit: &Visit) -> Fault {
-    if fault.status == StatusCode::SERVICE_UNAVAILABLE && !visit.shared.config().is_broker {
+fn with_hint(mut fault: PageError, request: &Request) -> PageError {
+    if fault.status == StatusCode::SERVICE_UNAVAILABLE && !request.shared.config().is_broker {
         fault.text += &format!(
             " If the brokers run, check this controller's access to their listener {}. Its file needs their \
              inter.broker.listener.name, with the settings of TLS and SASL. Or use a broker's console.",
-            visit.shared.parts.listener
+            request.shared.parts.listener
         );
     }
     fault

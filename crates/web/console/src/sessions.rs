@@ -6,9 +6,9 @@ use ottla_config::{BrokerConfig, ClientAuth, ConsoleConfig, SecurityProtocol, Tl
 use ottla_security_core::Principal;
 use ottla_types::Millis;
 
-use crate::Shared;
+use crate::ConsoleState;
 
-/// Longest life of a session, in milliseconds.
+/// Longest lifetime of a session, in milliseconds.
 const LIFETIME_MS: i64 = 8 * 3_600_000;
 /// Time without a request after which a session ends, in milliseconds.
 const IDLE_MS: i64 = 30 * 60_000;
@@ -84,7 +84,7 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
     subtle::ConstantTimeEq::ct_eq(one.as_bytes(), other.as_bytes()).into()
 }
 
-impl Shared {
+impl ConsoleState {
     /// True if the cluster has ACLs, or a listener with logins.
     pub(crate) fn needs_login(&self) -> bool {
         let config = self.config();

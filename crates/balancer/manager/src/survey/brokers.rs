@@ -1,7 +1,7 @@
 //! Asks each broker for its log dirs and its limits of replication.
 
 use ottla_balancer_core::{Broker, Dir, Rates, Topic};
-use ottla_client::{Client, Config, Error, Failure as _, Kind, Node, Resource, To};
+use ottla_client::{Client, Config, ConfigScope, Error, Failure as _, Node, Resource, To};
 use ottla_codec::messages::{ApiVersionsRequest, describe_log_dirs_response::DescribeLogDirsResult};
 use ottla_types::{NodeId, SharedSort as _};
 
@@ -37,7 +37,7 @@ async fn describe(client: &Client, id: NodeId) -> Result<(Rates, Vec<DescribeLog
     client.once("apiVersions", To::Node(id), CALL_TIMEOUT, probe).await?;
     let mut logs = client.log_dirs(id, None).await?;
     logs.shared_sort_by(|a, b| a.log_dir.cmp(&b.log_dir));
-    let broker = [Resource::new(Kind::Broker, id.to_string())];
+    let broker = [Resource::new(ConfigScope::Broker, id.to_string())];
     let config = client.describe_configs(&broker, Some(&Rates::KEYS), false).await?.pop();
     let config = config.transpose()?.unwrap_or_default();
     Ok((Rates(Rates::KEYS.map(|key| rate(&config, key))), logs))

@@ -10,7 +10,7 @@ use super::{PROVIDERS, placeholder, replace};
 use crate::{
     BrokerResource,
     jaas::{Secret, parse_module},
-    key::Kind,
+    key::ConfigType,
     settings::{Layers, Overrides},
     table,
 };
@@ -109,7 +109,9 @@ fn secret_parts(name: &str, value: &str) -> Vec<String> {
             let options = parse_module(value).unwrap_or_default().options.into_iter();
             options.filter(|(option, _)| is_password_option(option)).map(|(_, text)| text.0).collect()
         }
-        Some(key) if key.kind == Kind::Password && key.name.starts_with("ssl.") => vec![value.to_owned()],
+        Some(key) if key.kind == ConfigType::Password && key.name.starts_with("ssl.") => {
+            vec![value.to_owned()]
+        }
         _ => Vec::new(),
     }
 }

@@ -35,7 +35,7 @@ keys! { SASL: Broker;
     needless "sasl.kerberos.ticket.renew.jitter": Double = "0.05", Any, Medium, PerBroker;
         "Kafka's random share of a ticket's renewal time. Ottla needs none: the Kerberos library renews tickets from the keytab."
     needless "sasl.kerberos.ticket.renew.window.factor": Double = "0.8", Any, Medium, PerBroker;
-        "Kafka's share of a ticket's life after which it is renewed. Ottla needs none: the Kerberos library renews tickets from the keytab."
+        "Kafka's share of a ticket's lifetime after which it is renewed. Ottla needs none: the Kerberos library renews tickets from the keytab."
     done "sasl.login.callback.handler.class": Class = null, Any, Medium, ReadOnly;
         "OAuth: source of the broker's own token. Without a class, the broker creates unsigned tokens, which are for tests."
     refused "sasl.login.class": Class = null, Any, Medium, ReadOnly;
@@ -49,7 +49,7 @@ keys! { SASL: Broker;
     done "sasl.login.refresh.min.period.seconds": Short = "60", Any, Medium, PerBroker;
         "OAuth: minimum time between two refreshes of a login."
     done "sasl.login.refresh.window.factor": Double = "0.8", Any, Medium, PerBroker;
-        "OAuth: share of a login's life after which it is refreshed."
+        "OAuth: share of a login's lifetime after which it is refreshed."
     done "sasl.login.refresh.window.jitter": Double = "0.05", Any, Medium, PerBroker;
         "OAuth: random share of the refresh time."
     done "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
@@ -69,7 +69,7 @@ keys! { SASL: Broker;
     refused "sasl.oauthbearer.assertion.claim.aud": String = null, Any, Medium, ReadOnly;
         "OAuth: audience claim of the client assertion."
     refused "sasl.oauthbearer.assertion.claim.exp.seconds": Int = "300", Between(0, 86_400), Low, ReadOnly;
-        "OAuth: life of the client assertion."
+        "OAuth: lifetime of the client assertion."
     refused "sasl.oauthbearer.assertion.claim.iss": String = null, Any, Medium, ReadOnly;
         "OAuth: issuer claim of the client assertion."
     refused "sasl.oauthbearer.assertion.claim.jti.include": Boolean = "false", Any, Medium, ReadOnly;

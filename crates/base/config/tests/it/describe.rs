@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use ottla_config::{
-    ConfigEntry, ConfigSource, Kind, Layers, Origin, Overrides, Settings, describe_broker,
+    ConfigEntry, ConfigSource, ConfigType, Layers, Origin, Overrides, Settings, describe_broker,
     describe_broker_default, describe_client_metrics, describe_group, describe_topic,
 };
 
@@ -122,7 +122,7 @@ fn show(entry: &ConfigEntry) -> String {
         several => several.join("; "),
     };
     let kind = match entry.kind {
-        Kind::Unknown => "unknown".to_owned(),
+        ConfigType::Unknown => "unknown".to_owned(),
         kind => kind.name().to_lowercase(),
     };
     let access = if entry.read_only { "ro" } else { "rw" };

@@ -11,7 +11,7 @@ use ottla_codec::DecodeError;
 use ottla_metadata::{Image, records};
 use ottla_metrics::Counter;
 use ottla_raft::{
-    Fault, Membership, MetadataLog, SegmentLog, SnapshotId, checkpoint,
+    Membership, MetadataLog, RaftError, SegmentLog, SnapshotId, checkpoint,
     observer::{LogEnd, truncation_offset},
 };
 use ottla_records::{Batch, batches_lenient};
@@ -90,7 +90,7 @@ impl Store {
         let mut next = self.applied.next;
         let start = self.log.start();
         let read = self.log.read(next, &mut |batch| {
-            let damaged = |why: String| Fault::Damaged { offset: next, why };
+            let damaged = |why: String| RaftError::Damaged { offset: next, why };
             batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
             if batch.header.next_offset() <= next {
                 return Err(damaged("offsets decrease".into()));
@@ -103,7 +103,7 @@ impl Store {
         });
         match read {
             Ok(()) => Ok(()),
-            Err(Fault::Damaged { offset, why }) => {
+            Err(RaftError::Damaged { offset, why }) => {
                 warn!(
                     "The metadata log is damaged at offset {offset} ({why}). This node fetches it again from there"
                 );
@@ -176,15 +176,15 @@ impl Store {
         }
         let read = log.read(before, &mut |batch| {
             if batch.header.next_offset() > high_watermark {
-                return Err(Fault::Log(AT_HIGH_WATERMARK.into()));
+                return Err(RaftError::Log(AT_HIGH_WATERMARK.into()));
             }
             *since_snapshot += batch.header.size_in_bytes() as u64;
             applied
                 .replay(&batch, batch.header.partition_leader_epoch)
-                .map_err(|why| Fault::InvalidRecords { offset: batch.header.base_offset, why })
+                .map_err(|why| RaftError::InvalidRecords { offset: batch.header.base_offset, why })
         });
         match read {
-            Err(Fault::Log(why)) if why == AT_HIGH_WATERMARK => {}
+            Err(RaftError::Log(why)) if why == AT_HIGH_WATERMARK => {}
             read => read?,
         }
         if self.since_snapshot > self.snapshot_bytes && self.applied.image.open_transaction.is_none() {
@@ -202,7 +202,7 @@ impl Store {
         let facts = image.snapshot();
         let batches = facts.chunks(SNAPSHOT_BATCH).map(|facts| records::encode(facts, at));
         let batches = batches.collect::<Result<Vec<_>, _>>();
-        let batches = batches.map_err(|why| Fault::InvalidRecords { offset: id.end_offset, why })?;
+        let batches = batches.map_err(|why| RaftError::InvalidRecords { offset: id.end_offset, why })?;
         self.log.sync()?;
         self.since_snapshot = 0;
         if !self.save(id, &checkpoint::assemble(quorum, batches, at, at))? {
@@ -277,7 +277,7 @@ impl Store {
     fn load_snapshot(&mut self) -> Result<()> {
         while let Some(id) = checkpoint::newest(&self.dir)? {
             let batches = match checkpoint::read(&self.dir, id) {
-                Err(Fault::DamagedSnapshot { why, .. }) => {
+                Err(RaftError::DamagedSnapshot { why, .. }) => {
                     checkpoint::set_aside(&self.dir, id, &why)?;
                     continue;
                 }

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_controller_core::{Answer, Command, Controller};
 use ottla_raft::{
-    Fault, Handle, MAX_BATCH_BYTES, Message, Options, Parts, PeerInfo, QuorumView, RejectedSender, Running,
-    Status, SubmitError, VoterChange,
+    Handle, MAX_BATCH_BYTES, Message, Options, Parts, PeerInfo, QuorumView, RaftError, RejectedSender,
+    Running, Status, SubmitError, VoterChange,
 };
 use ottla_state_machine::Ask;
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 /// Calls [`ottla_raft::start`] for the controller. So this crate compiles raft's generic code, and the server
 /// crate, which every edit rebuilds, does not.
-pub fn start_member(options: Options, parts: Parts<Controller>) -> Result<Running<Controller>, Fault> {
+pub fn start_member(options: Options, parts: Parts<Controller>) -> Result<Running<Controller>, RaftError> {
     ottla_raft::start(options, parts)
 }
 

@@ -8,7 +8,7 @@ use super::{Core, rejoin::UNCOUNTED, snapshots::parse_snapshot};
 use crate::{
     Membership, checkpoint,
     recover::{batch_of, conf_change, restore},
-    survey::MAX_MEMBERS,
+    reports::MAX_MEMBERS,
 };
 
 /// Upper bound for log indexes. No real log has so many entries.
@@ -30,9 +30,9 @@ impl<M: Machine> Core<M> {
         let kind = MessageType::from_i32(message.msg_type).ok_or("unknown message type")?;
         ensure(message.to == self.raft_id, "addressed to another member")?;
         ensure(message.from != self.raft_id && crate::node_of(message.from).is_some(), "invalid sender id")?;
-        let is_survey = matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
+        let is_rejoin = matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
         ensure(
-            (message.term > 0 || is_survey) && message.term < i32::MAX.unsigned_abs().into(),
+            (message.term > 0 || is_rejoin) && message.term < i32::MAX.unsigned_abs().into(),
             "term is not a valid leader epoch",
         )?;
         ensure(message.term <= self.raw.raft.term + MAX_TERM_AHEAD, "term is implausibly high")?;
@@ -126,7 +126,7 @@ impl<M: Machine> Core<M> {
             let (id, bytes) = parse_snapshot(&snapshot.data)?;
             let batches = checkpoint::parse(bytes)?;
             restore(&self.codec, self.machine.committed(), &mut Membership::default(), &batches, id)?;
-            Ok::<_, crate::Fault>(id)
+            Ok::<_, crate::RaftError>(id)
         };
         let id = read().map_err(|fault| fault.to_string())?;
         let behind = metadata.index > self.raw.raft.raft_log.committed && id.end_offset < self.log.end();

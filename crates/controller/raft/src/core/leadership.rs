@@ -3,11 +3,11 @@
 use ottla_state_machine::{Ctx, Machine};
 
 use super::Core;
-use crate::{Fault, SubmitError, control};
+use crate::{RaftError, SubmitError, control};
 
 impl<M: Machine> Core<M> {
     /// Starts work as leader after a won election, and ends it after the leadership was lost.
-    pub(super) fn update_leadership(&mut self, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
+    pub(super) fn update_leadership(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
         let term = self.raw.raft.term;
         let leads = self.leads();
         if self.machine.is_active() && (!leads || self.opened_term != term) {
@@ -35,7 +35,7 @@ impl<M: Machine> Core<M> {
     /// If raft's log has no unapplied entry, the committed state is complete and the machine starts at once.
     /// Its first decisions then share a disk write with the leader change record. A single voter always
     /// starts this way. Otherwise the machine starts when the leader change record is applied.
-    fn open_term(&mut self, term: u64, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
+    fn open_term(&mut self, term: u64, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
         let all_applied = self.raw.store().last() == self.applied.0;
         let first = self.log.end() == 0;
         let batch = control::election(self.options.node_id, &self.quorum, first, ctx.wall);

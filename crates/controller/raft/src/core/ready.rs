@@ -9,7 +9,7 @@ use raft::{
 
 use super::{Core, Output, Sink, epoch_of, rejoin::mark_uncounted, snapshots::parse_snapshot};
 use crate::{
-    Fault, audit, checkpoint,
+    RaftError, audit, checkpoint,
     recover::{CompactionPoints, batch_of, conf_change, restore},
     store::CompactionPoint,
 };
@@ -20,7 +20,7 @@ const MAX_END_OFFSETS: usize = 4096;
 impl<M: Machine> Core<M> {
     /// Handles one `Ready` of raft-rs. raft-rs requires this order of the steps: messages that confirm
     /// entries or votes must not be sent before the synced write.
-    pub(super) fn ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), Fault> {
+    pub(super) fn ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         let mut ready = self.raw.ready();
         // A leader may send these before its own write is synced.
         self.transmit(ready.take_messages(), out);
@@ -47,7 +47,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Applies committed entries to the machine, and appends their batches to the metadata log.
-    fn apply(&mut self, entries: Vec<Entry>, now: Millis, out: &mut Sink<'_, M>) -> Result<(), Fault> {
+    fn apply(&mut self, entries: Vec<Entry>, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         let Some(last) = entries.last().map(|entry| (entry.index, entry.term)) else { return Ok(()) };
         let mut stamped = Vec::new();
         let mut offset = self.log.end();
@@ -55,7 +55,7 @@ impl<M: Machine> Core<M> {
         for entry in &entries {
             if let Some(batch) = batch_of(entry)? {
                 let epoch = epoch_of(entry.term);
-                let bad = |why| Fault::InvalidRecords { offset, why };
+                let bad = |why| RaftError::InvalidRecords { offset, why };
                 for fact in (self.codec.decode)(&batch, epoch).map_err(bad)? {
                     self.machine.commit(&fact);
                 }
@@ -104,7 +104,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Applies a committed change of the members.
-    fn reconfigure(&mut self, entry: &Entry) -> Result<(), Fault> {
+    fn reconfigure(&mut self, entry: &Entry) -> Result<(), RaftError> {
         // After a power cut the metadata log may lack its end, so old entries are applied again. The voters
         // were synced and already contain these changes. Applying an old change on top of later ones could
         // create a quorum that never existed, or remove the last voter.
@@ -122,7 +122,7 @@ impl<M: Machine> Core<M> {
         snapshot: &Snapshot,
         mut hard_state: HardState,
         out: &mut Sink<'_, M>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), RaftError> {
         let (id, bytes) = parse_snapshot(&snapshot.data)?;
         let batches = checkpoint::parse(bytes.clone())?;
         let mut quorum = self.options.initial_voters.membership();

@@ -1,7 +1,7 @@
 //! Return of a member whose raft state is new or incomplete (ADR 0025).
 //!
 //! Such a member follows a leader, but it does not campaign, and its confirmations do not count. It asks the
-//! other voters how far they are ([`Survey`]). It has rejoined when its log is as up to date as all of
+//! other voters how far they are ([`VoterReports`]). It has rejoined when its log is as up to date as all of
 //! theirs.
 //!
 //! Questions and reports are messages of the types `MsgReadIndex` and `MsgReadIndexResp`. They never reach
@@ -16,8 +16,8 @@ use raft::{
 
 use super::Core;
 use crate::{
-    Fault, node_of,
-    survey::{Position, Report, Survey},
+    RaftError, node_of,
+    reports::{Position, Report, VoterReports},
 };
 
 /// Context of a response that must not count towards a commit.
@@ -29,7 +29,7 @@ const WARNING_INTERVAL_MS: i64 = 30_000;
 
 /// State of a member that has not rejoined yet.
 pub(super) struct Rejoining {
-    survey: Survey,
+    reports: VoterReports,
     /// Random number that each report repeats. Reports from before the loss have another one.
     nonce: [u8; 8],
     next_warning: Millis,
@@ -38,7 +38,7 @@ pub(super) struct Rejoining {
 impl Rejoining {
     pub(super) fn new(raft_id: u64, ctx: &mut Ctx<'_>) -> Self {
         let nonce = (ctx.rng)().to_be_bytes();
-        Self { survey: Survey::new(raft_id), nonce, next_warning: ctx.now.plus(FIRST_WARNING_MS) }
+        Self { reports: VoterReports::new(raft_id), nonce, next_warning: ctx.now.plus(FIRST_WARNING_MS) }
     }
 }
 
@@ -67,7 +67,7 @@ impl<M: Machine> Core<M> {
             self.rejoining = Some(Rejoining::new(self.raft_id, ctx));
         }
         if let Some(rejoining) = &mut self.rejoining {
-            rejoining.survey.heard(message.from);
+            rejoining.reports.heard(message.from);
         }
         match message.msg_type() {
             MessageType::MsgReadIndex => self.report(message),
@@ -113,7 +113,7 @@ impl<M: Machine> Core<M> {
 
     /// Returns the position that this member's log must reach; `None` while reports are missing.
     fn goal(&self) -> Option<Position> {
-        let goal = self.rejoining.as_ref()?.survey.goal(&self.conf().voters)?;
+        let goal = self.rejoining.as_ref()?.reports.goal(&self.conf().voters)?;
         Some(goal.max(self.position()))
     }
 
@@ -123,11 +123,11 @@ impl<M: Machine> Core<M> {
         let voters = &self.raw.store().conf_state().voters;
         if now >= rejoining.next_warning {
             rejoining.next_warning = now.plus(WARNING_INTERVAL_MS);
-            warn_of_wait(&rejoining.survey.missing(voters), self.raw.store().lost_term());
+            warn_of_wait(&rejoining.reports.missing(voters), self.raw.store().lost_term());
         }
-        let mut recipients = rejoining.survey.recipients(voters);
+        let mut recipients = rejoining.reports.recipients(voters);
         recipients.extend(Some(self.raw.raft.leader_id).filter(|id| *id != INVALID_ID));
-        self.survey_messages.extend(recipients.into_iter().map(|to| Message {
+        self.rejoin_messages.extend(recipients.into_iter().map(|to| Message {
             msg_type: MessageType::MsgReadIndex.into(),
             from: self.raft_id,
             to,
@@ -151,7 +151,7 @@ impl<M: Machine> Core<M> {
             ..Message::default()
         };
         report.mut_snapshot().mut_metadata().set_conf_state(self.conf().clone());
-        self.survey_messages.push(report);
+        self.rejoin_messages.push(report);
     }
 
     fn record_report(&mut self, message: &Message) {
@@ -164,7 +164,7 @@ impl<M: Machine> Core<M> {
             voters: message.get_snapshot().get_metadata().get_conf_state().voters.clone(),
             is_final: !message.reject && message.term >= raft.term,
         };
-        if !rejoining.survey.record(message.from, report) || message.term < raft.term.max(1) {
+        if !rejoining.reports.record(message.from, report) || message.term < raft.term.max(1) {
             return;
         }
         if message.term > raft.term {
@@ -177,7 +177,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Ends the rejoining when the log has reached the goal. Raft's entries and vote must be on disk.
-    pub(super) fn update_rejoining(&mut self) -> Result<(), Fault> {
+    pub(super) fn update_rejoining(&mut self) -> Result<(), RaftError> {
         let log = &self.raw.raft.raft_log;
         let own = Position { term: log.last_term(), index: log.last_index() };
         // Entries that are committed but not applied may change the voters.

@@ -7,7 +7,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 use raft::eraftpb::Snapshot;
 
 use super::{Core, decide::encode};
-use crate::{Fault, SnapshotId, checkpoint, control};
+use crate::{RaftError, SnapshotId, checkpoint, control};
 
 /// Maximum number of records in one batch of a snapshot. Large records make smaller batches.
 const RECORDS_PER_BATCH: usize = 1000;
@@ -53,7 +53,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Writes a snapshot if one is due or a follower needs it, and shortens the logs.
-    pub(super) fn maintain_logs(&mut self, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
+    pub(super) fn maintain_logs(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
         if self.raw.store().snapshot_requested() {
             self.offer_snapshot(ctx)?;
         }
@@ -80,7 +80,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Keeps a snapshot in memory for followers that lag too far. Raft sends it on its next attempt.
-    fn offer_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), Fault> {
+    fn offer_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), RaftError> {
         if self.raw.store().conf_index() > self.applied.0 {
             // The recorded voters are newer than the applied state. Raft asks for the snapshot again.
             return Ok(());
@@ -96,20 +96,20 @@ impl<M: Machine> Core<M> {
     }
 
     /// Returns the committed state as the batches of a checkpoint file.
-    fn snapshot_now(&self, at: Millis) -> Result<(SnapshotId, Vec<Bytes>), Fault> {
+    fn snapshot_now(&self, at: Millis) -> Result<(SnapshotId, Vec<Bytes>), RaftError> {
         let id = SnapshotId { end_offset: self.log.end(), epoch: self.last_epoch };
         let facts = (self.codec.snapshot)(self.machine.committed());
         let mut batches = Vec::new();
         for facts in facts.chunks(RECORDS_PER_BATCH) {
             encode(&self.codec, facts, at, &mut batches)
-                .map_err(|why| Fault::InvalidRecords { offset: id.end_offset, why })?;
+                .map_err(|why| RaftError::InvalidRecords { offset: id.end_offset, why })?;
         }
         let batches = batches.into_iter().map(|(_, batch)| batch);
         Ok((id, checkpoint::assemble(&self.quorum, batches, self.last_timestamp, at)))
     }
 
     /// Writes a checkpoint file, unless the newest one covers the whole log already.
-    fn write_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), Fault> {
+    fn write_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), RaftError> {
         self.snapshots.requested = false;
         self.snapshots.since = ctx.now;
         let (id, batches) = self.snapshot_now(ctx.wall)?;
@@ -130,7 +130,7 @@ impl<M: Machine> Core<M> {
 
     /// Deletes the oldest snapshots while the retention limits are exceeded. With each, deletes the part of
     /// the log that the next snapshot covers.
-    fn retain(&mut self, wall: Millis) -> Result<(), Fault> {
+    fn retain(&mut self, wall: Millis) -> Result<(), RaftError> {
         let mut all: std::collections::VecDeque<SnapshotId> = self.files.snapshots()?.into();
         while let (Some(oldest), Some(next)) = (all.front().copied(), all.get(1).copied()) {
             if !self.is_too_old(oldest, wall)? && !self.is_too_much(&all)? {
@@ -145,7 +145,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// True if log and snapshots together exceed `metadata.max.retention.bytes`.
-    fn is_too_much(&self, all: &std::collections::VecDeque<SnapshotId>) -> Result<bool, Fault> {
+    fn is_too_much(&self, all: &std::collections::VecDeque<SnapshotId>) -> Result<bool, RaftError> {
         let Ok(most) = u64::try_from(self.options.retention_bytes) else { return Ok(false) };
         let mut bytes = self.log.size();
         for id in all {
@@ -156,7 +156,7 @@ impl<M: Machine> Core<M> {
 
     /// True if a snapshot is older than `metadata.max.retention.ms`. The age counts from the append time of
     /// its last record.
-    fn is_too_old(&self, id: SnapshotId, wall: Millis) -> Result<bool, Fault> {
+    fn is_too_old(&self, id: SnapshotId, wall: Millis) -> Result<bool, RaftError> {
         if self.options.retention_ms < 0 {
             return Ok(false);
         }
@@ -175,8 +175,8 @@ fn frame_snapshot(id: SnapshotId, batches: &[Bytes]) -> Vec<u8> {
     data.into()
 }
 
-pub(super) fn parse_snapshot(data: &[u8]) -> Result<(SnapshotId, Bytes), Fault> {
-    let bad = || Fault::InvalidRecords { offset: -1, why: "snapshot is shorter than its header".into() };
+pub(super) fn parse_snapshot(data: &[u8]) -> Result<(SnapshotId, Bytes), RaftError> {
+    let bad = || RaftError::InvalidRecords { offset: -1, why: "snapshot is shorter than its header".into() };
     let (end_offset, rest) = data.split_first_chunk::<8>().ok_or_else(bad)?;
     let (epoch, rest) = rest.split_first_chunk::<4>().ok_or_else(bad)?;
     let id = SnapshotId {

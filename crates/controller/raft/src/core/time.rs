@@ -5,7 +5,7 @@ use ottla_types::{Millis, NodeId};
 use raft::StateRole;
 
 use super::Core;
-use crate::{Fault, ids::node_of};
+use crate::{RaftError, ids::node_of};
 
 /// Number of ticks without a message from the leader after which a voter starts an election. Raft adds a
 /// smaller random number of ticks.
@@ -161,7 +161,7 @@ impl<M: Machine> Core<M> {
     ///
     /// After a power cut, raft-rs refuses the first campaign while a committed change of the members is not
     /// applied yet. Nothing else would start a second one.
-    pub(super) fn campaign_alone(&mut self) -> Result<bool, Fault> {
+    pub(super) fn campaign_alone(&mut self) -> Result<bool, RaftError> {
         let log = &self.raw.raft.raft_log;
         if self.leads() || self.leaving || !self.is_sole_voter() || log.applied < log.committed {
             return Ok(false);

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{Core, view};
 use crate::{
-    Fault, Voter, VoterEndpoint, control,
+    RaftError, Voter, VoterEndpoint, control,
     ids::{node_of, raft_id},
 };
 
@@ -298,7 +298,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Advances the pending change of the voters, or maintains the members if none is pending.
-    pub(super) fn advance_voter_change(&mut self, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
+    pub(super) fn advance_voter_change(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
         if !self.machine.is_active() {
             return Ok(());
         }

@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 use super::replay::Replayed;
 use crate::{
-    Fault, InitialVoters, Membership, MetadataLog, Options,
+    InitialVoters, Membership, MetadataLog, Options, RaftError,
     disk::Keys,
     node_of, raft_id,
     store::{Beginning, RaftStore},
@@ -41,7 +41,7 @@ pub(super) fn for_single_voter<S>(
     noted_term: u64,
     log: &mut dyn MetadataLog,
     options: &Options,
-) -> Result<RaftStore, Fault> {
+) -> Result<RaftStore, RaftError> {
     if replayed.end > 0 {
         tracing::info!(
             "The metadata quorum starts from the metadata log, which ends at offset {}",
@@ -63,10 +63,10 @@ pub(super) fn for_single_voter<S>(
 pub(super) fn for_rejoining<S>(
     old: Old,
     replayed: &Replayed<S>,
-    damage: Option<Fault>,
+    damage: Option<RaftError>,
     log: &mut dyn MetadataLog,
     options: &Options,
-) -> Result<RaftStore, Fault> {
+) -> Result<RaftStore, RaftError> {
     let before = old.as_ref().ok();
     let terms = [
         u64::from(replayed.end > 0 || damage.is_some()),

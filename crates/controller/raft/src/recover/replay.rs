@@ -5,7 +5,7 @@ use ottla_state_machine::Machine;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::snapshot::Chosen;
-use crate::{Codec, Fault, Membership, MetadataLog, SnapshotId, disk::Files};
+use crate::{Codec, Membership, MetadataLog, RaftError, SnapshotId, disk::Files};
 
 /// Base offset, leader epoch and checksum of a batch.
 pub(super) type Header = (Offset, LeaderEpoch, u32);
@@ -35,7 +35,7 @@ impl<S> Replayed<S> {
         mut state: S,
         mut quorum: Membership,
         chosen: &mut Chosen,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, RaftError> {
         let snapshot = chosen.intact.as_ref().map(|(id, _)| *id);
         if let Some((id, batches)) = chosen.intact.take() {
             state = restore(codec, &state, &mut quorum, &batches, id)?;
@@ -55,23 +55,23 @@ impl<S> Replayed<S> {
         files: &dyn Files,
         chosen: &Chosen,
         raft_start: Option<Offset>,
-    ) -> Result<Option<Fault>, Fault> {
+    ) -> Result<Option<RaftError>, RaftError> {
         if log.end() < self.end {
             // The node may have stopped after it installed a leader's snapshot, but before this reset.
             log.reset(self.end)?;
         }
         let damage = if log.start() > self.end {
-            Some(Fault::Gap { from: self.end, to: log.start() })
+            Some(RaftError::Gap { from: self.end, to: log.start() })
         } else {
             match log.read(self.end, &mut |batch| self.apply(codec, &batch)) {
                 Ok(()) if self.end == log.end() => None,
-                Ok(()) => Some(Fault::Damaged { offset: self.end, why: "the batch is missing".into() }),
-                Err(fault @ Fault::Damaged { .. }) => Some(fault),
+                Ok(()) => Some(RaftError::Damaged { offset: self.end, why: "the batch is missing".into() }),
+                Err(fault @ RaftError::Damaged { .. }) => Some(fault),
                 Err(fault) => return Err(fault),
             }
         };
         if raft_start.is_none_or(|start| start > self.end) {
-            let gap = raft_start.map(|to| Fault::Gap { from: self.end, to });
+            let gap = raft_start.map(|to| RaftError::Gap { from: self.end, to });
             return Ok(chosen.damage_after(self.end, files).or(damage).or(gap));
         }
         if damage.is_some() {
@@ -85,7 +85,7 @@ impl<S> Replayed<S> {
     }
 
     /// Removes the records that are not in the state from the log.
-    pub(super) fn cut(&self, log: &mut dyn MetadataLog) -> Result<(), Fault> {
+    pub(super) fn cut(&self, log: &mut dyn MetadataLog) -> Result<(), RaftError> {
         match log.start() > self.end {
             true => log.reset(self.end),
             false if log.end() > self.end => log.truncate(self.end),
@@ -93,7 +93,7 @@ impl<S> Replayed<S> {
         }
     }
 
-    fn apply<M: Machine<State = S>>(&mut self, codec: &Codec<M>, batch: &Batch) -> Result<(), Fault> {
+    fn apply<M: Machine<State = S>>(&mut self, codec: &Codec<M>, batch: &Batch) -> Result<(), RaftError> {
         check(batch, self.end, self.headers.is_empty())?;
         let header = &batch.header;
         self.end = header.next_offset();
@@ -112,8 +112,8 @@ fn replay<M: Machine>(
     quorum: &mut Membership,
     batch: &Batch,
     epoch: LeaderEpoch,
-) -> Result<(), Fault> {
-    let bad = |why| Fault::InvalidRecords { offset: batch.header.base_offset, why };
+) -> Result<(), RaftError> {
+    let bad = |why| RaftError::InvalidRecords { offset: batch.header.base_offset, why };
     let facts = (codec.decode)(batch, epoch).map_err(bad)?;
     facts.iter().for_each(|fact| M::apply(state, fact));
     quorum.learn(batch).map_err(bad)
@@ -126,7 +126,7 @@ pub(crate) fn restore<M: Machine>(
     quorum: &mut Membership,
     batches: &[Batch],
     id: SnapshotId,
-) -> Result<M::State, Fault> {
+) -> Result<M::State, RaftError> {
     let mut state = (codec.empty)(like);
     batches.iter().try_for_each(|batch| replay(codec, &mut state, quorum, batch, id.epoch))?;
     (codec.place)(&mut state, id.end_offset, id.epoch);
@@ -134,8 +134,8 @@ pub(crate) fn restore<M: Machine>(
 }
 
 /// Checks that a batch is intact and continues the log. `next` is the offset after the previous batch.
-fn check(batch: &Batch, next: Offset, first: bool) -> Result<(), Fault> {
-    let damaged = |why| Fault::Damaged { offset: next, why };
+fn check(batch: &Batch, next: Offset, first: bool) -> Result<(), RaftError> {
+    let damaged = |why| RaftError::Damaged { offset: next, why };
     batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
     // Only the first batch may begin earlier, because a snapshot can end within a batch. The checksum does
     // not cover offsets, so they are checked here.

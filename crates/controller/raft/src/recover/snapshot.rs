@@ -3,7 +3,7 @@
 use ottla_records::Batch;
 use ottla_types::Offset;
 
-use crate::{Fault, SnapshotId, checkpoint, disk::Files};
+use crate::{RaftError, SnapshotId, checkpoint, disk::Files};
 
 /// The newest intact snapshot, and the damaged ones after it.
 #[derive(Default)]
@@ -18,7 +18,7 @@ impl Chosen {
     ///
     /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's
     /// log, the installation had only begun, and the snapshot is ignored.
-    pub(super) fn read(files: &dyn Files, raft_end: Option<Offset>) -> Result<Self, Fault> {
+    pub(super) fn read(files: &dyn Files, raft_end: Option<Offset>) -> Result<Self, RaftError> {
         let mut chosen = Self::default();
         let snapshots = files.snapshots()?.into_iter().rev();
         for id in snapshots.filter(|id| raft_end.is_none_or(|end| id.end_offset <= end)) {
@@ -34,8 +34,8 @@ impl Chosen {
     }
 
     /// Returns the error about the newest damaged snapshot, if it ends after `offset`.
-    pub(super) fn damage_after(&self, offset: Offset, files: &dyn Files) -> Option<Fault> {
+    pub(super) fn damage_after(&self, offset: Offset, files: &dyn Files) -> Option<RaftError> {
         let (id, why) = self.damaged.first().filter(|(id, _)| id.end_offset > offset)?;
-        Some(Fault::DamagedSnapshot { path: files.path(*id), why: why.clone() })
+        Some(RaftError::DamagedSnapshot { path: files.path(*id), why: why.clone() })
     }
 }

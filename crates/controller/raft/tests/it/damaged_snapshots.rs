@@ -1,7 +1,7 @@
 //! A damaged snapshot is replaced by an older one, by the logs, or by the leader's.
 
 use bytes::Bytes;
-use ottla_raft::{Fault, Files, InitialVoters, SnapshotId};
+use ottla_raft::{Files, InitialVoters, RaftError, SnapshotId};
 use ottla_types::NodeId;
 
 use crate::world::{World, voter};
@@ -72,7 +72,7 @@ fn single_voter_names_the_file_when_nothing_has_its_records() {
     let mut world = world(1, 4, false);
     let newest = damage(&mut world, 1, flip);
     let fault = world.try_start(1).expect_err("records are lost");
-    assert!(matches!(fault, Fault::DamagedSnapshot { .. }), "{fault}");
+    assert!(matches!(fault, RaftError::DamagedSnapshot { .. }), "{fault}");
     let name = format!("{:020}-{:010}.checkpoint", newest.end_offset, newest.epoch);
     assert!(fault.to_string().contains(&name) && fault.to_string().contains("Restore this file"), "{fault}");
     // The advice must work.

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_raft::{Fault, SegmentLog};
+use ottla_raft::{RaftError, SegmentLog};
 use ottla_storage::{DirOptions, LogConfig, LogDir, MetaProperties};
 use ottla_types::SystemClock;
 use uuid::Uuid;
@@ -17,7 +17,7 @@ use crate::support::{Node, Setup};
 /// Size of a batch header in bytes.
 const HEADER: usize = 61;
 
-fn start(dir: &Path) -> (LogDir, Result<Node, Fault>) {
+fn start(dir: &Path) -> (LogDir, Result<Node, RaftError>) {
     let logs = LogDir::open(dir, DirOptions::default(), Arc::new(SystemClock::new())).expect("opens");
     let node = SegmentLog::open(&logs, LogConfig::default()).and_then(|log| {
         let setup = Setup { dir: log.path(), ..Setup::alone(dir) };

@@ -4,7 +4,8 @@ use std::{path::Path, sync::Arc};
 
 use ottla_controller_core::State;
 use ottla_raft::{
-    Core, Fault, InitialVoters, Membership, MemoryDisk, MetadataLog, Options, SegmentLog, Voter, checkpoint,
+    Core, InitialVoters, Membership, MemoryDisk, MetadataLog, Options, RaftError, SegmentLog, Voter,
+    checkpoint,
 };
 use ottla_records::Batch;
 use ottla_state_machine::Ctx;
@@ -28,11 +29,11 @@ fn start(dir: &Path) -> (LogDir, Node) {
     (logs, node.expect("recovers"))
 }
 
-fn try_start(dir: &Path, max_entries: u64) -> (LogDir, Result<Node, Fault>) {
+fn try_start(dir: &Path, max_entries: u64) -> (LogDir, Result<Node, RaftError>) {
     try_start_among(vec![1], dir, max_entries)
 }
 
-fn try_start_among(voters: Vec<NodeId>, dir: &Path, max_entries: u64) -> (LogDir, Result<Node, Fault>) {
+fn try_start_among(voters: Vec<NodeId>, dir: &Path, max_entries: u64) -> (LogDir, Result<Node, RaftError>) {
     let logs = LogDir::open(dir, DirOptions::default(), Arc::new(SystemClock::new())).expect("opens");
     let log = SegmentLog::open(&logs, LogConfig::default()).expect("a metadata log");
     let setup = Setup { voters, dir: log.path(), max_entries, ..Setup::alone(dir) };
@@ -295,7 +296,7 @@ fn refuses_to_start_when_damage_cannot_be_repaired() {
 
     let (logs, refused) = try_start(dir, 1);
     let fault = refused.err().expect("the damage is detected");
-    assert!(matches!(fault, Fault::Damaged { offset, .. } if offset > 0), "{fault}");
+    assert!(matches!(fault, RaftError::Damaged { offset, .. } if offset > 0), "{fault}");
     drop(logs);
     // The error message asks for a copy. Restoring one must bring everything back.
     std::fs::write(dir.join("__cluster_metadata-0/00000000000000000000.log"), sound).expect("written");

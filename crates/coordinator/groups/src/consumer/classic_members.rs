@@ -110,7 +110,7 @@ impl ConsumerGroup {
         }
         self.cancel_rebalance_timer(turn, &id);
         self.restart_session(turn, &id);
-        let assignment = write_assignment(current.assigned.keys(), &protocol.metadata, &turn.catalog.image);
+        let assignment = write_assignment(current.assigned.keys(), &protocol.metadata, &turn.cluster.image);
         Ok(SyncAnswer { error: ErrorCode::NONE, protocol_type, protocol_name, assignment })
     }
 

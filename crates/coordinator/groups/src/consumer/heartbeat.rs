@@ -122,7 +122,7 @@ impl ConsumerGroup {
 
     /// Starts a new epoch if `needs_epoch` is true, or if the group's topics have changed in the cluster.
     pub(super) fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
-        let version = Some(turn.catalog.topics_version);
+        let version = Some(turn.cluster.topics_version);
         if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {
             return;
         }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Member, MemberSnapshot,
     classic::ClassicGroup,
-    modern::{Current, Fact, GroupEpoch, GroupState, MemberState, MemberView, Profile, TargetEpoch},
+    modern::{Current, GroupEpoch, GroupState, MemberState, MemberView, ModernRecord, Profile, TargetEpoch},
     order::IntoTree,
     turn::Turn,
 };
@@ -85,7 +85,7 @@ pub(crate) fn upgraded(
         return Err("the group size exceeds the consumer group maximum size");
     }
     let members =
-        classic.members.values().map(|member| upgraded_member(classic, member, &turn.catalog.image));
+        classic.members.values().map(|member| upgraded_member(classic, member, &turn.cluster.image));
     let mut members = members.collect::<Result<Vec<_>, _>>()?;
     // Kafka cannot load a group in which two members have one partition.
     let mut taken = HashSet::new();
@@ -102,21 +102,21 @@ pub(crate) fn upgraded(
     for (id, Upgraded { profile, partitions, .. }) in classic.members.keys().zip(members) {
         let assigned = partitions.iter().map(|partition| (*partition, epoch)).into_tree();
         let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
-        group.apply(Fact::Member(id.clone(), Some(Arc::new(profile))));
-        group.apply(Fact::Target(id.clone(), Some(Arc::new(partitions))));
-        group.apply(Fact::Current(id.clone(), Some(Arc::new(current))));
+        group.apply(ModernRecord::Member(id.clone(), Some(Arc::new(profile))));
+        group.apply(ModernRecord::Target(id.clone(), Some(Arc::new(partitions))));
+        group.apply(ModernRecord::Current(id.clone(), Some(Arc::new(current))));
     }
     // With another hash, a new epoch follows. That completes an assignment that the classic group has not.
-    let topics = group.own.existing_topics(&turn.catalog.image);
+    let topics = group.own.existing_topics(&turn.cluster.image);
     let is_complete = is_stable
         && topics.values().all(|it| {
             it.iter().all(|(partition, _)| taken.contains(&TopicPartitionId { topic: it.id, partition }))
         });
-    let topics_hash = if is_complete { turn.catalog.hash(topics.keys()) } else { 0 };
+    let topics_hash = if is_complete { turn.cluster.hash(topics.keys()) } else { 0 };
     // A member must never get epoch 0, which means a join.
     let epoch = epoch.max(1);
-    group.apply(Fact::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
-    group.apply(Fact::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: 0 })));
+    group.apply(ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
+    group.apply(ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: 0 })));
     Ok(group)
 }
 

@@ -7,7 +7,7 @@ use ottla_metadata::Image;
 use ottla_types::Millis;
 
 use super::{ConsumerCommand, ConsumerFact, ConsumerGroup, Resolved, ResolvedRegex, TopicFilter};
-use crate::{Command, Work, modern::Fact, order::IntoTree, turn::Turn};
+use crate::{Command, Work, modern::ModernRecord, order::IntoTree, turn::Turn};
 
 /// Shortest and longest pause in milliseconds between two refreshes after changes of topics or ACLs. Between
 /// these, the pause is a millisecond per topic. So a refresh takes a fixed share of the time.
@@ -36,7 +36,7 @@ impl ConsumerGroup {
     pub(super) fn drop_unused_regexes(&mut self, turn: &mut Turn<'_, '_>) {
         let unused = self.own.resolved.keys().filter(|regex| !self.own.regexes.contains_key(*regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.put(turn, Fact::Own(ConsumerFact::Regex(regex, None)));
+            self.put(turn, ModernRecord::Own(ConsumerFact::Regex(regex, None)));
         }
     }
 
@@ -47,8 +47,8 @@ impl ConsumerGroup {
         if state.regexes.is_empty() || state.refresh.job.is_some() {
             return;
         }
-        let image = turn.catalog.image.clone();
-        let version = turn.catalog.names_version;
+        let image = turn.cluster.image.clone();
+        let version = turn.cluster.names_version;
         let now = turn.ctx.now;
         let pause_ms = i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(PAUSE_MS.0, PAUSE_MS.1);
         let is_due = state.refresh.last.is_none_or(|(at, seen)| {
@@ -105,7 +105,7 @@ impl ConsumerGroup {
                 || self.is_assigning()
                 || with_target.contains(&regex);
             bytes += regex.len() + new.topics.iter().map(|topic| topic.len()).sum::<usize>();
-            self.put(turn, Fact::Own(ConsumerFact::Regex(regex, Some(new))));
+            self.put(turn, ModernRecord::Own(ConsumerFact::Regex(regex, Some(new))));
         }
         self.follow_topics(turn, needs_epoch);
     }

@@ -90,7 +90,7 @@ impl Group {
             state_since_ms: Some(turn.wall_ms()),
             members: members
                 .iter()
-                .map(|it| downgraded(it, protocol, session_ms, &turn.catalog.image))
+                .map(|it| downgraded(it, protocol, session_ms, &turn.cluster.image))
                 .collect(),
         };
         turn.notes.push(format!("Downgrading consumer group {} to a classic group", self.id));
@@ -117,7 +117,7 @@ impl Group {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
         }
         let protocol = group.shared_protocol(&join.protocols).ok_or_else(inconsistent)?;
-        let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.catalog.image);
+        let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.cluster.image);
         let subscription = subscription.ok_or_else(inconsistent)?;
         let replaced =
             group.static_member(join.group_instance_id.as_ref()).filter(|_| join.member_id.is_empty());

@@ -9,7 +9,7 @@ use super::{Decided, Groups};
 use crate::{
     Answer, Record, State, Timer,
     group::{Group, Members},
-    modern::{Fact, SMALL},
+    modern::{ModernRecord, SMALL},
     turn::{Turn, Undo},
 };
 
@@ -44,9 +44,9 @@ impl Journal {
             matches!(
                 undo,
                 Undo::Apply(
-                    Record::Consumer(_, Fact::Member(..))
-                        | Record::Streams(_, Fact::Member(..))
-                        | Record::Share(_, Fact::Member(..))
+                    Record::Consumer(_, ModernRecord::Member(..))
+                        | Record::Streams(_, ModernRecord::Member(..))
+                        | Record::Share(_, ModernRecord::Member(..))
                 )
             )
         });
@@ -55,9 +55,9 @@ impl Journal {
         for (_, undo) in undone.into_iter().rev() {
             match undo {
                 Undo::Apply(record) => {
-                    if let Record::Consumer(_, Fact::Current(id, _))
-                    | Record::Streams(_, Fact::Current(id, _))
-                    | Record::Share(_, Fact::Current(id, _)) = &record
+                    if let Record::Consumer(_, ModernRecord::Current(id, _))
+                    | Record::Streams(_, ModernRecord::Current(id, _))
+                    | Record::Share(_, ModernRecord::Current(id, _)) = &record
                     {
                         ids.push(id.clone());
                     }
@@ -116,9 +116,9 @@ impl Groups {
         self.journal.undo_from(accepted, &mut self.groups, &mut turn);
         // Clients get this code for a batch that is too large.
         let is_large = |record: &Record| match record {
-            Record::Consumer(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
-            Record::Streams(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
-            Record::Share(_, Fact::Current(_, Some(current))) => current.assigned.len() > SMALL,
+            Record::Consumer(_, ModernRecord::Current(_, Some(current))) => current.assigned.len() > SMALL,
+            Record::Streams(_, ModernRecord::Current(_, Some(current))) => current.assigned.len() > SMALL,
+            Record::Share(_, ModernRecord::Current(_, Some(current))) => current.assigned.len() > SMALL,
             _ => false,
         };
         if error == ErrorCode::UNKNOWN_SERVER_ERROR && decision.records.iter().any(is_large) {

@@ -34,7 +34,7 @@ impl Groups {
             ShareCommand::Partitions(InitializedPartitions(id)) => {
                 let topics = self.share_group(&id).map(|it| it.own.state_partitions().initialized.clone());
                 let mut topics = topics.unwrap_or_default();
-                topics.retain(|id, _| self.shared.catalog.image.topic_by_id(*id).is_some());
+                topics.retain(|id, _| self.shared.cluster.image.topic_by_id(*id).is_some());
                 Decision::answer(from, Answer::SharePartitions(topics))
             }
             ShareCommand::AlterOffsets(alter) => self.alter_share_offsets(ctx, from, alter),

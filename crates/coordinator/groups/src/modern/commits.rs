@@ -25,7 +25,7 @@ impl<K: Rules> ModernGroup<K> {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let current = self.current(&commit.member_id);
-        let has_had = |unit: K::Unit| {
+        let has_had = |unit: K::Assignable| {
             current
                 .assigned
                 .get(&unit)

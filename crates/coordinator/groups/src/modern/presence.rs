@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_types::{ApiError, ErrorCode};
 
 use super::{
-    AWAY_EPOCH, Current, Fact, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, MemberState,
-    ModernGroup, Profile, Rules, TargetEpoch,
+    AWAY_EPOCH, Current, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, MemberState, ModernGroup,
+    ModernRecord, Profile, Rules, TargetEpoch,
 };
 use crate::{GroupType, turn::Turn};
 
@@ -113,7 +113,7 @@ impl<K: Rules> ModernGroup<K> {
         &mut self,
         turn: &mut Turn<'_, '_>,
         member: &MemberHeartbeat,
-        owned: Option<&BTreeSet<K::Unit>>,
+        owned: Option<&BTreeSet<K::Assignable>>,
     ) -> Result<(), ApiError> {
         // Epoch 0 is accepted in every state (KAFKA-19233).
         if member.joins() {
@@ -186,9 +186,9 @@ impl<K: Rules> ModernGroup<K> {
         let target = self.targets.get(&old).cloned().unwrap_or_default();
         let current = Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..Current::clone(&current) };
         self.erase(turn, &old);
-        self.put(turn, Fact::Member(new.clone(), Some(profile)));
-        self.put(turn, Fact::Target(new.clone(), Some(target)));
-        self.put(turn, Fact::Current(new.clone(), Some(Arc::new(current))));
+        self.put(turn, ModernRecord::Member(new.clone(), Some(profile)));
+        self.put(turn, ModernRecord::Target(new.clone(), Some(target)));
+        self.put(turn, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
         // A running computation has the old member id.
         self.is_job_void = true;
         Ok(())
@@ -221,7 +221,7 @@ impl<K: Rules> ModernGroup<K> {
                 self.id
             ));
         }
-        self.put(turn, Fact::Member(member.member_id.clone(), Some(Arc::new(profile))));
+        self.put(turn, ModernRecord::Member(member.member_id.clone(), Some(Arc::new(profile))));
         Some(former.unwrap_or_default())
     }
 
@@ -246,7 +246,7 @@ impl<K: Rules> ModernGroup<K> {
     /// short interval makes rebalances quick (ADR 0030).
     fn heartbeat_interval_ms(&self, turn: &Turn<'_, '_>, current: &Current<K>) -> i32 {
         let config = K::config(turn.config);
-        let own = turn.catalog.group_value(&self.id, K::KEYS.heartbeat_interval);
+        let own = turn.cluster.group_value(&self.id, K::KEYS.heartbeat_interval);
         let configured = config.heartbeat_interval_ms.or_own(own);
         if own.is_some() || !config.shortens_heartbeats || K::needs_full_interval(&self.own) {
             return configured;
@@ -276,7 +276,7 @@ impl<K: Rules> ModernGroup<K> {
         // The successor starts with epoch 0, and must be able to commit.
         current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
         turn.notes.push(format!("Static member {id} has left group {} for a while", self.id));
-        self.put(turn, Fact::Current(id.clone(), Some(Arc::new(current))));
+        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
         Ok(false)
     }
 
@@ -292,7 +292,7 @@ impl<K: Rules> ModernGroup<K> {
         if self.is_empty() {
             self.put(
                 turn,
-                Fact::TargetEpoch(Some(TargetEpoch { epoch: self.group_epoch(), computed_at_ms: 0 })),
+                ModernRecord::TargetEpoch(Some(TargetEpoch { epoch: self.group_epoch(), computed_at_ms: 0 })),
             );
             self.is_job_void = true;
         }

@@ -7,7 +7,7 @@ use std::{
 
 use ottla_metadata::Image;
 
-use super::{Current, Fact, JOIN_EPOCH, MemberState, ModernGroup, Profile, Rules, SMALL};
+use super::{Current, JOIN_EPOCH, MemberState, ModernGroup, ModernRecord, Profile, Rules, SMALL};
 use crate::{order::IntoTree, turn::Turn};
 
 /// One member with its last report.
@@ -18,7 +18,7 @@ struct Step<'a, K: Rules> {
     profile: &'a Profile<K>,
     current: &'a Current<K>,
     /// The units that the member uses. `None` confirms nothing.
-    owned: Option<&'a BTreeSet<K::Unit>>,
+    owned: Option<&'a BTreeSet<K::Assignable>>,
 }
 
 impl<K: Rules> ModernGroup<K> {
@@ -28,12 +28,12 @@ impl<K: Rules> ModernGroup<K> {
         &mut self,
         turn: &mut Turn<'_, '_>,
         id: &Arc<str>,
-        owned: Option<&BTreeSet<K::Unit>>,
+        owned: Option<&BTreeSet<K::Assignable>>,
         resubscribed: bool,
     ) -> bool {
         let current = self.current(id);
         let Some(profile) = self.profiles.get(id) else { return false };
-        let step = Step { group: self, image: &turn.catalog.image, id, profile, current: &current, owned };
+        let step = Step { group: self, image: &turn.cluster.image, id, profile, current: &current, owned };
 
         let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
             && current.epoch > JOIN_EPOCH
@@ -55,7 +55,7 @@ impl<K: Rules> ModernGroup<K> {
             }
         }
         let changed = next.assigned != current.assigned;
-        self.put(turn, Fact::Current(id.clone(), Some(Arc::new(next))));
+        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
         changed
     }
 
@@ -78,14 +78,18 @@ impl<K: Rules> ModernGroup<K> {
 impl<K: Rules> Step<'_, K> {
     /// True if the member may still use one of the `revoking` units. After a lost response, the member may
     /// have a task in its former role.
-    fn owns_any(&self, revoking: &BTreeMap<K::Unit, i32>, assigned: &BTreeMap<K::Unit, i32>) -> bool {
+    fn owns_any(
+        &self,
+        revoking: &BTreeMap<K::Assignable, i32>,
+        assigned: &BTreeMap<K::Assignable, i32>,
+    ) -> bool {
         let Some(owned) = self.owned else { return !revoking.is_empty() };
         let has_old_copy =
             |unit| K::other_copies(unit).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
         revoking.keys().any(|unit| owned.contains(unit) || has_old_copy(unit))
     }
 
-    fn wants(&self, unit: &K::Unit) -> bool {
+    fn wants(&self, unit: &K::Assignable) -> bool {
         K::wants(&self.group.own, self.image, self.profile, unit)
     }
 
@@ -105,12 +109,13 @@ impl<K: Rules> Step<'_, K> {
 
     fn next(&self) -> Current<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
-        let target: Vec<&K::Unit> = target.filter(|unit| self.wants(unit)).collect();
-        let in_target = |unit: &K::Unit| target.binary_search_by(|it| (*it).cmp(unit)).is_ok();
+        let target: Vec<&K::Assignable> = target.filter(|unit| self.wants(unit)).collect();
+        let in_target = |unit: &K::Assignable| target.binary_search_by(|it| (*it).cmp(unit)).is_ok();
         let mut assigned = self.current.assigned.clone();
         // A standby copy that will get another role stays until then, so that its state is not lost.
-        let is_bridge =
-            |unit: &K::Unit| !K::is_exclusive(unit) && K::other_copies(unit).any(|copy| in_target(&copy));
+        let is_bridge = |unit: &K::Assignable| {
+            !K::is_exclusive(unit) && K::other_copies(unit).any(|copy| in_target(&copy))
+        };
         let revoking: BTreeMap<_, _> =
             assigned.extract_if(.., |unit, _| !in_target(unit) && !is_bridge(unit)).into_tree();
         let missing = target.iter().copied().filter(|unit| !assigned.contains_key(unit));
@@ -119,7 +124,8 @@ impl<K: Rules> Step<'_, K> {
         let previous_epoch = self.current.epoch;
         if self.owns_any(&revoking, &assigned) {
             // An active task that becomes a standby copy keeps its state, too.
-            let is_demoted = |unit: &&K::Unit| K::other_copies(unit).any(|copy| revoking.contains_key(&copy));
+            let is_demoted =
+                |unit: &&K::Assignable| K::other_copies(unit).any(|copy| revoking.contains_key(&copy));
             assigned.extend(free.into_iter().filter(is_demoted).map(|unit| (unit.clone(), 0)));
             let state = MemberState::Unrevoked;
             return Current { epoch: previous_epoch, previous_epoch, state, assigned, revoking };

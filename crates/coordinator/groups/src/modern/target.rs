@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Assigned, Fact, GroupEpoch, MemberView, ModernGroup, Rules, TargetEpoch};
+use super::{Assigned, GroupEpoch, MemberView, ModernGroup, ModernRecord, Rules, TargetEpoch};
 use crate::{Work, turn::Turn};
 
 /// Largest [`Assignor::size`] that is assigned under the shard's lock, which takes about a millisecond. The
@@ -10,7 +10,8 @@ use crate::{Work, turn::Turn};
 pub(crate) const SMALL: usize = 4096;
 
 /// Computes the units of each member.
-type Assign<K> = Box<dyn Fn(&[MemberView<K>]) -> Vec<BTreeSet<<K as super::Kind>::Unit>> + Send + Sync>;
+type Assign<K> =
+    Box<dyn Fn(&[MemberView<K>]) -> Vec<BTreeSet<<K as super::GroupKind>::Assignable>> + Send + Sync>;
 
 /// An assignor with all inputs except the members.
 pub(crate) struct Assignor<K: Rules> {
@@ -23,7 +24,7 @@ impl<K: Rules> ModernGroup<K> {
     /// Starts a new epoch, which needs a new target assignment.
     pub(crate) fn next_epoch(&mut self, turn: &mut Turn<'_, '_>, topics_hash: i64, metadata: K::Metadata) {
         let epoch = self.group_epoch().saturating_add(1);
-        self.put(turn, Fact::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
+        self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
     }
 
     /// True while a target assignment is being computed.
@@ -36,7 +37,7 @@ impl<K: Rules> ModernGroup<K> {
         let Some(target) = self.target.filter(|target| target.epoch < self.group_epoch()) else {
             return false;
         };
-        let own = turn.catalog.group_value(&self.id, K::KEYS.assignment_interval);
+        let own = turn.cluster.group_value(&self.id, K::KEYS.assignment_interval);
         let interval_ms = K::config(turn.config).assignment_interval_ms.or_own(own);
         // A time in the future comes from a clock that was set back, or from another broker's clock.
         let age_ms = turn.wall_ms().saturating_sub(target.computed_at_ms).saturating_abs();
@@ -56,7 +57,7 @@ impl<K: Rules> ModernGroup<K> {
             return;
         }
         let Assignor { size, assign } = K::assignor(self, turn);
-        let own = turn.catalog.group_value::<String>(&self.id, K::KEYS.offload);
+        let own = turn.cluster.group_value::<String>(&self.id, K::KEYS.offload);
         let may_offload =
             own.map_or(K::config(turn.config).offloads_assignor, |own| own.eq_ignore_ascii_case("true"));
         let group_id = self.id.clone();
@@ -89,10 +90,13 @@ impl<K: Rules> ModernGroup<K> {
         let members = assigned.targets.len();
         for (id, target) in assigned.targets {
             if self.profiles.contains_key(&id) && self.targets.get(&id) != Some(&target) {
-                self.put(turn, Fact::Target(id, Some(target)));
+                self.put(turn, ModernRecord::Target(id, Some(target)));
             }
         }
-        self.put(turn, Fact::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: turn.wall_ms() })));
+        self.put(
+            turn,
+            ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: turn.wall_ms() })),
+        );
         turn.notes.push(format!(
             "Computed the target assignment of group {} for epoch {epoch} and {members} members",
             self.id

@@ -19,7 +19,7 @@ impl<K: Rules> ModernGroup<K> {
     pub(crate) fn session_timeout_ms(&self, turn: &Turn<'_, '_>) -> i32 {
         K::config(turn.config)
             .session_timeout_ms
-            .or_own(turn.catalog.group_value(&self.id, K::KEYS.session_timeout))
+            .or_own(turn.cluster.group_value(&self.id, K::KEYS.session_timeout))
     }
 
     pub(crate) fn restart_session(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {

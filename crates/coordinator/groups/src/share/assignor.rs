@@ -15,7 +15,7 @@ use ottla_types::{TopicId, TopicPartitionId};
 use super::{Share, StatePartitions};
 use crate::{modern::MemberView, order::sort_by_key};
 
-type Units = BTreeSet<TopicPartitionId>;
+type Partitions = BTreeSet<TopicPartitionId>;
 
 /// A member, as the assignor sees it.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ struct Reader<'a> {
     /// The member's topics. Equal subscriptions have the same order.
     topics: Vec<TopicId>,
     /// The last target. It may have partitions that are gone, or not subscribed.
-    previous: &'a Units,
+    previous: &'a Partitions,
 }
 
 /// Returns the partitions of each member. Only partitions with state are assigned.
@@ -31,7 +31,7 @@ pub(super) fn assign_members(
     members: &[MemberView<Share>],
     state: &StatePartitions,
     image: &Image,
-) -> Vec<Units> {
+) -> Vec<Partitions> {
     let mut partitions: BTreeMap<TopicId, Vec<TopicPartitionId>> = BTreeMap::new();
     let mut readers = Vec::with_capacity(members.len());
     for member in members {
@@ -47,8 +47,8 @@ pub(super) fn assign_members(
 }
 
 /// Returns the partitions of each reader. `partitions` has the sorted partitions of the readers' topics.
-fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>) -> Vec<Units> {
-    let mut targets = vec![Units::new(); readers.len()];
+fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>) -> Vec<Partitions> {
+    let mut targets = vec![Partitions::new(); readers.len()];
     let mut by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (index, reader) in readers.iter().enumerate() {
         reader.topics.iter().for_each(|topic| by_topic.entry(*topic).or_default().push(index));
@@ -66,7 +66,7 @@ fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartit
     for (mut members, units) in pools {
         // Members with few partitions of other topics get the odd ones of this topic.
         sort_by_key(&mut members, |member| targets[*member].len());
-        let previous: Vec<&Units> = members.iter().map(|member| readers[*member].previous).collect();
+        let previous: Vec<&Partitions> = members.iter().map(|member| readers[*member].previous).collect();
         for (member, indexes) in members.iter().zip(spread(&units, &previous)) {
             targets[*member].extend(indexes.into_iter().map(|index| units[index]));
         }
@@ -75,7 +75,7 @@ fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartit
 }
 
 /// Spreads a pool of sorted `units` over members with these `previous` targets. Returns indexes of units.
-fn spread(units: &[TopicPartitionId], previous: &[&Units]) -> Vec<Vec<usize>> {
+fn spread(units: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>> {
     let mut taken: Vec<Vec<usize>> = vec![Vec::new(); previous.len()];
     let (Some(first), Some(last), false) = (units.first(), units.last(), previous.is_empty()) else {
         return taken;

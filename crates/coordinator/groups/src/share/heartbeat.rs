@@ -71,7 +71,7 @@ impl ShareGroup {
     /// Starts a new epoch if `needs_epoch` is true, or if the group's topics have changed in the cluster.
     /// Creates the state of new partitions.
     fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
-        let version = Some(turn.catalog.topics_version);
+        let version = Some(turn.cluster.topics_version);
         let seen = mem::replace(&mut self.topics_version, version);
         if seen == version && !needs_epoch {
             return;
@@ -79,7 +79,7 @@ impl ShareGroup {
         let hash = self.own.hash(turn);
         if needs_epoch
             || hash != self.topics_hash()
-            || (seen.is_none() && self.has_unassigned_partitions(&turn.catalog.image))
+            || (seen.is_none() && self.has_unassigned_partitions(&turn.cluster.image))
         {
             self.next_epoch(turn, hash, ());
         }
@@ -107,7 +107,7 @@ impl ShareGroup {
         }
         let is_urgent = self.current(id).assigned.is_empty()
             && turn.config.share.assigns_at_once
-            && turn.catalog.group_value::<i32>(&self.id, Share::KEYS.assignment_interval).is_none();
+            && turn.cluster.group_value::<i32>(&self.id, Share::KEYS.assignment_interval).is_none();
         if is_urgent {
             self.assign_now(turn);
         } else {
@@ -119,7 +119,7 @@ impl ShareGroup {
     fn join_must_wait(&mut self, turn: &mut Turn<'_, '_>, id: &str) -> bool {
         let Some(profile) = self.profiles.get(id) else { return false };
         let state = self.own.state_partitions();
-        let mut topics = profile.details.iter().filter_map(|name| turn.catalog.image.topic(name));
+        let mut topics = profile.details.iter().filter_map(|name| turn.cluster.image.topic(name));
         if self.own.is_altering() || topics.any(|topic| state.missing(topic).next().is_some()) {
             return true;
         }

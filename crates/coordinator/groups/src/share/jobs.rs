@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     Answer, DeletedTopic, Record, Work,
-    modern::{Fact, GroupEpoch, ModernTimer},
+    modern::{GroupEpoch, ModernRecord, ModernTimer},
     order::IntoTree,
     turn::Turn,
 };
@@ -119,7 +119,7 @@ impl ShareGroup {
         if !self.own.deleted.is_empty() {
             let mut state = StatePartitions::clone(&self.own.state_partitions());
             mem::take(&mut self.own.deleted).iter().for_each(|topic| state.forget(topic));
-            self.put(turn, Fact::Own(Some(Arc::new(state))));
+            self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
         }
         while self.own.job.is_none()
             && let Some(asked) = self.own.queue.pop_front()
@@ -174,7 +174,7 @@ impl ShareGroup {
         let before = self.own.state_partitions();
         let mut job = Job { deletes: before.deleting.keys().copied().into_tree(), ..Job::default() };
         let mut state = StatePartitions::clone(&before);
-        let topics = self.own.existing_topics(&turn.catalog.image);
+        let topics = self.own.existing_topics(&turn.cluster.image);
         for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
             // As in Kafka, a partition that is added to a topic of the group is read from its beginning.
             let start = if before.initialized.contains_key(&topic.id) { 0 } else { UNKNOWN_START };
@@ -190,16 +190,17 @@ impl ShareGroup {
 
     /// Logs `state`, also if it is unchanged, and asks for the job's requests.
     fn start(&mut self, turn: &mut Turn<'_, '_>, job: Job, state: StatePartitions) {
-        let has_new_epoch = turn.records.iter().any(|it| matches!(it, Record::Share(_, Fact::Epoch(_))));
+        let has_new_epoch =
+            turn.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
         if !has_new_epoch && !job.starts.is_empty() {
             self.raise_epoch(turn, 1);
         }
-        self.put(turn, Fact::Own(Some(Arc::new(state))));
+        self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
         let state_epoch = self.group_epoch();
         let starts =
             job.starts.iter().map(|(unit, &start)| (*unit, StateChange::Initialize { state_epoch, start }));
         // The record does not have the partitions of a deleting topic, so all get a request.
-        let topics = job.deletes.iter().filter_map(|id| turn.catalog.image.topic_by_id(*id));
+        let topics = job.deletes.iter().filter_map(|id| turn.cluster.image.topic_by_id(*id));
         let deletes = topics.flat_map(|topic| units_of(topic)).map(|unit| (unit, StateChange::Delete));
         let changes: BTreeMap<_, _> = starts.chain(deletes).into_tree();
         let group_id = self.id.clone();
@@ -216,7 +217,7 @@ impl ShareGroup {
     fn raise_epoch(&mut self, turn: &mut Turn<'_, '_>, step: i32) {
         let epoch = self.group_epoch().saturating_add(step);
         let topics_hash = self.topics_hash();
-        self.put(turn, Fact::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
+        self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
     }
 
     /// Logs the result of a job.
@@ -235,7 +236,7 @@ impl ShareGroup {
         job.starts.keys().filter(|unit| !has_failed(unit)).for_each(|unit| state.end_initializing(*unit));
         let has_more = state.initialized != before.initialized && !self.is_empty();
         if state != *before {
-            self.put(turn, Fact::Own(Some(Arc::new(state))));
+            self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
             // A deleted group of this id has left state behind. Its epoch is unknown, so this one doubles.
@@ -298,7 +299,7 @@ impl ShareGroup {
         turn.timers.cancel(&self.timer(ModernTimer::HeldJoins));
         // Clients get this code for a batch that is too large. The next attempt would most likely fail, too.
         let is_too_large = error == ErrorCode::UNKNOWN_SERVER_ERROR
-            && records.iter().any(|it| matches!(it, Record::Share(_, Fact::Own(_))));
+            && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Own(_))));
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
         let pause_ms = if is_too_large { longest_ms } else { REFUSED_PAUSE_MS };
         turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));

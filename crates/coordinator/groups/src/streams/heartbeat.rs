@@ -136,8 +136,8 @@ impl StreamsGroup {
         let status = self.status(beat, &profile.details, delay);
         let is_stale = status.iter().any(|status| status.code == StatusCode::StaleTopology);
         let config = &turn.config.streams;
-        let own_interval = turn.catalog.group_value(&self.id, "streams.task.offset.interval.ms");
-        let own_lag = turn.catalog.group_value(&self.id, "streams.acceptable.recovery.lag");
+        let own_interval = turn.cluster.group_value(&self.id, "streams.task.offset.interval.ms");
+        let own_lag = turn.cluster.group_value(&self.id, "streams.acceptable.recovery.lag");
         Ok(StreamsAnswer {
             // A member with an older topology has not asked for these topics, so they must not use its
             // permissions.
@@ -161,7 +161,7 @@ impl StreamsGroup {
     fn assign_after_delay(&mut self, turn: &mut Turn<'_, '_>, was_empty: bool) -> Option<&'static str> {
         let timer = self.timer(ModernTimer::InitialDelay);
         if was_empty && turn.timers.get(&timer).is_none() {
-            let own = turn.catalog.group_value(&self.id, "streams.initial.rebalance.delay.ms");
+            let own = turn.cluster.group_value(&self.id, "streams.initial.rebalance.delay.ms");
             let delay_ms = own.unwrap_or(turn.config.streams.initial_rebalance_delay_ms);
             if delay_ms > 0 {
                 turn.timers.set(timer.clone(), turn.after(delay_ms.into()));

@@ -8,7 +8,7 @@ use super::{
     AssignorSettings, ConfiguredTopology, MAX_SUBTOPOLOGY_ID, OffsetsByTask, StreamsGroup, StreamsHeartbeat,
     StreamsMetadata, Task, Topology, heartbeat::invalid,
 };
-use crate::{modern::Fact, order::IntoTree, turn::Turn};
+use crate::{modern::ModernRecord, order::IntoTree, turn::Turn};
 
 /// Number of offsets that a member may report beyond the number of tasks. Further ones are ignored.
 const SPARE_OFFSETS: usize = 100;
@@ -33,7 +33,7 @@ impl StreamsGroup {
             }
             (Some(known), _) => Ok(known),
             (None, Some(sent)) => {
-                self.put(turn, Fact::Own(Some(sent.clone())));
+                self.put(turn, ModernRecord::Own(Some(sent.clone())));
                 Ok(sent.clone())
             }
             // The topology's record was damaged. The member joins again, and sends the topology.
@@ -50,14 +50,14 @@ impl StreamsGroup {
         needs_epoch: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
         let topology = self.accept_topology(turn, beat.topology.as_ref())?;
-        let version = Some(turn.catalog.topics_version);
+        let version = Some(turn.cluster.topics_version);
         let mut hash = self.topics_hash();
         if self.topics_version != version || self.own.configured.is_none() {
-            hash = turn.catalog.hash(topology.required_topics());
+            hash = turn.cluster.hash(topology.required_topics());
         }
         let configured = match self.own.configured.clone().filter(|_| hash == self.topics_hash()) {
             Some(configured) => configured,
-            None => Arc::new(topology.configure(&turn.catalog.image)?),
+            None => Arc::new(topology.configure(&turn.cluster.image)?),
         };
         let is_ready = configured.problem.is_none();
         if is_ready {
@@ -76,10 +76,10 @@ impl StreamsGroup {
 
     fn settings(&self, turn: &Turn<'_, '_>) -> AssignorSettings {
         let config = &turn.config.streams;
-        let own_tags = turn.catalog.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
+        let own_tags = turn.cluster.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
         AssignorSettings {
             standby_replicas: (config.standby_replicas)
-                .or_own(turn.catalog.group_value(&self.id, "streams.num.standby.replicas")),
+                .or_own(turn.cluster.group_value(&self.id, "streams.num.standby.replicas")),
             rack_aware_tags: own_tags
                 .map_or_else(|| config.rack_aware_tags.clone(), |tags| AssignorSettings::tags(&tags)),
         }

@@ -5,15 +5,15 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use bytes::Bytes;
 use ottla_types::TopicPartitionId;
 
-use super::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
+use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
 use crate::Protocol;
 
 /// The type of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Consumer;
 
-impl Kind for Consumer {
-    type Unit = TopicPartitionId;
+impl GroupKind for Consumer {
+    type Assignable = TopicPartitionId;
     type Details = Subscription;
     type Metadata = ();
     type Own = ConsumerFact;

@@ -15,9 +15,9 @@ pub const LEAVE_EPOCH: i32 = -1;
 pub const AWAY_EPOCH: i32 = -2;
 
 /// A type of modern group. The implementing types only name the data.
-pub trait Kind: Clone + Debug + Default + Eq + Send + Sync + 'static {
+pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     /// The unit of an assignment: a partition, or a task.
-    type Unit: Clone + Debug + Ord + Hash + Send + Sync;
+    type Assignable: Clone + Debug + Ord + Hash + Send + Sync;
     /// The part of a [`Profile`] that only this type has.
     type Details: Clone + Debug + Default + Eq + Send + Sync;
     /// The part of a [`GroupEpoch`] that only this type has.
@@ -30,11 +30,11 @@ pub trait Kind: Clone + Debug + Default + Eq + Send + Sync + 'static {
 }
 
 /// The units that a member shall have in the end.
-pub type Target<K> = Arc<BTreeSet<<K as Kind>::Unit>>;
+pub type Target<K> = Arc<BTreeSet<<K as GroupKind>::Assignable>>;
 
 /// One record of a modern group, without the group id. `None` is a tombstone. Ids are member ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fact<K: Kind> {
+pub enum ModernRecord<K: GroupKind> {
     /// The epoch of the group.
     Epoch(Option<GroupEpoch<K>>),
     /// The epoch of the target assignment.
@@ -49,7 +49,7 @@ pub enum Fact<K: Kind> {
     Own(K::Own),
 }
 
-impl<K: Kind> Fact<K> {
+impl<K: GroupKind> ModernRecord<K> {
     /// True if the record has no value.
     pub fn is_tombstone(&self) -> bool {
         match self {
@@ -65,7 +65,7 @@ impl<K: Kind> Fact<K> {
 
 /// The epoch of a group. It grows with each change that needs a new target assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupEpoch<K: Kind> {
+pub struct GroupEpoch<K: GroupKind> {
     /// The epoch. A group without this record has epoch 1.
     pub epoch: i32,
     /// Kafka's hash of the group's topics, with their partitions and racks (KIP-1101).
@@ -85,7 +85,7 @@ pub struct TargetEpoch {
 
 /// The data that a member has sent about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Profile<K: Kind> {
+pub struct Profile<K: GroupKind> {
     /// `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
     /// `client.rack`.
@@ -103,7 +103,7 @@ pub struct Profile<K: Kind> {
 /// The units that a member has now, each with the epoch of its assignment (KIP-1251). Units that are not
 /// exclusive have 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Current<K: Kind> {
+pub struct Current<K: GroupKind> {
     /// The member's epoch, or [`AWAY_EPOCH`].
     pub epoch: i32,
     /// The epoch before the last change. A member that has lost the response still sends it.
@@ -111,12 +111,12 @@ pub struct Current<K: Kind> {
     /// The member's progress towards its target.
     pub state: MemberState,
     /// Units that the member may use.
-    pub assigned: BTreeMap<K::Unit, i32>,
+    pub assigned: BTreeMap<K::Assignable, i32>,
     /// Units that the member must give up. No other member gets them before.
-    pub revoking: BTreeMap<K::Unit, i32>,
+    pub revoking: BTreeMap<K::Assignable, i32>,
 }
 
-impl<K: Kind> Default for Current<K> {
+impl<K: GroupKind> Default for Current<K> {
     fn default() -> Self {
         let assigned = BTreeMap::new();
         let revoking = BTreeMap::new();
@@ -186,7 +186,7 @@ pub struct MemberHeartbeat {
 
 /// The fields that the answers to all heartbeats have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberAnswer<K: Kind> {
+pub struct MemberAnswer<K: GroupKind> {
     /// The member id.
     pub member_id: Arc<str>,
     /// The epoch for the next heartbeat.
@@ -199,7 +199,7 @@ pub struct MemberAnswer<K: Kind> {
 
 /// A described group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described<K: Kind> {
+pub struct Described<K: GroupKind> {
     /// The state.
     pub state: GroupState,
     /// The epoch of the group.
@@ -212,7 +212,7 @@ pub struct Described<K: Kind> {
 
 /// A member at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberView<K: Kind> {
+pub struct MemberView<K: GroupKind> {
     /// The member id.
     pub id: Arc<str>,
     /// The data that the member has sent.
@@ -225,7 +225,7 @@ pub struct MemberView<K: Kind> {
 
 /// A computed target assignment: the result of [`Work`](crate::Work).
 #[derive(Clone, Debug)]
-pub struct Assigned<K: Kind> {
+pub struct Assigned<K: GroupKind> {
     pub(crate) group_id: Arc<str>,
     /// Identifies the computation. The group ignores a result that it does not wait for.
     pub(crate) job: u64,

@@ -10,7 +10,7 @@ use std::{
 
 use ottla_types::{ApiError, Offset, TopicId, TopicPartitionId};
 
-use super::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
+use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
@@ -19,8 +19,8 @@ pub const ASSIGNOR: &str = "simple";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share;
 
-impl Kind for Share {
-    type Unit = TopicPartitionId;
+impl GroupKind for Share {
+    type Assignable = TopicPartitionId;
     type Details = TopicNames;
     type Metadata = ();
     type Own = Option<Arc<StatePartitions>>;

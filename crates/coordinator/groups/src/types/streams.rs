@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::modern::{Assigned, Described, Kind, MemberAnswer, MemberHeartbeat};
+use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
 
 pub use endpoints::{EndpointPartitions, Endpoints};
 pub use topology::{
@@ -24,8 +24,8 @@ pub const MAX_SUBTOPOLOGY_ID: usize = 255;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Streams;
 
-impl Kind for Streams {
-    type Unit = Task;
+impl GroupKind for Streams {
+    type Assignable = Task;
     type Details = Process;
     type Metadata = StreamsMetadata;
     /// The topology; `None` for its tombstone.

@@ -13,7 +13,7 @@ use ottla_groups::{
     Answer, Command, DeleteGroup, Groups, GroupsConfig, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
     Protocol, Record, SyncGroup, Work,
     consumer::{ConsumerHeartbeat, DescribeConsumerGroup},
-    modern::{Described, GroupState, Kind, MemberHeartbeat},
+    modern::{Described, GroupKind, GroupState, MemberHeartbeat},
     streams::{DescribeStreamsGroup, Role, StreamsHeartbeat, Subtopology, TopicInfo, Topology},
 };
 use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Decision, Token};
@@ -237,11 +237,11 @@ impl World {
 
     /// Returns the heartbeat of a member that uses the new protocols, and is not away.
     fn beat(&mut self, index: usize, revokes: bool) -> Option<Command> {
-        fn of<K: Kind>(
+        fn of<K: GroupKind>(
             group: &Described<K>,
             index: usize,
             revokes: bool,
-        ) -> Option<(MemberHeartbeat, BTreeSet<K::Unit>)> {
+        ) -> Option<(MemberHeartbeat, BTreeSet<K::Assignable>)> {
             let it = group.members.get(index).filter(|it| it.current.epoch > 0)?;
             let owned = it.current.assigned.keys().chain(it.current.revoking.keys().filter(|_| !revokes));
             Some((member(it.id.clone(), it.current.epoch, None), owned.cloned().collect()))

@@ -7,7 +7,7 @@ use ottla_state_machine::{Marker, Refusal, Transactional};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 
 use super::Driver;
-use crate::{Durable, Kind};
+use crate::{Durable, Hosted};
 
 /// Size in bytes at which a batch ends and the next one begins, except between inseparable records. Kafka's
 /// default limit for a batch is twice this.
@@ -15,7 +15,7 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Maximum bytes that a record takes in a batch, beside its key and value.
 const RECORD_OVERHEAD: usize = 32;
 
-impl<C: Kind> Driver<C> {
+impl<C: Hosted> Driver<C> {
     /// Appends records in one or more batches, up to the first batch that the log refuses.
     ///
     /// Also returns a future that completes when the last accepted batch is durable: `Some(None)` if that
@@ -58,7 +58,7 @@ impl<C: Kind> Driver<C> {
 
 /// Encodes one batch from the start of `records`. Returns the batch and its number of records, at least one.
 /// These records belong to the same transaction, or to none.
-fn encode<C: Kind>(
+fn encode<C: Hosted>(
     records: &[C::Record],
     codec: Codec,
     wall: Millis,

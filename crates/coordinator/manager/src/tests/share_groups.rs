@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{ClusterBrokers, Coordinators, GroupParts, StateParts, StateStore};
 
-fn start<C: crate::Kind>(parts: C::Parts) -> Arc<Coordinators<C>> {
+fn start<C: crate::Hosted>(parts: C::Parts) -> Arc<Coordinators<C>> {
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
     Coordinators::start(
         1,

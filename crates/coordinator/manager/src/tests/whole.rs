@@ -207,9 +207,9 @@ async fn retries_when_loading_fails() {
     let image = with(&offsets_topic(), vec![topic("u", id), partition(id, 0, 1, 0)]);
     coordinators.apply_image(&image);
     assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
-    let mut doomed = commit(8);
-    doomed.topics[0].name = "u".into();
-    assert!(ask(&coordinators, doomed).await.is_ok());
+    let mut to_delete = commit(8);
+    to_delete.topics[0].name = "u".into();
+    assert!(ask(&coordinators, to_delete).await.is_ok());
     let elsewhere = with(&image, vec![partition(OFFSETS_ID, 0, 2, 1), partition(OFFSETS_ID, 1, 2, 1)]);
     coordinators.apply_image(&elsewhere);
 

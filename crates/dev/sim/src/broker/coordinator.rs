@@ -13,7 +13,7 @@ use ottla_types::{
 
 use super::Broker;
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env},
     log::{Batch, Log, Payload, unplaced},
@@ -26,8 +26,8 @@ const COMMIT_TIMEOUT_MS: i64 = 1_000;
 /// Pause before the next attempt to load a partition.
 const LOAD_RETRY_MS: i64 = 10;
 
-/// A coordinator that a simulated broker can run. Corresponds to `Kind` of `ottla-coordinator-manager`.
-pub(super) trait Kind: Coordinator<Command: Clone> + Sized {
+/// A coordinator that a simulated broker can run. Corresponds to `Hosted` of `ottla-coordinator-manager`.
+pub(super) trait Simulated: Coordinator<Command: Clone> + Sized {
     /// The name of the topic.
     const TOPIC: &'static str;
 
@@ -43,10 +43,10 @@ pub(super) trait Kind: Coordinator<Command: Clone> + Sized {
     /// Starts work that had to wait until its records were durable, such as writing transaction markers.
     fn start_work(broker: &mut Broker, env: &mut Env<'_>, disk: &mut Disk, shard: ShardId, work: Self::Work);
 
-    /// Makes a request wrong if the test has planted such a [`Fault`].
+    /// Makes a request wrong if the test has planted such a [`PlantedFault`].
     fn falsify_command(_: &Env<'_>, _: &mut Self::Command) {}
 
-    /// Makes a decision wrong if the test has planted such a [`Fault`].
+    /// Makes a decision wrong if the test has planted such a [`PlantedFault`].
     fn falsify(_: &Env<'_>, _: &mut DecisionOf<Self>) {}
 }
 
@@ -75,7 +75,7 @@ pub(super) struct Led<C: Coordinator> {
     waiting: BTreeMap<Token, Addr>,
 }
 
-impl<C: Kind> Led<C> {
+impl<C: Simulated> Led<C> {
     fn new(env: &mut Env<'_>, tp: TopicPartitionId, epoch: LeaderEpoch) -> Self {
         let takes = env.rng.between(0, 20);
         Self {
@@ -102,8 +102,8 @@ impl<C: Kind> Led<C> {
             return None;
         }
         let end = *self.load_up_to.get_or_insert(log_end);
-        let unsettled = env.has(Fault::LoadUnsettled);
-        if high_watermark < end && !unsettled && !env.has(Fault::LoadToHighWatermark) {
+        let unsettled = env.has(PlantedFault::LoadUnsettled);
+        if high_watermark < end && !unsettled && !env.has(PlantedFault::LoadToHighWatermark) {
             self.load_at = Some(env.now.plus(LOAD_RETRY_MS));
             return None;
         }
@@ -116,7 +116,7 @@ impl<C: Kind> Led<C> {
             if let Some(to) = self.waiting.remove(&token) {
                 env.send(to, C::answer(token.0, Ok(Box::new(answer))));
             }
-            if self.shard.is_stalled() && env.has(Fault::TellPastTimeouts) {
+            if self.shard.is_stalled() && env.has(PlantedFault::TellPastTimeouts) {
                 self.shard.commit(self.shard.accepted());
             }
         }
@@ -125,7 +125,12 @@ impl<C: Kind> Led<C> {
 
 impl Broker {
     /// Loads and drops shards as leadership moves, like `Coordinators::follow_leadership`.
-    pub(super) fn follow_leadership<C: Kind>(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Image) {
+    pub(super) fn follow_leadership<C: Simulated>(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        image: &Image,
+    ) {
         let topic = image.topic(C::TOPIC);
         let here = topic.iter().flat_map(|topic| topic.iter().map(|(index, it)| (topic.id, index, it)));
         let mine: BTreeMap<TopicPartitionId, LeaderEpoch> = here
@@ -149,7 +154,12 @@ impl Broker {
     }
 
     /// Tells all shards of an event.
-    pub(super) fn notify_all<C: Kind>(&mut self, env: &mut Env<'_>, disk: &mut Disk, command: &C::Command) {
+    pub(super) fn notify_all<C: Simulated>(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        command: &C::Command,
+    ) {
         let indexes: Vec<i32> = C::shards(self).keys().copied().collect();
         for index in indexes {
             self.notify::<C>(env, disk, index, command.clone());
@@ -157,7 +167,7 @@ impl Broker {
     }
 
     /// Serves a request to a coordinator.
-    pub(super) fn submit<C: Kind>(
+    pub(super) fn submit<C: Simulated>(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
@@ -180,12 +190,12 @@ impl Broker {
     }
 
     /// Appends a barrier if reads wait for one.
-    fn confirm_leadership<C: Kind>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
+    fn confirm_leadership<C: Simulated>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
         let Some((tp, epoch)) = C::shards(self).get(&partition).map(|led| (led.tp, led.shard.epoch())) else {
             return;
         };
         let alone = self.replicas.get(&tp).is_some_and(|replica| replica.partition.commits_alone(epoch));
-        let alone = alone || env.has(Fault::SkipBarrier);
+        let alone = alone || env.has(PlantedFault::SkipBarrier);
         let led = C::shards(self).get_mut(&partition);
         if let Some(decision) = led.and_then(|led| led.shard.poll_barrier(|_| alone)) {
             self.carry_out::<C>(env, disk, partition, decision);
@@ -193,7 +203,7 @@ impl Broker {
     }
 
     /// Tells a shard that its records up to `position` are durable.
-    pub(super) fn records_durable<C: Kind>(
+    pub(super) fn records_durable<C: Simulated>(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
@@ -208,7 +218,7 @@ impl Broker {
         }
     }
 
-    fn start_work<C: Kind>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
+    fn start_work<C: Simulated>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
         while let Some(led) = C::shards(self).get_mut(&partition)
             && let (shard, Some(work)) = (led.id(), led.shard.poll_work())
         {
@@ -217,7 +227,7 @@ impl Broker {
     }
 
     /// Loads shards and runs their timers.
-    pub(super) fn shards_on_time<C: Kind>(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+    pub(super) fn shards_on_time<C: Simulated>(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         let indexes: Vec<i32> = C::shards(self).keys().copied().collect();
         for index in indexes {
             let Some(led) = C::shards(self).get_mut(&index) else { continue };
@@ -234,7 +244,7 @@ impl Broker {
     }
 
     /// Loads a shard and lets it lead, when its partition can be loaded.
-    fn load<C: Kind>(
+    fn load<C: Simulated>(
         &mut self,
         env: &mut Env<'_>,
         disk: &Disk,
@@ -254,7 +264,7 @@ impl Broker {
         load(&mut core, log, end);
         let led = C::shards(self).get_mut(&index)?;
         let leads = env.with_ctx(|ctx| led.shard.lead(ctx, core));
-        if env.has(Fault::ForgetPrepared) {
+        if env.has(PlantedFault::ForgetPrepared) {
             env.with_ctx(|ctx| led.shard.appended(ctx, Decision::nothing(), Ok(())));
             while led.shard.poll_work().is_some() {}
         }
@@ -262,7 +272,7 @@ impl Broker {
     }
 
     /// Lets a shard decide on an event that no client waits for.
-    pub(super) fn notify<C: Kind>(
+    pub(super) fn notify<C: Simulated>(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
@@ -278,7 +288,7 @@ impl Broker {
     }
 
     /// Appends a decision's records and sends the answers that are due.
-    fn carry_out<C: Kind>(
+    fn carry_out<C: Simulated>(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
@@ -313,7 +323,7 @@ impl Broker {
         let Some(led) = C::shards(self).get_mut(&partition) else { return };
         env.with_ctx(|ctx| led.shard.appended(ctx, decision, result));
         led.shard.take_notes();
-        if env.has(Fault::AnswerBeforeDurable) || env.has(Fault::AssignBeforeDurable) {
+        if env.has(PlantedFault::AnswerBeforeDurable) || env.has(PlantedFault::AssignBeforeDurable) {
             led.shard.commit(led.shard.accepted());
         }
         led.send_answers(env);
@@ -323,7 +333,7 @@ impl Broker {
 
 /// Returns the records of each batch. Runs with modern groups also split at random where the core allows it,
 /// as a broker does with large decisions.
-fn split<'a, C: Kind>(env: &mut Env<'_>, records: &'a [C::Record]) -> Vec<&'a [C::Record]> {
+fn split<'a, C: Simulated>(env: &mut Env<'_>, records: &'a [C::Record]) -> Vec<&'a [C::Record]> {
     let stay_together = |a: &C::Record, b: &C::Record| {
         let may_split = env.variant.modern_groups && !C::is_inseparable(a, b);
         C::transaction(a) == C::transaction(b) && !(may_split && env.rng.permille(500))
@@ -332,7 +342,7 @@ fn split<'a, C: Kind>(env: &mut Env<'_>, records: &'a [C::Record]) -> Vec<&'a [C
 }
 
 /// Returns one batch with `records`, which belong to the same transaction or to none.
-fn batch<C: Kind>(env: &mut Env<'_>, tp: TopicPartitionId, records: &[C::Record]) -> (Origin, Batch) {
+fn batch<C: Simulated>(env: &mut Env<'_>, tp: TopicPartitionId, records: &[C::Record]) -> (Origin, Batch) {
     if let Some(Transactional { producer_id, producer_epoch, marker: Some(marker) }) =
         C::transaction(&records[0])
     {

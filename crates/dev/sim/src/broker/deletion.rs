@@ -9,7 +9,7 @@ use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::Broker;
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env, Note},
     message::Message,
@@ -51,7 +51,7 @@ impl Broker {
 
     /// Answers the deletions that all active replicas have performed.
     pub(super) fn answer_deletions(&mut self, env: &mut Env<'_>) {
-        let early = env.has(Fault::AnswerDeletionEarly);
+        let early = env.has(PlantedFault::AnswerDeletionEarly);
         self.deletions.retain(|Deletion { client: (to, id), tp, before }| {
             let leader = self.replicas.get(tp).and_then(|replica| Some((replica, replica.leads()?)));
             let result = match leader {
@@ -81,7 +81,7 @@ impl Broker {
             let Some(bytes) = retention_bytes(&self.image, tp.topic) else { continue };
             self.with_replica(env, disk, tp, |replica, env, log, done| {
                 let partition = &replica.partition;
-                let uncommitted_too = env.has(Fault::DeleteUncommitted);
+                let uncommitted_too = env.has(PlantedFault::DeleteUncommitted);
                 let stored = StoredLog {
                     segments: &log.segments(),
                     log_start: partition.log_start(),

@@ -13,9 +13,9 @@ use ottla_raft::{
 };
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
-use super::{Asked, CLUSTER, REQUEST_TIMEOUT_MS, life::log_dir};
+use super::{Asked, CLUSTER, REQUEST_TIMEOUT_MS, lifecycle::log_dir};
 use crate::{
-    Fault,
+    PlantedFault,
     env::{Addr, Env},
     message::Message,
 };
@@ -129,7 +129,7 @@ impl Feed {
     }
 
     fn load_snapshot(&mut self, env: &Env<'_>, id: SnapshotId) {
-        if !env.has(Fault::SkipSnapshot) {
+        if !env.has(PlantedFault::SkipSnapshot) {
             self.image = Image::new();
             let batches = std::mem::take(&mut self.unfinished);
             self.replay(batches.into(), Some(id.epoch));

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartition
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS};
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::Env,
     message::{FetchedPartition, Message},
@@ -115,7 +115,7 @@ impl Broker {
         if let Some(replica) = self.replicas.get(&tp)
             && let Some((leader, epoch)) = replica.follows()
         {
-            let syncs = env.variant.always_syncs && !env.has(Fault::FollowerSkipsSync);
+            let syncs = env.variant.always_syncs && !env.has(PlantedFault::FollowerSkipsSync);
             let new = || Fetcher {
                 core: Core::new(BACKOFF_MS).syncing(syncs),
                 activity: Activity::Idle,
@@ -231,7 +231,7 @@ impl Broker {
         }
         let log_end = self.replicas[&tp].partition.position().log_end;
         match local_start.filter(|local| local.offset > log_end) {
-            Some(local) if !env.has(Fault::ForgetRemoteStart) => {
+            Some(local) if !env.has(PlantedFault::ForgetRemoteStart) => {
                 if self.start_from_bucket(env, disk, start, local).is_none() {
                     return core.pause(&tp, true, env.now);
                 }

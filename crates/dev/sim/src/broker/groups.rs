@@ -15,9 +15,9 @@ use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
 
 use super::{
     Broker,
-    coordinator::{Kind, Led, ShardId},
+    coordinator::{Led, ShardId, Simulated},
 };
-use crate::{Fault, disk::Disk, env::Env, holding::TIMEOUT_MS, message::Message};
+use crate::{PlantedFault, disk::Disk, env::Env, holding::TIMEOUT_MS, message::Message};
 
 /// Work of a shard on another thread.
 pub(super) struct Running {
@@ -53,7 +53,7 @@ fn config() -> GroupsConfig {
     }
 }
 
-impl Kind for Groups {
+impl Simulated for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
     fn new(broker: &Broker) -> Self {
@@ -75,13 +75,13 @@ impl Kind for Groups {
         };
         let longest_ms = if env.rng.permille(200) { 800 } else { 20 };
         let done_at = env.now.plus(env.rng.between(0, longest_ms));
-        if !env.has(Fault::LoseWork) {
+        if !env.has(PlantedFault::LoseWork) {
             broker.group_work.push(Running { done_at, shard, work });
         }
     }
 
     fn falsify_command(env: &Env<'_>, command: &mut Command) {
-        if env.has(Fault::ConfirmRevocation)
+        if env.has(PlantedFault::ConfirmRevocation)
             && let Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) = command
         {
             heartbeat.owned = Some(BTreeSet::new());
@@ -89,7 +89,7 @@ impl Kind for Groups {
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        for (_, answer) in decision.answers.iter_mut().filter(|_| env.has(Fault::AcceptZombieCommit)) {
+        for (_, answer) in decision.answers.iter_mut().filter(|_| env.has(PlantedFault::AcceptZombieCommit)) {
             if let Answer::OffsetCommit(commit) = answer {
                 commit.error = ErrorCode::NONE;
                 commit.topics.clear();
@@ -102,7 +102,7 @@ impl Broker {
     /// Tells the group coordinators of the changes between `before` and this broker's metadata.
     pub(super) fn tell_groups(&mut self, env: &mut Env<'_>, disk: &mut Disk, before: &Image) {
         if let Some(change) = MetadataChange::between(before, &self.image)
-            && !env.has(Fault::LoseMetadataChange)
+            && !env.has(PlantedFault::LoseMetadataChange)
         {
             self.notify_all::<Groups>(env, disk, &Command::Metadata(Arc::new(change)));
         }

@@ -9,8 +9,8 @@ use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::TopicPartitionId;
 
-use super::{Broker, life::log_dir};
-use crate::{Fault, disk::Disk, env::Env, replica::Replica};
+use super::{Broker, lifecycle::log_dir};
+use crate::{PlantedFault, disk::Disk, env::Env, replica::Replica};
 
 /// `replica.lag.time.max.ms`.
 pub(crate) const LAG_MS: i64 = 800;
@@ -35,7 +35,7 @@ impl Broker {
             // The replicas get the changes when the disk answers again.
             self.image = image;
             self.assignments.queued.extend(self.replicas.keys());
-        } else if registered || env.has(Fault::LeadBeforeRegistration) {
+        } else if registered || env.has(PlantedFault::LeadBeforeRegistration) {
             self.apply_image(env, disk, &image);
         }
     }
@@ -45,7 +45,7 @@ impl Broker {
         let before = std::mem::replace(&mut self.image, Arc::clone(image));
         let first = before.position.offset < 0;
         let delta = TopicsDelta::between(&before, image);
-        let stay = env.has(Fault::ServeDeletedTopics);
+        let stay = env.has(PlantedFault::ServeDeletedTopics);
         for topic in delta.deleted.iter().filter(|_| !stay) {
             for (number, _) in topic.iter() {
                 self.drop_replica(env, disk, TopicPartitionId { topic: topic.id, partition: number });
@@ -112,7 +112,7 @@ impl Broker {
             }
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && disk.logs.contains_key(&tp);
-                let log = disk.claim(&topic.name, tp, env.has(Fault::ClaimLogByName));
+                let log = disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
                 let replica = Replica::open(self.id, tp, log, rules(image, &topic.name), unclean);
                 self.replicas.insert(tp, replica);
             }
@@ -131,7 +131,7 @@ impl Broker {
         tp: TopicPartitionId,
         assigned: &Assigned,
     ) {
-        let usurps = env.has(Fault::TwoLeaders)
+        let usurps = env.has(PlantedFault::TwoLeaders)
             && assigned.preferred_replica() == self.id
             && assigned.has_leader()
             && assigned.is_in_sync(self.id);
@@ -159,7 +159,7 @@ impl Broker {
                 replica.on(env, log, Event::PrepareToLead { leader_epoch }, done);
             }
             let proposal = replica.on(env, log, event, done);
-            if follows_anew && env.has(Fault::TruncateToHighWatermark) {
+            if follows_anew && env.has(PlantedFault::TruncateToHighWatermark) {
                 let to = replica.partition.high_watermark();
                 let end = ottla_replica_core::EpochEnd { epoch: i32::MAX, end_offset: to };
                 replica.on(env, log, Event::Diverged(end), done);

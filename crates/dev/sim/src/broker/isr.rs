@@ -11,8 +11,8 @@ use ottla_controller_core::{Answer, Command};
 use ottla_replica_core::{Event, IsrAnswer, IsrOutcome, IsrProposal};
 use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
 
-use super::{Broker, Life, REQUEST_TIMEOUT_MS};
-use crate::{Fault, disk::Disk, env::Env, message::Message};
+use super::{Broker, Lifecycle, REQUEST_TIMEOUT_MS};
+use crate::{PlantedFault, disk::Disk, env::Env, message::Message};
 
 /// An AlterPartition request in progress.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) struct Altering {
 impl Broker {
     pub(super) fn send_proposals(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         if self.altering.as_ref().is_some_and(|altering| altering.deadline <= env.now) {
-            if env.has(Fault::ForgetProposal) {
+            if env.has(PlantedFault::ForgetProposal) {
                 for (tp, asked) in self.altering.take().into_iter().flat_map(|altering| altering.asked) {
                     let event = Event::IsrAnswered { asked, answer: IsrAnswer::Refused };
                     self.with_replica(env, disk, tp, |replica, env, log, done| {
@@ -40,7 +40,7 @@ impl Broker {
         if self.altering.is_some() || self.proposals.is_empty() || self.alter_retry > env.now {
             return;
         }
-        if self.life == Life::Registering {
+        if self.lifecycle == Lifecycle::Registering {
             return;
         }
         let replicas = &self.replicas;
@@ -63,7 +63,7 @@ impl Broker {
         env: &Env<'_>,
         asked: &BTreeMap<TopicPartitionId, IsrProposal>,
     ) -> AlterPartitionRequest {
-        let blind = env.has(Fault::IgnoreBrokerEpochs) || env.has(Fault::FencedIntoIsr);
+        let blind = env.has(PlantedFault::IgnoreBrokerEpochs) || env.has(PlantedFault::FencedIntoIsr);
         let mut topics: BTreeMap<TopicId, Vec<PartitionData>> = BTreeMap::new();
         for (tp, proposal) in asked {
             let members = proposal.isr.iter().zip(&proposal.broker_epochs).map(|(id, epoch)| {
@@ -130,7 +130,7 @@ impl Broker {
         for (tp, reported) in reported {
             let Some(asked) = asked.get(&tp).cloned() else { continue };
             let code = ErrorCode(reported.error_code);
-            let forget = env.has(Fault::ForgetProposal) && code != ErrorCode::NONE;
+            let forget = env.has(PlantedFault::ForgetProposal) && code != ErrorCode::NONE;
             let isr = reported.isr.iter().map(|id| id.0).collect();
             let answer = match IsrOutcome::of(code, reported.leader_epoch, reported.partition_epoch, isr) {
                 IsrOutcome::Answered(answer) => answer,

@@ -9,7 +9,7 @@ mod fetch;
 mod groups;
 mod hosting;
 mod isr;
-mod life;
+mod lifecycle;
 mod queues;
 mod remote_reads;
 mod repair;
@@ -42,7 +42,7 @@ use crate::{
 pub(crate) use coordinator::{ShardId, coordinator_of};
 pub(crate) use deletion::RETENTION_BYTES;
 pub(crate) use hosting::{CORDONED_DIRS, UNCLEAN_ELECTION, rules};
-pub(crate) use life::{CLUSTER, Life, text};
+pub(crate) use lifecycle::{CLUSTER, Lifecycle, text};
 pub(crate) use transactions::MarkerResult;
 pub(crate) use writes::Write;
 
@@ -59,7 +59,7 @@ pub(crate) struct Asked {
 pub(crate) struct Broker {
     pub(crate) id: NodeId,
     pub(crate) incarnation: Uuid,
-    pub(crate) life: Life,
+    pub(crate) lifecycle: Lifecycle,
     /// The broker epoch that the controller assigned. -1 before that.
     pub(crate) epoch: i64,
     previous_epoch: i64,
@@ -116,7 +116,7 @@ impl Broker {
         Self {
             id,
             incarnation,
-            life: Life::Registering,
+            lifecycle: Lifecycle::Registering,
             epoch: -1,
             previous_epoch,
             has_crashed,

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{Broker, share_states::StateResult};
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env, Note},
     log::Log,
@@ -163,7 +163,7 @@ impl Queue {
     }
 
     fn load(&mut self, env: &mut Env<'_>, mut stored: StoredState, log_start: Offset) {
-        if let Some(last) = stored.batches.last().filter(|_| env.has(Fault::SkipHoles)) {
+        if let Some(last) = stored.batches.last().filter(|_| env.has(PlantedFault::SkipHoles)) {
             let offsets = stored.start..last.offsets.end;
             stored
                 .batches
@@ -175,7 +175,7 @@ impl Queue {
 
     fn follow_time_and_log(&mut self, env: &mut Env<'_>, log_start: Offset) {
         let Some(core) = &mut self.core else { return };
-        let now = env.now.plus(if env.has(Fault::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
+        let now = env.now.plus(if env.has(PlantedFault::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
         if core.deadline().is_some_and(|at| at <= now) {
             env.with_ctx(|ctx| {
                 ctx.now = now;
@@ -195,7 +195,7 @@ impl Queue {
         };
         let event = ShareEvent::Takes { member, at: env.now, outcomes: request.outcomes.clone() };
         self.note(env, event);
-        if needs_write && !env.has(Fault::ConfirmBeforeStored) {
+        if needs_write && !env.has(PlantedFault::ConfirmBeforeStored) {
             self.unwritten.push(request);
         } else {
             self.confirm(env, request);
@@ -243,8 +243,9 @@ fn acquire(
     {
         let offsets = batch.facts.base_offset..batch.facts.last_offset + 1;
         let keys = wanted.keys_of(&offsets).map(|offsets| {
-            let found =
-                keys(&batch).into_iter().filter(|(at, _)| offsets.contains(at) && !env.has(Fault::DropKeys));
+            let found = keys(&batch)
+                .into_iter()
+                .filter(|(at, _)| offsets.contains(at) && !env.has(PlantedFault::DropKeys));
             BatchKeys { hashes: found.filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
         });
         sent +=

@@ -10,7 +10,7 @@ use ottla_types::{ErrorCode, Offset};
 
 use super::Broker;
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Env, Note},
     message::{FetchedPartition, Reader},
@@ -83,7 +83,7 @@ impl Broker {
 }
 
 fn find(env: &Env<'_>, segments: &Segments, lineage: &Lineage, offset: Offset) -> Option<Found> {
-    if !env.has(Fault::IgnoreLineage) {
+    if !env.has(PlantedFault::IgnoreLineage) {
         return segments.find(lineage, offset);
     }
     let mut finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS, hosting::rules};
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Env, Note},
     log::Log,
@@ -38,7 +38,7 @@ enum Job {
 
 impl Case {
     pub(super) fn withdraws(&self, env: &Env<'_>) -> bool {
-        self.repair.withdraws() && !env.has(Fault::StartOverInSync)
+        self.repair.withdraws() && !env.has(PlantedFault::StartOverInSync)
     }
 
     /// Takes the response to this repair's Fetch. Ignores other responses.
@@ -126,7 +126,7 @@ impl Broker {
         if case.job.is_some() {
             return Some(());
         }
-        let pretends = env.has(Fault::StartOverInSync) && case.repair.withdraws();
+        let pretends = env.has(PlantedFault::StartOverInSync) && case.repair.withdraws();
         let facts = Facts {
             node: self.id,
             leader: partition.leader,

@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, TopicPartitionId};
 
 use super::Broker;
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env},
     message::{FetchPartition, Message, Reader},
@@ -61,7 +61,7 @@ impl Broker {
             let position = FetchPosition {
                 from: fetch.offset,
                 current_leader_epoch: fetch.leader_epoch,
-                last_fetched_epoch: if env.has(Fault::SkipTruncation) { -1 } else { fetch.last_epoch },
+                last_fetched_epoch: if env.has(PlantedFault::SkipTruncation) { -1 } else { fetch.last_epoch },
                 leader_only: true,
             };
             FetchPartition { tp: *tp, position, log_start: fetch.log_start }

@@ -16,7 +16,7 @@ use ottla_types::{ApiError, ErrorCode, Millis, SHARE_STATE_TOPIC, TopicPartition
 
 use super::{
     Broker,
-    coordinator::{Kind, Led, ShardId, coordinator_of},
+    coordinator::{Led, ShardId, Simulated, coordinator_of},
 };
 use crate::{disk::Disk, env::Env, message::Message};
 
@@ -81,7 +81,7 @@ impl StateStore {
     }
 }
 
-impl Kind for ShareStates {
+impl Simulated for ShareStates {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
 
     fn new(broker: &Broker) -> Self {

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::{Broker, deletion::retention_bytes};
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Env, Note},
     log::Log,
@@ -83,7 +83,7 @@ impl Tiers {
         for record in &env.remote.records[self.read.unwrap_or(0)..] {
             self.catalog.apply(record.clone());
             if let Record::Added(segment) = record
-                && env.has(Fault::TrustStartedCopy)
+                && env.has(PlantedFault::TrustStartedCopy)
             {
                 self.catalog.apply(change(env, segment, SegmentState::CopyFinished));
             }
@@ -150,7 +150,7 @@ fn offload(
         log.sync_rolled();
     }
     let lineage = replica.partition.lineage();
-    let copied_end = if env.has(Fault::IgnoreLineage) {
+    let copied_end = if env.has(PlantedFault::IgnoreLineage) {
         let finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
         finished.map(|(segment, _)| segment.offsets.end).fold(lineage.local_start, Offset::max)
     } else {
@@ -215,9 +215,9 @@ fn copy_job(
 /// Returns the requests that delete a leader's expired segments and failed copies.
 fn deletions(env: &Env<'_>, segments: &Segments, replica: &Replica) -> Vec<Request> {
     let abandoned_before =
-        if env.has(Fault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
+        if env.has(PlantedFault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
     let mut obsolete = segments.obsolete(&replica.partition.lineage(), replica.epoch(), abandoned_before);
-    if env.has(Fault::SweepUncovered) {
+    if env.has(PlantedFault::SweepUncovered) {
         let started = segments.all().filter(|(_, state)| *state == SegmentState::CopyStarted);
         let old = started.filter(|(segment, _)| segment.started < abandoned_before);
         obsolete.extend(old.map(|(segment, state)| (Arc::clone(segment), state)));

@@ -14,11 +14,11 @@ use ottla_types::{ErrorCode, Millis, NodeId, ProducerId, TRANSACTIONS_TOPIC, Top
 
 use super::{
     Broker, REQUEST_TIMEOUT_MS,
-    coordinator::{Kind, Led, ShardId},
+    coordinator::{Led, ShardId, Simulated},
     writes::{Joining, Writing},
 };
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env},
     message::Message,
@@ -86,7 +86,7 @@ impl TransactionParts {
     }
 }
 
-impl Kind for Transactions {
+impl Simulated for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
 
     fn new(broker: &Broker) -> Self {
@@ -108,7 +108,7 @@ impl Kind for Transactions {
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        if !env.has(Fault::KeepProducerEpoch) {
+        if !env.has(PlantedFault::KeepProducerEpoch) {
             return;
         }
         for record in &mut decision.records {
@@ -137,8 +137,10 @@ impl Broker {
         mut command: Command,
     ) {
         match &mut command {
-            Command::InitProducerId(init) if env.has(Fault::ForgetTimeouts) => init.timeout_ms = i32::MAX,
-            Command::End(EndTxn { producer, .. }) if env.has(Fault::AcceptOldEnd) => {
+            Command::InitProducerId(init) if env.has(PlantedFault::ForgetTimeouts) => {
+                init.timeout_ms = i32::MAX
+            }
+            Command::End(EndTxn { producer, .. }) if env.has(PlantedFault::AcceptOldEnd) => {
                 if let Some(led) = self.transactions.get_mut(&partition)
                     && let describe = Command::Describe(producer.transactional_id.clone())
                     && let Ok(decision) = env.with_ctx(|ctx| led.shard.decide(ctx, Token(0), describe))

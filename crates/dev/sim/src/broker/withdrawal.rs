@@ -12,7 +12,7 @@ use ottla_controller_core::{Answer, Command};
 use ottla_metadata::{Image, directory};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
-use super::{Asked, Broker, REQUEST_TIMEOUT_MS, life::log_dir};
+use super::{Asked, Broker, REQUEST_TIMEOUT_MS, lifecycle::log_dir};
 use crate::{disk::Disk, env::Env, message::Message};
 
 /// `ottla.log.dir.hang.timeout.ms`.

@@ -16,7 +16,7 @@ use super::{
     transactions::MarkerResult,
 };
 use crate::{
-    Fault,
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env},
     log::Batch,
@@ -79,7 +79,7 @@ impl Broker {
         let deadline = env.now.plus(REQUEST_TIMEOUT_MS);
         let (at, coordinator) = coordinator.map_or((0, self.id), |(at, leader)| (at.partition, leader));
         let joining = Joining { client, producer, write, tp, verification, coordinator, deadline };
-        if env.has(Fault::SkipVerification) {
+        if env.has(PlantedFault::SkipVerification) {
             self.transaction_parts.joining.insert(id, joining);
             return self.joined(env, disk, id, Ok(Box::new(Answer::Partitions(vec![ErrorCode::NONE]))));
         }
@@ -143,7 +143,7 @@ impl Broker {
             Write::Offsets(commit) => {
                 let group = coordinator_of(&self.image, OFFSETS_TOPIC, &commit.group_id);
                 let partition = group.map_or(-1, |(tp, _)| tp.partition);
-                let command = if env.has(Fault::CommitOffsetsEarly) {
+                let command = if env.has(PlantedFault::CommitOffsetsEarly) {
                     commit.command()
                 } else {
                     TxnOffsetCommit { producer: (producer.producer_id, producer.producer_epoch), commit }
@@ -188,7 +188,7 @@ impl Broker {
         (producer, marker): ((ProducerId, i16), Marker),
     ) {
         let to = self.id;
-        if env.has(Fault::MarkerLost) && env.rng.permille(200) {
+        if env.has(PlantedFault::MarkerLost) && env.rng.permille(200) {
             return env.send(to, Message::Produced { id, result: Ok(0) });
         }
         if *partition.topic == *OFFSETS_TOPIC {

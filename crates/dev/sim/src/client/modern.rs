@@ -19,7 +19,7 @@ use super::{Cluster, Known};
 use crate::{
     broker::coordinator_of,
     env::{Addr, Env, Note},
-    holding::{Confirmation, Holding, TIMEOUT_MS, Unit},
+    holding::{Assignable, Confirmation, Holding, TIMEOUT_MS},
     message::Message,
 };
 
@@ -140,13 +140,13 @@ impl ModernMember {
     }
 
     /// Starts to use a new assignment at once. The other units are given up later, sometimes too late.
-    fn take(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Unit>) {
+    fn take(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Assignable>) {
         if self.holding.revoking.is_empty() {
             let longest_ms = env.rng.pick(&[0, 0, 50, 400, 2 * TIMEOUT_MS]).expect("some");
             self.revoke_at = env.now.plus(env.rng.between(0, longest_ms.into()));
         }
         // A task changes its role in place.
-        let is_revoked = |unit: &Unit| !assigned.iter().any(|kept| kept.is_copy_of(unit));
+        let is_revoked = |unit: &Assignable| !assigned.iter().any(|kept| kept.is_copy_of(unit));
         self.holding.revoking = self.holding.used().into_iter().filter(is_revoked).collect();
         self.holding.assigned = assigned;
     }
@@ -201,8 +201,8 @@ impl ModernMember {
     fn start(&mut self, env: &mut Env<'_>) {
         self.is_running = true;
         let is_classic = self.settings.protocol == Protocol::Classic;
-        let life = env.id();
-        self.member_id = if is_classic { "".into() } else { format!("{}-{life}", env.node).into() };
+        let incarnation = env.id();
+        self.member_id = if is_classic { "".into() } else { format!("{}-{incarnation}", env.node).into() };
         self.next_upset = env.now.plus(env.rng.between(200, 3_000));
         self.subscribe(env);
     }

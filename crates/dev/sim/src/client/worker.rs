@@ -161,8 +161,8 @@ impl Worker {
     /// Sends a heartbeat. After a missing response, the worker joins again to learn its assignment.
     fn beat(&mut self, env: &mut Env<'_>) {
         if self.member_id.is_empty() {
-            let life = env.id();
-            self.member_id = format!("{}-{life}", env.node).into();
+            let incarnation = env.id();
+            self.member_id = format!("{}-{incarnation}", env.node).into();
         }
         if self.heartbeat.take().is_some() {
             self.cluster.refresh();

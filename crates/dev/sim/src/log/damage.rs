@@ -4,7 +4,7 @@ use ottla_replica_core::repair::Copied;
 use ottla_types::{ErrorCode, Offset};
 
 use super::{Batch, Log};
-use crate::{Fault, env::Env};
+use crate::{PlantedFault, env::Env};
 
 /// Damage of one batch.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +27,7 @@ impl Log {
         let damaged = |batch: &Batch| self.damage.contains_key(&batch.facts.last_offset);
         let Some(at) = batches.iter().position(damaged) else { return Ok(batches) };
         batches[at].content ^= u64::MAX;
-        if env.has(Fault::ServeDamage) {
+        if env.has(PlantedFault::ServeDamage) {
             return Ok(batches);
         }
         self.damage.entry(batches[at].facts.last_offset).and_modify(|damage| damage.is_found = true);

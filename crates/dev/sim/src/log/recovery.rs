@@ -6,18 +6,18 @@ use ottla_replica_core::recovery::{Expected, Gaps, Loss, Segment, judge};
 use ottla_types::Offset;
 
 use super::{File, Log};
-use crate::{Fault, env::Env};
+use crate::{PlantedFault, env::Env};
 
 impl Log {
     /// Finds the end of the log from its files. `unclean` is true if the last process did not close the log.
     pub(crate) fn recover(&mut self, env: &Env<'_>, unclean: bool) {
-        if !self.dropped.is_empty() && !env.has(Fault::TrustPageCache) {
+        if !self.dropped.is_empty() && !env.has(PlantedFault::TrustPageCache) {
             self.drop_cache();
         }
         self.damage.values_mut().for_each(|damage| damage.is_found = false);
         let synced = self.checkpoint.unwrap_or(0);
         let gaps = match self.checkpoint {
-            _ if env.has(Fault::AcceptGaps) => Gaps::NormalUpTo(Offset::MAX),
+            _ if env.has(PlantedFault::AcceptGaps) => Gaps::NormalUpTo(Offset::MAX),
             Some(_) => Gaps::Known,
             None => Gaps::NormalUpTo(0),
         };
@@ -31,7 +31,7 @@ impl Log {
         self.forget(end..Offset::MAX);
         self.files.iter_mut().for_each(|file| file.is_torn = false);
         (self.end, self.recovery_point) = (end, synced.clamp(self.start, end));
-        let loss = judgement.loss.filter(|_| !env.has(Fault::HideLoss));
+        let loss = judgement.loss.filter(|_| !env.has(PlantedFault::HideLoss));
         self.loss = Loss::merge(self.loss, loss, end);
         if self.checkpoint.is_some() || loss.is_some() {
             self.accept_gaps();

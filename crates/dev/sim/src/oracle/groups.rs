@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_groups::{Record, modern::Fact};
+use ottla_groups::{Record, modern::ModernRecord};
 use ottla_types::{NodeId, OFFSETS_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Oracle, Violation, wrong};
@@ -45,7 +45,8 @@ impl Groups {
                 // No group is deleted in a run, so a tombstone means a change of type.
                 Ok(Some(record)) => {
                     self.upgrades += usize::from(matches!(record, Record::GroupTombstone { .. }));
-                    self.downgrades += usize::from(matches!(record, Record::Consumer(_, Fact::Epoch(None))));
+                    self.downgrades +=
+                        usize::from(matches!(record, Record::Consumer(_, ModernRecord::Epoch(None))));
                     continue;
                 }
                 _ => continue,

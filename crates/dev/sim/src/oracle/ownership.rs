@@ -20,7 +20,7 @@ use ottla_types::{LeaderEpoch, Millis};
 use super::{Violation, wrong};
 use crate::{
     env::Addr,
-    holding::{Confirmation, Holding, STATEFUL, Source, TIMEOUT_MS, Unit},
+    holding::{Assignable, Confirmation, Holding, STATEFUL, Source, TIMEOUT_MS},
 };
 
 /// Length of a lease in milliseconds. The coordinator's clock may run 5 % too fast.
@@ -32,7 +32,7 @@ pub(crate) struct Ownership {
     /// The newest leader of the only partition of `__consumer_offsets`.
     coordinator: Option<Coordinator>,
     /// The member that last got each partition or active task, by group.
-    last_owners: BTreeMap<(&'static str, Unit), Addr>,
+    last_owners: BTreeMap<(&'static str, Assignable), Addr>,
     /// Commits that must fail, by the id of the request.
     zombie_commits: BTreeMap<u64, ZombieCommit>,
     /// Time of the last change of any member's epoch or units.
@@ -47,7 +47,7 @@ pub(crate) struct Ownership {
 struct Member {
     holding: Holding,
     /// The used units that the member got under a lease.
-    leased: BTreeSet<Unit>,
+    leased: BTreeSet<Assignable>,
     lease_end: Millis,
 }
 
@@ -60,7 +60,7 @@ struct Coordinator {
 struct ZombieCommit {
     sent: Millis,
     /// A unit that has gone to another member before.
-    unit: Unit,
+    unit: Assignable,
 }
 
 impl Ownership {
@@ -136,7 +136,7 @@ impl Ownership {
     /// Notes that the member at `addr` sends the commit `id`.
     pub(super) fn commits(&mut self, now: Millis, addr: Addr, id: u64) {
         let Some(member) = self.members.get(&addr) else { return };
-        let has_moved = |unit: &&Unit| {
+        let has_moved = |unit: &&Assignable| {
             self.last_owners.get(&(member.holding.group, (*unit).clone())).is_some_and(|owner| *owner != addr)
         };
         if let Some(unit) = member.leased.iter().find(has_moved) {
@@ -182,24 +182,27 @@ fn flaw(members: &[&Holding], image: &Image) -> Option<&'static str> {
     if members.iter().any(|member| !member.assigned.is_subset(&wanted(member, image))) {
         return Some("a member has a unit that it does not want");
     }
-    let all: BTreeSet<Unit> = members.iter().flat_map(|member| wanted(member, image)).collect();
-    let owners = |unit: &Unit| members.iter().filter(|member| member.assigned.contains(unit)).count();
+    let all: BTreeSet<Assignable> = members.iter().flat_map(|member| wanted(member, image)).collect();
+    let owners = |unit: &Assignable| members.iter().filter(|member| member.assigned.contains(unit)).count();
     all.iter().any(|unit| owners(unit) != 1).then_some("a unit does not have exactly one owner")
 }
 
 /// Returns all units that a member may get.
-fn wanted(member: &Holding, image: &Image) -> BTreeSet<Unit> {
+fn wanted(member: &Holding, image: &Image) -> BTreeSet<Assignable> {
     let topics: Vec<_> = member.topics.iter().filter_map(|name| image.topic(name)).collect();
     let mut units = BTreeSet::new();
     for topic in &topics {
         for partition in 0..topic.partition_count() {
             if member.process.is_none() {
-                units.insert(Unit::of_topic(topic.id, partition));
+                units.insert(Assignable::of_topic(topic.id, partition));
             } else if topics.len() == member.topics.len() {
                 // A Streams group has tasks only while all its topics exist.
-                let task =
-                    Unit { source: Source::Subtopology(topic.name.clone()), partition, is_standby: false };
-                units.insert(Unit { is_standby: &*topic.name == STATEFUL, ..task.clone() });
+                let task = Assignable {
+                    source: Source::Subtopology(topic.name.clone()),
+                    partition,
+                    is_standby: false,
+                };
+                units.insert(Assignable { is_standby: &*topic.name == STATEFUL, ..task.clone() });
                 units.insert(task);
             }
         }

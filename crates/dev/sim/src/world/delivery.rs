@@ -31,18 +31,18 @@ impl World {
     pub(super) fn deliver(
         &mut self,
         (from, to): (Addr, Addr),
-        life: u64,
+        incarnation: u64,
         sent: u64,
         message: Box<Message>,
     ) -> Result<(), Violation> {
         let is_metadata = matches!(*message, Message::Committed(_) | Message::LogFetched { .. });
         let stale = self.nodes.get(&to).filter(|node| is_metadata && node.stale_until > self.now);
         if let Some(left) = self.paused(to).or(stale.map(|node| node.stale_until - self.now)) {
-            self.after(left, Event::Deliver { from, to, life, sent, message });
+            self.after(left, Event::Deliver { from, to, incarnation, sent, message });
             return Ok(());
         }
         let down = self.nodes.get(&to).is_some_and(|node| !node.up);
-        if (down || self.life(to) != life) && !matches!(*message, Message::Disconnected) {
+        if (down || self.incarnation(to) != incarnation) && !matches!(*message, Message::Disconnected) {
             // A response to a process that has ended is dropped. The sender of a request learns that the port
             // refuses connections.
             if !message.is_answer()
@@ -64,7 +64,7 @@ impl World {
     }
 
     pub(crate) fn post(&mut self, from: Addr, to: Addr, message: Message) {
-        let life = self.life(to);
+        let incarnation = self.incarnation(to);
         let sent = self.now;
         self.membership_requests.extend(message.membership_request().map(|id| (from, id)));
         if self.hides_decision(&message) {
@@ -73,23 +73,30 @@ impl World {
         if from == to && matches!(message, Message::Command { .. }) {
             // The controller of the same process is near, but it must sync its decision.
             let us = self.rng.between(100, SYNC_MS * 1000).unsigned_abs();
-            return self.after(us, Event::Deliver { from, to, life, sent, message: Box::new(message) });
+            return self
+                .after(us, Event::Deliver { from, to, incarnation, sent, message: Box::new(message) });
         }
         if from == to || message.is_loose() {
             for us in self.network.deliveries(&mut self.rng, from, to) {
-                self.after(us, Event::Deliver { from, to, life, sent, message: Box::new(message.clone()) });
+                self.after(
+                    us,
+                    Event::Deliver { from, to, incarnation, sent, message: Box::new(message.clone()) },
+                );
             }
             return;
         }
         if message.may_be_repeated() && self.rng.permille(60) {
             let us = self.rng.between(20_000, 1_500_000).unsigned_abs();
-            self.after(us, Event::Deliver { from, to, life, sent, message: Box::new(message.clone()) });
+            self.after(
+                us,
+                Event::Deliver { from, to, incarnation, sent, message: Box::new(message.clone()) },
+            );
         }
         let answer = message.is_answer();
         match self.network.pass(&mut self.rng, self.now, (from, to), answer) {
             Passage::Arrives(at) => {
                 let message = Box::new(message);
-                self.after(at - self.now, Event::Deliver { from, to, life, sent, message });
+                self.after(at - self.now, Event::Deliver { from, to, incarnation, sent, message });
             }
             Passage::Lost => {}
             Passage::Breaks(at) => {
@@ -110,10 +117,10 @@ impl World {
     }
 
     pub(super) fn disconnect(&mut self, who: Addr, from: Addr, at: u64) {
-        let life = self.life(who);
+        let incarnation = self.incarnation(who);
         let sent = self.now;
         let message = Box::new(Message::Disconnected);
-        self.after(at - self.now, Event::Deliver { from, to: who, life, sent, message });
+        self.after(at - self.now, Event::Deliver { from, to: who, incarnation, sent, message });
     }
 
     /// Tells all other controllers that a broker seems to be gone.
@@ -124,11 +131,11 @@ impl World {
         let controllers = self.nodes.iter().filter(|(_, node)| node.controller.is_some());
         let reported: Vec<NodeId> = controllers.map(|(id, _)| *id).filter(|id| *id != broker).collect();
         for to in reported {
-            let life = self.life(to);
+            let incarnation = self.incarnation(to);
             let us = self.rng.between(100, 20_000).unsigned_abs();
             let sent = self.now;
             let message = Box::new(Message::BrokerGone);
-            self.after(us, Event::Deliver { from: broker, to, life, sent, message });
+            self.after(us, Event::Deliver { from: broker, to, incarnation, sent, message });
         }
     }
 }

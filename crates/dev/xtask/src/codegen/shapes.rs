@@ -22,8 +22,9 @@ pub(crate) fn generate(
         let response = responses.get(key).with_context(|| format!("no response of key {key}"))?;
         let name = request.name.strip_suffix("Request").context("the name does not end in Request")?;
         let module = snake(name);
-        let mut body =
-            String::from("use crate::guard::Kind::*;\nuse crate::guard::{Field, MessageShape, Shape};\n\n");
+        let mut body = String::from(
+            "use crate::guard::FieldType::*;\nuse crate::guard::{Field, MessageShape, Shape};\n\n",
+        );
         message(&mut body, "REQUEST", request, Labels::None)?;
         message(&mut body, "RESPONSE", response, Labels::None)?;
         out.file(format!("shapes/{module}.rs"), &format!("The formats of {name}."), &body);
@@ -48,7 +49,7 @@ pub(crate) fn generate(
 /// Records need no guard, because their generated decoders trust no length.
 pub(crate) fn records(messages: &[&Message], out: &mut Output) -> Result<()> {
     let mut body = String::from(
-        "use crate::guard::Kind::*;\nuse crate::guard::Shape;\nuse crate::persisted::json::Meaning::*;\n\
+        "use crate::guard::FieldType::*;\nuse crate::guard::Shape;\nuse crate::persisted::json::Meaning::*;\n\
          use crate::persisted::json::{Label, MessageShape, named};\n\n",
     );
     let mut rows = String::new();

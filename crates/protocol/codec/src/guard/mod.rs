@@ -16,7 +16,7 @@ mod shape;
 mod walk;
 
 pub use corrections::Corrections;
-pub(crate) use shape::{Field, Kind, MessageShape, Shape};
+pub(crate) use shape::{Field, FieldType, MessageShape, Shape};
 
 use crate::{generated::shapes, private};
 use walk::Walk;
@@ -61,12 +61,12 @@ pub struct GuardError {
     /// The number of bytes before the fault.
     pub at: usize,
     /// The kind of fault.
-    pub fault: Fault,
+    pub fault: BodyError,
 }
 
 /// The faults that a body can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum BodyError {
     /// No API has this key.
     #[error("unknown API key {0}")]
     UnknownKey(i16),
@@ -140,9 +140,9 @@ fn run(
     body: &[u8],
     limits: &Limits,
 ) -> Result<Corrections, GuardError> {
-    let message = message.ok_or(GuardError { at: 0, fault: Fault::UnknownKey(key) })?;
+    let message = message.ok_or(GuardError { at: 0, fault: BodyError::UnknownKey(key) })?;
     if version < message.min || version > message.max {
-        return Err(GuardError { at: 0, fault: Fault::UnsupportedVersion(version) });
+        return Err(GuardError { at: 0, fault: BodyError::UnsupportedVersion(version) });
     }
     let mut walk = Walk::new(body, version, version >= message.flexible, limits);
     walk.structure(message.root)?;

@@ -37,7 +37,7 @@ impl<L: Copy> Shape<L> {
 
 /// The type of a field.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Kind<L: 'static = ()> {
+pub(crate) enum FieldType<L: 'static = ()> {
     /// A value with a fixed number of bytes.
     Fixed(u8),
     /// A UTF-8 string after its length. The length has 2 bytes, or is a varint in flexible versions.
@@ -50,7 +50,7 @@ pub(crate) enum Kind<L: 'static = ()> {
     Array(&'static Self),
 }
 
-impl<L: Copy> Kind<L> {
+impl<L: Copy> FieldType<L> {
     /// Returns the smallest number of bytes that a non-null value takes.
     pub(crate) fn min_size(self, version: i16, flexible: bool) -> usize {
         match self {
@@ -66,7 +66,7 @@ impl<L: Copy> Kind<L> {
 /// A field and the versions that have it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Field<L: 'static = ()> {
-    pub(crate) kind: Kind<L>,
+    pub(crate) kind: FieldType<L>,
     /// The first and last version with the field.
     versions: (i16, i16),
     /// The first and last version in which the field may be null. The range is empty if there is none.
@@ -80,14 +80,14 @@ pub(crate) struct Field<L: 'static = ()> {
 
 impl Field {
     /// Returns a field for the versions `from..=to` that is never null and has no tag.
-    pub(crate) const fn new(kind: Kind, from: i16, to: i16) -> Self {
+    pub(crate) const fn new(kind: FieldType, from: i16, to: i16) -> Self {
         Self::labelled((), kind, from, to)
     }
 }
 
 impl<L: Copy> Field<L> {
     /// Same as [`Field::new`], with a label.
-    pub(crate) const fn labelled(label: L, kind: Kind<L>, from: i16, to: i16) -> Self {
+    pub(crate) const fn labelled(label: L, kind: FieldType<L>, from: i16, to: i16) -> Self {
         Self { kind, versions: (from, to), nullable: (1, 0), tagged_from: i16::MAX, tag: 0, label }
     }
 
@@ -125,7 +125,7 @@ impl<L: Copy> Field<L> {
         // A null structure is only a presence byte. For all other types, null takes as many bytes as an empty
         // value.
         match self.kind {
-            Kind::Struct(_) if self.may_be_null(version) => 1,
+            FieldType::Struct(_) if self.may_be_null(version) => 1,
             kind => kind.min_size(version, flexible),
         }
     }

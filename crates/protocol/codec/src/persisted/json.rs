@@ -14,7 +14,7 @@ use super::{control::ControlType, metadata::MetadataRecord, versioned::read_vers
 use crate::{
     DecodeError, StrBytes,
     generated::shapes,
-    guard::{self, Kind, Shape},
+    guard::{self, FieldType, Shape},
     wire,
 };
 
@@ -45,7 +45,7 @@ pub(crate) enum Meaning {
 pub(crate) const fn named(
     name: &'static str,
     meaning: Meaning,
-    kind: Kind<Label>,
+    kind: FieldType<Label>,
     from: i16,
     to: i16,
 ) -> Field {
@@ -186,8 +186,12 @@ impl Reader {
     fn field(self, field: &Field, buf: &mut Bytes) -> anyhow::Result<Json> {
         let nullable = field.may_be_null(self.version);
         match field.kind {
-            Kind::Struct(shape) if nullable && field.is_tagged(self.version) => {
-                if wire::get_tagged_presence(buf)? { self.structure(shape, buf) } else { Ok(Json::Null) }
+            FieldType::Struct(shape) if nullable && field.is_tagged(self.version) => {
+                if wire::get_tagged_presence(buf)? {
+                    self.structure(shape, buf)
+                } else {
+                    Ok(Json::Null)
+                }
             }
             kind => self.value(kind, field.label.meaning, nullable, buf),
         }
@@ -195,21 +199,23 @@ impl Reader {
 
     fn value(
         self,
-        kind: Kind<Label>,
+        kind: FieldType<Label>,
         meaning: Meaning,
         nullable: bool,
         buf: &mut Bytes,
     ) -> anyhow::Result<Json> {
         let flexible = self.flexible;
         Ok(match kind {
-            Kind::Fixed(size) => number(size, meaning, buf)?,
-            Kind::String => {
+            FieldType::Fixed(size) => number(size, meaning, buf)?,
+            FieldType::String => {
                 wire::get_nullable_string(buf, flexible, nullable)?.map_or(Json::Null, Json::Text)
             }
-            Kind::Bytes => wire::get_nullable_bytes(buf, flexible, nullable)?.map_or(Json::Null, Json::Bytes),
-            Kind::Struct(_) if nullable && !wire::get_presence(buf, true)? => Json::Null,
-            Kind::Struct(shape) => self.structure(shape, buf)?,
-            Kind::Array(element) => {
+            FieldType::Bytes => {
+                wire::get_nullable_bytes(buf, flexible, nullable)?.map_or(Json::Null, Json::Bytes)
+            }
+            FieldType::Struct(_) if nullable && !wire::get_presence(buf, true)? => Json::Null,
+            FieldType::Struct(shape) => self.structure(shape, buf)?,
+            FieldType::Array(element) => {
                 let item = |buf: &mut Bytes| self.value(*element, meaning, false, buf);
                 wire::get_nullable_array(buf, flexible, nullable, item)?.map_or(Json::Null, Json::Array)
             }

@@ -7,23 +7,27 @@ use kafka_protocol::protocol::{StrBytes, buf::ByteBuf};
 use super::always;
 use crate::{
     ErrorCodes,
-    guard::{Kind, MessageShape, Shape},
+    guard::{FieldType, MessageShape, Shape},
     wire::{self, Sink, Wire},
 };
 
-pub(super) static ACT_AS: MessageShape =
-    MessageShape { min: 0, max: 0, flexible: 0, root: &Shape(&[always(Kind::Bytes), always(Kind::String)]) };
+pub(super) static ACT_AS: MessageShape = MessageShape {
+    min: 0,
+    max: 0,
+    flexible: 0,
+    root: &Shape(&[always(FieldType::Bytes), always(FieldType::String)]),
+};
 pub(super) static REPORT: MessageShape = MessageShape {
     min: 0,
     max: 0,
     flexible: 0,
-    root: &Shape(&[always(Kind::Fixed(4)), always(Kind::Fixed(1)), always(Kind::String)]),
+    root: &Shape(&[always(FieldType::Fixed(4)), always(FieldType::Fixed(1)), always(FieldType::String)]),
 };
 pub(super) static RESPONSE: MessageShape = MessageShape {
     min: 0,
     max: 0,
     flexible: 0,
-    root: &Shape(&[always(Kind::Fixed(2)), always(Kind::Bytes)]),
+    root: &Shape(&[always(FieldType::Fixed(2)), always(FieldType::Bytes)]),
 };
 
 /// Lets all later requests of a connection count as those of a user.

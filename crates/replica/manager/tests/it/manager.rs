@@ -484,7 +484,7 @@ fn refuses_appends_for_another_leader_epoch() {
     assert_eq!(append(0).expect("the current epoch").base_offset, 0);
     for epoch in [-1, 1] {
         assert_eq!(append(epoch).expect_err("another epoch").code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(replica.settle(epoch).err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        assert_eq!(replica.durable_to_end(epoch).err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     assert_eq!(replica.view().log_end, 1);
 }

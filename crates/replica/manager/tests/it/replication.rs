@@ -189,7 +189,7 @@ async fn new_leader_settles_when_followers_have_its_log() {
     cluster.until("broker 2 has it", || cluster.replica(2, 0).view().log_end == 2).await;
     cluster.lead(0, 2);
     let replica = cluster.replica(2, 0);
-    let ticket = replica.settle(replica.view().leader_epoch).expect("it leads");
+    let ticket = replica.durable_to_end(replica.view().leader_epoch).expect("it leads");
     assert_eq!(ticket.ready(), None, "the record would be lost if broker 3 led next");
     cluster.cut(3, 2, false);
     assert_eq!(Ticket::wait_all(&[ticket], HANGS).await, [ErrorCode::NONE]);

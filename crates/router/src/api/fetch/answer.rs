@@ -4,7 +4,7 @@ use ottla_replica_manager::ReadAs;
 use ottla_types::{ErrorCode, NO_LEADER};
 
 use super::{
-    Shared, Terms,
+    FetchContext, Terms,
     read::{Found, bytes},
     reply::{FetchReply, PartitionReply},
 };
@@ -22,7 +22,7 @@ const PARTITION_BYTES: usize = 60;
 /// more, the session ends, and the client names all its partitions again.
 const MAX_ABSENT: usize = 4096;
 
-impl Shared {
+impl FetchContext {
     pub(super) fn reply(&self, wanted: Vec<Wanted>, found: Vec<Found>, terms: &Terms) -> FetchReply {
         let charge = terms.charge.as_ref();
         let (throttle_time_ms, is_refused) =

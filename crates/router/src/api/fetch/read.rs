@@ -10,7 +10,7 @@ use ottla_replica_manager::{
 use ottla_types::{ErrorCode, NodeId, TopicId};
 
 use super::{
-    Shared, Terms,
+    FetchContext, Terms,
     preferred::{self, Follower},
 };
 use crate::{
@@ -36,7 +36,7 @@ impl Found {
     }
 }
 
-impl Shared {
+impl FetchContext {
     /// Reads the requested partitions that the client may read. The others get an error, so the request does
     /// not wait.
     pub(super) fn read_allowed(

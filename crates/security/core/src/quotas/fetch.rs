@@ -2,13 +2,13 @@
 
 use ottla_types::Millis;
 
-use super::{ClientQuotas, Kind};
+use super::{ClientQuotas, QuotaType};
 
 /// The result of counting a Fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchCharge {
     /// The quota that causes the throttle time.
-    pub kind: Kind,
+    pub kind: QuotaType,
     /// Time in milliseconds that the client must wait. 0 if the client is within its quotas.
     pub throttle_ms: i32,
     /// True if the client gets no records. Their bytes are not counted then.
@@ -21,13 +21,13 @@ impl ClientQuotas {
     #[must_use]
     pub fn fetch_max_bytes(&self, now: Millis) -> usize {
         // The conversion saturates.
-        self.of(Kind::Fetch).map_or(usize::MAX, |usage| usage.left(now).max(1.0) as usize)
+        self.of(QuotaType::Fetch).map_or(usize::MAX, |usage| usage.left(now).max(1.0) as usize)
     }
 
     /// Counts records that a consumer gets in any case. Returns the throttle time in milliseconds.
     #[must_use]
     pub fn charge_sent(&self, now: Millis, bytes: usize) -> i32 {
-        self.of(Kind::Fetch).map_or(0, |usage| usage.charge(now, bytes as f64))
+        self.of(QuotaType::Fetch).map_or(0, |usage| usage.charge(now, bytes as f64))
     }
 
     /// Counts the bytes of a consumer's Fetch response. `for_time` is the throttle time in milliseconds that
@@ -37,12 +37,12 @@ impl ClientQuotas {
     /// then waits longer. Otherwise the client could never read on.
     #[must_use]
     pub fn charge_fetch(&self, now: Millis, bytes: usize, for_time: i32) -> FetchCharge {
-        let usage = self.of(Kind::Fetch);
+        let usage = self.of(QuotaType::Fetch);
         let bytes = bytes as f64;
         let is_exception = usage.is_some_and(|usage| bytes > usage.largest() && usage.throttle_ms(now) == 0);
         let for_bytes = usage.map_or(0, |usage| usage.charge(now, bytes));
         let (kind, throttle_ms) =
-            if for_bytes > for_time { (Kind::Fetch, for_bytes) } else { (Kind::Request, for_time) };
+            if for_bytes > for_time { (QuotaType::Fetch, for_bytes) } else { (QuotaType::Request, for_time) };
         let is_refused = throttle_ms > 0 && !(is_exception && for_time == 0);
         if let Some(usage) = usage
             && is_refused
@@ -63,14 +63,15 @@ mod tests {
     /// Returns a client that may fetch 100 bytes in the window.
     fn client() -> ClientQuotas {
         let quotas = Quotas::default();
-        quotas.update([quota(Some("ann"), None, Kind::Fetch.key(), 10.0)].iter());
+        quotas.update([quota(Some("ann"), None, QuotaType::Fetch.key(), 10.0)].iter());
         quotas.client("ann", "c", NOW)
     }
 
     #[test]
     fn sends_large_batch_only_when_client_is_within_quota() {
         let client = client();
-        let charge = |throttle_ms, is_refused| FetchCharge { kind: Kind::Fetch, throttle_ms, is_refused };
+        let charge =
+            |throttle_ms, is_refused| FetchCharge { kind: QuotaType::Fetch, throttle_ms, is_refused };
         assert_eq!(client.charge_fetch(NOW, 200, 0), charge(10_000, false));
         assert_eq!(client.charge_fetch(NOW, 200, 0), charge(30_000, true));
         assert_eq!(client.fetch_max_bytes(NOW), 1);
@@ -80,8 +81,8 @@ mod tests {
     fn counts_no_bytes_when_request_quota_is_exceeded() {
         let client = client();
         let refused = |kind, throttle_ms| FetchCharge { kind, throttle_ms, is_refused: true };
-        assert_eq!(client.charge_fetch(NOW, 50, 300), refused(Kind::Request, 300));
-        assert_eq!(client.charge_fetch(NOW, 200, 300), refused(Kind::Fetch, 10_000));
+        assert_eq!(client.charge_fetch(NOW, 50, 300), refused(QuotaType::Request, 300));
+        assert_eq!(client.charge_fetch(NOW, 200, 300), refused(QuotaType::Fetch, 10_000));
         assert_eq!(client.fetch_max_bytes(NOW), 100);
     }
 }

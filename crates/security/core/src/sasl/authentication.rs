@@ -2,7 +2,7 @@
 //!
 //! A client first sends SaslHandshake with a mechanism, then tokens. After version 0 of the handshake, tokens
 //! are frames without a request header (KIP-43). After version 1, they are in SaslAuthenticate (KIP-152). If
-//! the session has a limited life, the client begins again with SaslHandshake before its end (KIP-368).
+//! the session has a limited lifetime, the client begins again with SaslHandshake before its end (KIP-368).
 
 use ottla_config::{SaslListener, SaslMechanism};
 use ottla_types::Millis;

@@ -15,14 +15,14 @@ use super::exchange::Identity;
 
 /// Maximum number of characters of a client's text in the log.
 const SHOWN: usize = 100;
-/// Maximum remaining life of a token in milliseconds, about 292 years. A token that lives longer is refused.
+/// Maximum remaining lifetime of a token in milliseconds, about 292 years. A token that lives longer is refused.
 /// Kafka counts a session's nanoseconds in 64 bits. So it refuses an `exp` in milliseconds, which would never
 /// expire.
-const MAX_LIFE_MS: i64 = i64::MAX / 1_000_000;
+const MAX_LIFETIME_MS: i64 = i64::MAX / 1_000_000;
 
 /// Reason why a token is refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Fault {
+pub(super) struct TokenError {
     /// A message for the log.
     pub(super) text: String,
     /// True if the keys may be old: they have no key for the token.
@@ -31,13 +31,13 @@ pub(super) struct Fault {
     pub(super) missing_scope: Option<String>,
 }
 
-impl From<String> for Fault {
+impl From<String> for TokenError {
     fn from(text: String) -> Self {
         Self { text, ..Self::default() }
     }
 }
 
-impl From<&str> for Fault {
+impl From<&str> for TokenError {
     fn from(text: &str) -> Self {
         text.to_owned().into()
     }
@@ -49,7 +49,7 @@ pub(super) fn check(
     rules: &BearerRules,
     keys: &KeySets,
     wall: Millis,
-) -> Result<Identity, Fault> {
+) -> Result<Identity, TokenError> {
     let mut parts = token.split('.');
     let (Some(header), Some(claims), Some(signature), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
@@ -83,7 +83,7 @@ fn check_signature(
     signed: &str,
     signature: &str,
     keys: Option<&KeySet>,
-) -> Result<(), Fault> {
+) -> Result<(), TokenError> {
     if header.contains_key("crit") {
         return Err("the token has extensions that must be understood".into());
     }
@@ -103,7 +103,7 @@ fn shown(text: &str) -> String {
 }
 
 /// Checks issuer and audience, if the configuration names them.
-fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), Fault> {
+fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), TokenError> {
     if let Some(issuer) = &rules.issuer
         && text(claims, "iss") != Some(issuer.as_str())
     {
@@ -119,7 +119,7 @@ fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), 
 }
 
 /// Returns the time at which the token expires.
-fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) -> Result<Millis, Fault> {
+fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) -> Result<Millis, TokenError> {
     let time = |name: &str| {
         claims.get(name).and_then(Value::as_f64).map(|seconds| Millis((seconds * 1000.0) as i64))
     };
@@ -129,7 +129,7 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
     if wall.plus(-rules.clock_skew_ms) >= expires {
         return Err("the token has expired".into());
     }
-    if expires > wall.plus(MAX_LIFE_MS) {
+    if expires > wall.plus(MAX_LIFETIME_MS) {
         return Err("the token expires in more than 292 years. Its claim exp must be in seconds".into());
     }
     if is_signed {
@@ -149,14 +149,14 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
     Ok(expires)
 }
 
-fn check_scope(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), Fault> {
+fn check_scope(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), TokenError> {
     let scopes = list(claims, &rules.scope_claim);
     let has =
         |wanted: &&String| scopes.iter().any(|scope| scope.split_whitespace().any(|one| one == *wanted));
     match rules.required_scopes.iter().find(|wanted| !has(wanted)) {
         Some(missing) => {
             let text = format!("the token lacks the scope {missing}");
-            Err(Fault { missing_scope: Some(rules.required_scopes.join(" ")), ..text.into() })
+            Err(TokenError { missing_scope: Some(rules.required_scopes.join(" ")), ..text.into() })
         }
         None => Ok(()),
     }
@@ -199,7 +199,7 @@ pub fn token_in_response(text: &[u8]) -> Result<String, String> {
 }
 
 /// Parses the header or the claims. Kafka refuses repeated names only in signed tokens.
-fn object(part: &str, is_signed: bool) -> Result<Map<String, Value>, Fault> {
+fn object(part: &str, is_signed: bool) -> Result<Map<String, Value>, TokenError> {
     let malformed = "a part of the token is malformed";
     let json = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).map_err(|_| malformed)?;
     let object = serde_json::from_slice(&json).map_err(|_| malformed)?;

@@ -78,7 +78,7 @@ impl Queue {
     /// outcomes, and new records at the same offsets would count as finished.
     async fn store(&self, write: StateWrite) -> Result<(), ApiError> {
         let end = write.batches.last().map_or(write.start, |batch| batch.offsets.end);
-        match self.replica.secure(end).done().await {
+        match self.replica.durable_before(end).done().await {
             ErrorCode::NONE => self.deliveries.parts.state_store.write(&self.key, write).await,
             code => Err(code.into()),
         }

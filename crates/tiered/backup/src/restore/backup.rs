@@ -18,10 +18,10 @@ use crate::{
 /// The newest object of each part of a backup.
 type Newest = BTreeMap<Part, Name>;
 
-/// The state of one life of a cluster.
+/// The state of one incarnation of a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Backup {
-    pub(super) life: TopicId,
+    pub(super) incarnation: TopicId,
     pub(super) cluster_id: String,
     pub(super) image: Image,
     /// Committed offsets.
@@ -41,13 +41,15 @@ impl Backup {
         from: Option<TopicId>,
         damage: &mut Vec<String>,
     ) -> Result<Self, String> {
-        let lives = lives(bucket.prefix(), listing);
-        if let Some(from) = from.filter(|from| !lives.contains_key(from)) {
+        let incarnations = incarnations(bucket.prefix(), listing);
+        if let Some(from) = from.filter(|from| !incarnations.contains_key(from)) {
             return Err(format!("{bucket} has no backup {from}. Leave out --from to see the backups"));
         }
         let mut all = Vec::new();
-        for (life, newest) in lives.iter().filter(|(life, _)| from.is_none_or(|from| from == **life)) {
-            all.push(Self::read_metadata(bucket, *life, newest).await?);
+        for (incarnation, newest) in
+            incarnations.iter().filter(|(incarnation, _)| from.is_none_or(|from| from == **incarnation))
+        {
+            all.push(Self::read_metadata(bucket, *incarnation, newest).await?);
         }
         if all.is_empty() {
             return Err(format!(
@@ -55,18 +57,18 @@ impl Backup {
             ));
         }
         let mut backup = choose(all)?;
-        let newest = &lives[&backup.life];
+        let newest = &incarnations[&backup.incarnation];
         backup.read_rest(bucket, newest, damage).await?;
         Ok(backup)
     }
 
-    async fn read_metadata(bucket: &Bucket, life: TopicId, newest: &Newest) -> Result<Self, String> {
+    async fn read_metadata(bucket: &Bucket, incarnation: TopicId, newest: &Newest) -> Result<Self, String> {
         let name = newest[&Part::Metadata];
-        let (path, entries) = get(bucket, life, name).await?;
+        let (path, entries) = get(bucket, incarnation, name).await?;
         let decoded =
             entries.and_then(|entries| contents::decode_metadata(&entries)).and_then(|(id, image)| {
                 let own = image.topic(REMOTE_METADATA_TOPIC);
-                let is_own = own.is_some_and(|topic| topic.id == life && topic.partition_count() > 0);
+                let is_own = own.is_some_and(|topic| topic.id == incarnation && topic.partition_count() > 0);
                 if is_own { Ok((id, image)) } else { Err("it belongs to another backup".to_owned()) }
             });
         let (cluster_id, image) = decoded.map_err(|why| {
@@ -76,7 +78,7 @@ impl Backup {
         })?;
         let valid_until = BTreeMap::from([(Part::Metadata, name.at)]);
         let last_round = newest.values().map(|name| name.at).fold(name.at, Millis::max);
-        Ok(Self { life, cluster_id, image, valid_until, last_round, ..Self::default() })
+        Ok(Self { incarnation, cluster_id, image, valid_until, last_round, ..Self::default() })
     }
 
     async fn read_rest(
@@ -85,9 +87,9 @@ impl Backup {
         newest: &Newest,
         damage: &mut Vec<String>,
     ) -> Result<(), String> {
-        let life = self.life;
+        let incarnation = self.incarnation;
         let rest = newest.values().copied().filter(|name| name.part != Part::Metadata);
-        let read = |name: Name| async move { (name, get(bucket, life, name).await) };
+        let read = |name: Name| async move { (name, get(bucket, incarnation, name).await) };
         // The order of the names matters: `Part::Valid` comes after the parts that it names.
         let mut objects = stream::iter(rest).map(read).buffered(PARALLEL_READS);
         while let Some((name, object)) = objects.next().await {
@@ -130,19 +132,19 @@ impl Backup {
 }
 
 /// Returns the backups that have metadata.
-pub(super) fn lives(prefix: &str, listing: &Listing) -> BTreeMap<TopicId, Newest> {
+pub(super) fn incarnations(prefix: &str, listing: &Listing) -> BTreeMap<TopicId, Newest> {
     let dir = all_backups(prefix);
     let parse = |path: &String| {
-        let (life, name) = path.strip_prefix(dir.as_str())?.split_once('/')?;
-        Some((life.parse::<TopicId>().ok()?, Name::parse(name)?))
+        let (incarnation, name) = path.strip_prefix(dir.as_str())?.split_once('/')?;
+        Some((incarnation.parse::<TopicId>().ok()?, Name::parse(name)?))
     };
-    let mut lives: BTreeMap<TopicId, Newest> = BTreeMap::new();
-    for (life, name) in listing.keys().filter_map(parse) {
-        let newest = lives.entry(life).or_default().entry(name.part).or_insert(name);
+    let mut incarnations: BTreeMap<TopicId, Newest> = BTreeMap::new();
+    for (incarnation, name) in listing.keys().filter_map(parse) {
+        let newest = incarnations.entry(incarnation).or_default().entry(name.part).or_insert(name);
         *newest = name.max(*newest);
     }
-    lives.retain(|_, newest| newest.contains_key(&Part::Metadata));
-    lives
+    incarnations.retain(|_, newest| newest.contains_key(&Part::Metadata));
+    incarnations
 }
 
 /// Returns the newest backup, if all others are of the same cluster. `all` is not empty.
@@ -152,10 +154,12 @@ pub(super) fn choose(mut all: Vec<Backup>) -> Result<Backup, String> {
         return Ok(all.swap_remove(0));
     }
     let mut lines = vec!["the bucket has backups of several clusters. Choose one:".to_owned()];
-    for Backup { life, cluster_id, image, last_round, .. } in &all {
+    for Backup { incarnation, cluster_id, image, last_round, .. } in &all {
         let topics = image.topics.len();
         let time = show_time(*last_round);
-        lines.push(format!("  --from {life}   cluster {cluster_id}, {topics} topics, last written {time}"));
+        lines.push(format!(
+            "  --from {incarnation}   cluster {cluster_id}, {topics} topics, last written {time}"
+        ));
     }
     Err(lines.join("\n"))
 }
@@ -163,10 +167,10 @@ pub(super) fn choose(mut all: Vec<Backup>) -> Result<Backup, String> {
 /// Returns the whole name of an object, and its entries or its damage. Fails if the bucket fails.
 async fn get(
     bucket: &Bucket,
-    life: TopicId,
+    incarnation: TopicId,
     name: Name,
 ) -> Result<(String, Result<Vec<Bytes>, String>), String> {
-    let path = format!("{}{name}", one_backup(bucket.prefix(), life));
+    let path = format!("{}{name}", one_backup(bucket.prefix(), incarnation));
     let object = super::segments::get(bucket, &path, MAX_OBJECT_BYTES).await?;
     Ok((path, name.decode(object)))
 }

@@ -47,7 +47,7 @@ pub struct Target {
     /// Directory ids of the first node's log dirs. There is at least one.
     pub dirs: Vec<Uuid>,
     /// A random id for `__remote_log_metadata`. It names the new cluster's backup.
-    pub life: TopicId,
+    pub incarnation: TopicId,
     /// Wall clock of the restore.
     pub now: Millis,
 }
@@ -177,7 +177,7 @@ impl Plan {
     fn placed(&self, target: &Target) -> Vec<Placed<'_>> {
         let mut placed = Vec::new();
         for topic in self.topics() {
-            let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.life } else { topic.id };
+            let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.incarnation } else { topic.id };
             for partition in 0..self.partition_count(topic) {
                 let old = TopicPartitionId { topic: topic.id, partition };
                 // Clients choose the epochs of their commits, so those may be near the limit.

@@ -17,7 +17,8 @@ impl Plan {
         let (tiered, empty): (Vec<&Topic>, Vec<&Topic>) = topics
             .filter(|topic| !is_internal_topic(&topic.name) && &*topic.name != REMOTE_METADATA_TOPIC)
             .partition(|topic| self.chains.range(partitions_of(topic.id)).next().is_some());
-        let mut lines = vec![format!("Cluster {}, from backup {}", self.backup.cluster_id, self.backup.life)];
+        let mut lines =
+            vec![format!("Cluster {}, from backup {}", self.backup.cluster_id, self.backup.incarnation)];
         for topic in &tiered {
             let chains = self.chains.range(partitions_of(topic.id));
             lines.extend(chains.map(|(id, chain)| partition_line(topic, *id, chain)));

@@ -79,20 +79,21 @@ fn takes_newest_object_of_each_part() {
     let other = one_backup("p/", TopicId(Uuid::from_u128(8)));
     let names =
         [format!("{dir}metadata.9.500"), format!("{dir}metadata.10.20"), format!("{other}valid-1.0.9")];
-    let lives = backup::lives("p/", &names.into_iter().map(|name| (name, 1)).collect());
-    assert_eq!((lives.len(), lives[&TIERED.topic][&Part::Metadata].epoch), (1, 10));
+    let incarnations = backup::incarnations("p/", &names.into_iter().map(|name| (name, 1)).collect());
+    assert_eq!((incarnations.len(), incarnations[&TIERED.topic][&Part::Metadata].epoch), (1, 10));
 }
 
 #[test]
 fn chooses_newest_backup_only_when_all_are_related() {
-    let life = |topic_id, at| Backup {
+    let incarnation = |topic_id, at| Backup {
         image: image(topic("t", topic_id, &[1])),
         last_round: Millis(at),
         ..Backup::default()
     };
-    let chosen = backup::choose(vec![life(9, 1), life(9, 3), life(9, 2)]);
+    let chosen = backup::choose(vec![incarnation(9, 1), incarnation(9, 3), incarnation(9, 2)]);
     assert_eq!(chosen.map(|backup| backup.last_round), Ok(Millis(3)));
-    let refused = backup::choose(vec![life(9, 1), life(8, 3)]).expect_err("an empty cluster is newer");
+    let refused =
+        backup::choose(vec![incarnation(9, 1), incarnation(8, 3)]).expect_err("an empty cluster is newer");
     assert_eq!(refused.matches("--from").count(), 2, "{refused}");
 }
 
@@ -157,7 +158,7 @@ fn skips_producer_ids_when_segments_have_later_ones() {
         node: 5,
         others: Vec::new(),
         dirs: vec![Uuid::from_u128(600)],
-        life: TopicId(Uuid::from_u128(500)),
+        incarnation: TopicId(Uuid::from_u128(500)),
         now: Millis(0),
     };
     let mut image = Image::new();
@@ -167,9 +168,9 @@ fn skips_producer_ids_when_segments_have_later_ones() {
 
 #[test]
 fn places_all_partitions_on_the_first_node() {
-    let life = TopicId(Uuid::from_u128(500));
+    let incarnation = TopicId(Uuid::from_u128(500));
     let dir = Uuid::from_u128(600);
-    let target = Target { node: 5, others: vec![6, 7, 8], dirs: vec![dir], life, now: Millis(0) };
+    let target = Target { node: 5, others: vec![6, 7, 8], dirs: vec![dir], incarnation, now: Millis(0) };
     let facts = plan(Vec::new()).metadata(&target);
     assert!(ottla_metadata::records::encode(&facts, Millis(0)).is_ok());
     let mut image = Image::new();
@@ -178,7 +179,7 @@ fn places_all_partitions_on_the_first_node() {
     let id = |name: &str| image.topic(name).map(|topic| topic.id);
     assert_eq!(
         (id("t"), id(REMOTE_METADATA_TOPIC), id(TRANSACTIONS_TOPIC)),
-        (Some(TIERED.topic), Some(life), None)
+        (Some(TIERED.topic), Some(incarnation), None)
     );
     assert_eq!(image.configs.iter().count(), 1);
     assert!(image.next_producer_id > 1_000_000 && image.broker(5).is_some_and(|broker| broker.fenced));

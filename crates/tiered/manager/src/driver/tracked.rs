@@ -12,7 +12,7 @@ use super::{TICK_MS, last_tick};
 use crate::{
     Amount, Progress,
     expiry::Expiry,
-    shared::{Shared, local},
+    shared::{JobContext, local},
 };
 
 /// Greatest age in ms that is believed of a timestamp, unless `ottla.remote.copy.max.delay.ms` is greater.
@@ -20,12 +20,12 @@ const MAX_INHERITED_MS: i64 = 7 * 24 * 3_600_000;
 
 /// A partition has at most one job of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum JobKind {
     Copy,
     Expiry,
 }
 
-impl Kind {
+impl JobKind {
     /// Returns the name for log lines.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -86,7 +86,7 @@ pub(super) struct Tracked {
     /// False if the replica is removed, or not tiered any more.
     pub(super) is_hosted: bool,
     pub(super) next_look: Millis,
-    /// By [`Kind`].
+    /// By [`JobKind`].
     pub(super) jobs: [Job; 2],
     /// Time since which a copy has been due without a break. It may wait for a transaction.
     pub(super) behind_since: Option<Millis>,
@@ -129,7 +129,7 @@ impl Tracked {
     }
 
     /// Forgets the state of a leader. Jobs end by themselves.
-    pub(super) fn rest(&mut self, shared: &Shared) {
+    pub(super) fn rest(&mut self, shared: &JobContext) {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
         if self.shape.take().is_some() {
             self.behind_since = None;
@@ -141,7 +141,7 @@ impl Tracked {
 
     /// Applies the rules if the log has changed, or if it is time. Returns the kinds of the jobs that it has
     /// queued.
-    pub(super) fn look_if_due(&mut self, shared: &Shared, now: Millis) -> Vec<Kind> {
+    pub(super) fn look_if_due(&mut self, shared: &JobContext, now: Millis) -> Vec<JobKind> {
         let view = self.replica.view();
         let shape = Some((view.leader_epoch, self.replica.segment_count(), view.log_start, view.local_start));
         let is_due = now >= self.next_look
@@ -160,17 +160,17 @@ impl Tracked {
         };
         let id = self.replica.id();
         let works = shared.metadata.with(id, |segments| self.look(shared, segments, &log, tiering, now));
-        let works = [Kind::Copy, Kind::Expiry].into_iter().zip(works.unwrap_or_default());
+        let works = [JobKind::Copy, JobKind::Expiry].into_iter().zip(works.unwrap_or_default());
         works
             .filter(|(kind, work)| self.queue(*kind, log.leader_epoch, *work, now))
             .map(|(kind, _)| kind)
             .collect()
     }
 
-    /// Returns the due work by [`Kind`], and publishes the measures.
+    /// Returns the due work by [`JobKind`], and publishes the measures.
     fn look(
         &mut self,
-        shared: &Shared,
+        shared: &JobContext,
         segments: &Segments,
         log: &LeaderLog,
         tiering: TopicTiering,
@@ -230,7 +230,7 @@ impl Tracked {
     }
 
     /// Queues work, unless a job of its kind waits, runs or pauses. True if it has queued the work.
-    fn queue(&mut self, kind: Kind, epoch: LeaderEpoch, work: Option<Work>, now: Millis) -> bool {
+    fn queue(&mut self, kind: JobKind, epoch: LeaderEpoch, work: Option<Work>, now: Millis) -> bool {
         let job = &mut self.jobs[kind as usize];
         match work {
             _ if job.stage != Stage::Idle => {}

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use time::{Date, Month, OffsetDateTime};
 
-use crate::visit::{Fault, Result};
+use crate::request::{PageError, Result};
 
 /// Returns a path with its query.
 pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
@@ -67,7 +67,7 @@ pub(crate) fn parse_moment(text: &str) -> Result<i64> {
         let seconds = date.with_hms(part(3)?, part(4)?, part(5)?).ok()?.assume_utc().unix_timestamp();
         (seconds >= 0).then_some(seconds * 1000)
     };
-    parse().ok_or_else(|| Fault::invalid("Write the time in UTC, such as 2026-01-31 14:30."))
+    parse().ok_or_else(|| PageError::invalid("Write the time in UTC, such as 2026-01-31 14:30."))
 }
 
 /// Joins the first items of a list, and counts the rest.

@@ -12,7 +12,7 @@ use ottla_types::SharedSort as _;
 use crate::{
     change::Change,
     html::{self, Tone, choice, field},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Kafka's numbers: the filter for any value, the operation All, the permissions, and the pattern types.
@@ -56,9 +56,9 @@ fn kind_of(code: i8) -> ResourceKind {
 }
 
 impl Acl {
-    fn given(visit: &Visit) -> Result<Self> {
-        let kind = kind_of(visit.number("kind")?.unwrap_or(0));
-        let principal = visit.or("principal", "NAME");
+    fn given(request: &Request) -> Result<Self> {
+        let kind = kind_of(request.number("kind")?.unwrap_or(0));
+        let principal = request.or("principal", "NAME");
         Ok(Self {
             principal: if principal.contains(':') {
                 principal.to_owned()
@@ -66,16 +66,16 @@ impl Acl {
                 format!("User:{principal}")
             },
             kind,
-            name: if kind == ResourceKind::Cluster && visit.text("name").is_empty() {
+            name: if kind == ResourceKind::Cluster && request.text("name").is_empty() {
                 Resource::CLUSTER.name
             } else {
-                visit.text("name")
+                request.text("name")
             }
             .into(),
-            is_prefix: visit.is_checked("prefix"),
-            operation: visit.number("operation")?.unwrap_or(Operation::Read as i8),
-            allows: visit.text("permission") != "deny",
-            host: visit.or("host", "*").into(),
+            is_prefix: request.is_checked("prefix"),
+            operation: request.number("operation")?.unwrap_or(Operation::Read as i8),
+            allows: request.text("permission") != "deny",
+            host: request.or("host", "*").into(),
         })
     }
 
@@ -101,7 +101,7 @@ impl Acl {
         )
     }
 
-    fn command(&self, visit: &Visit, verb: &[&str]) -> String {
+    fn command(&self, request: &Request, verb: &[&str]) -> String {
         let who = format!("--{}-principal", self.permission());
         let from = format!("--{}-host", self.permission());
         let operation = operation_name(self.operation);
@@ -112,7 +112,7 @@ impl Acl {
         if self.is_prefix {
             words.extend(["--resource-pattern-type", "prefixed"]);
         }
-        visit.command("kafka-acls", &words)
+        request.command("kafka-acls", &words)
     }
 
     fn removal_url(&self) -> String {
@@ -131,14 +131,14 @@ impl Acl {
 }
 
 /// Returns the heading and the tabs of all views about access.
-pub(crate) fn head(visit: &Visit, action: &Markup) -> Markup {
+pub(crate) fn head(request: &Request, action: &Markup) -> Markup {
     let tabs = [
         ("/access", "ACLs"),
         ("/access/check", "Check a permission"),
         ("/access/users", "Users"),
         ("/access/quotas", "Quotas"),
     ];
-    html! { (html::heading("Access", action)) (html::tabs(visit, &tabs, &[])) }
+    html! { (html::heading("Access", action)) (html::tabs(request, &tabs, &[])) }
 }
 
 const NO_AUTHORIZER: &str = "This cluster has no authorizer, so each client may do everything. Set authorizer.class.name to use ACLs.";
@@ -160,18 +160,18 @@ async fn describe(client: &Client) -> Result<Vec<Acl>> {
     Ok(acls)
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let found = match visit.shared.parts.authorizer {
-        Some(_) => describe(visit.client()).await.map_err(|fault| fault.text),
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let found = match request.shared.parts.authorizer {
+        Some(_) => describe(request.client()).await.map_err(|fault| fault.text),
         None => Err(NO_AUTHORIZER.to_owned()),
     };
     let mut acls = match found {
         Ok(acls) => acls,
-        Err(why) => return Reply::page("ACLs", html! { (head(visit, &html! {})) (html::empty(&why)) }),
+        Err(why) => return Reply::page("ACLs", html! { (head(request, &html! {})) (html::empty(&why)) }),
     };
-    let matches = html::matcher(visit);
+    let matches = html::matcher(request);
     acls.retain(|acl| matches(&acl.principal) || matches(&acl.name));
-    let (shown, pages) = html::pages(visit, acls.len());
+    let (shown, pages) = html::pages(request, acls.len());
     let rows = html! {
         @for acl in &acls[shown] {
             tr {
@@ -180,15 +180,15 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
                 td { (operation_name(acl.operation)) }
                 td.name { (acl.kind.name()) " " code { (acl.name) } @if acl.is_prefix { " " (html::badge(Tone::Plain, "prefix")) } }
                 td.name { (acl.host) }
-                td { @if visit.may_change() { a href=(acl.removal_url()) aria-label={ "Remove: " (acl.words()) } { "Remove" } } }
+                td { @if request.may_change() { a href=(acl.removal_url()) aria-label={ "Remove: " (acl.words()) } { "Remove" } } }
             }
         }
     };
     Reply::page(
         "ACLs",
         html! {
-            (head(visit, &html::action(visit, "Add an ACL", "/access/add-acl")))
-            (html::filter(visit, "Principal or resource", &[], &html! {}))
+            (head(request, &html::action(request, "Add an ACL", "/access/add-acl")))
+            (html::filter(request, "Principal or resource", &[], &html! {}))
             @if acls.is_empty() { (html::empty("No ACL was found.")) }
             @else { (html::table("ACLs", &["Principal", "Permission", "Operation", "Resource", "Host", "_Action"], &rows)) (pages) }
         },
@@ -196,11 +196,11 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 }
 
 /// Returns the inputs for a principal, an operation and a resource.
-fn fields(visit: &Visit, has_all: bool) -> Markup {
+fn fields(request: &Request, has_all: bool) -> Markup {
     let options = |label, name, all: Vec<(i8, String)>| {
         let all: Vec<_> = all.into_iter().map(|(code, name)| (code.to_string(), name)).collect();
         choice(
-            visit,
+            request,
             label,
             name,
             &Vec::from_iter(all.iter().map(|(code, name)| (code.as_str(), name.as_str()))),
@@ -208,27 +208,27 @@ fn fields(visit: &Visit, has_all: bool) -> Markup {
     };
     let operations = Operation::ALL.map(|it| it as i8).into_iter().chain(has_all.then_some(ALL));
     html! {
-        (field("Principal", "principal", visit.text("principal"), "A user's name, or a principal such as User:ann."))
+        (field("Principal", "principal", request.text("principal"), "A user's name, or a principal such as User:ann."))
         (options("Operation", "operation", operations.map(|code| (code, operation_name(code))).collect()))
         (options("Kind of resource", "kind", KINDS.map(|(kind, _)| (kind as i8, kind.name().to_owned())).into()))
-        (field("Name of the resource", "name", visit.text("name"), "Empty for the cluster."))
+        (field("Name of the resource", "name", request.text("name"), "Empty for the cluster."))
     }
 }
 
-pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
-    let verdict = match &visit.shared.parts.authorizer {
+pub(crate) async fn check(request: &Request) -> Result<Reply> {
+    let verdict = match &request.shared.parts.authorizer {
         None => html::empty(NO_AUTHORIZER),
-        Some(_) if visit.text("principal").is_empty() => html! {},
+        Some(_) if request.text("principal").is_empty() => html! {},
         Some(authorizer) => {
             // The answer tells as much as the ACLs, so the user must be allowed to read them.
-            describe(visit.client()).await?;
-            let asked = Acl::given(visit)?;
+            describe(request.client()).await?;
+            let asked = Acl::given(request)?;
             let authorizer = authorizer.load();
-            let host = visit
+            let host = request
                 .or("host", "127.0.0.1")
                 .trim()
                 .parse()
-                .map_err(|_| Fault::invalid("Enter an IP address as the host."))?;
+                .map_err(|_| PageError::invalid("Enter an IP address as the host."))?;
             let operation =
                 Operation::ALL.into_iter().find(|it| *it as i8 == asked.operation).unwrap_or(Operation::Read);
             let (kind, name) = asked.principal.split_once(':').unwrap_or_default();
@@ -265,12 +265,12 @@ pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
     Reply::page(
         "Check a permission",
         html! {
-            (head(visit, &html! {}))
+            (head(request, &html! {}))
             (verdict)
-            @if visit.shared.parts.authorizer.is_some() {
+            @if request.shared.parts.authorizer.is_some() {
                 form.card.narrow action="/access/check" {
-                    (fields(visit, false))
-                    (field("Host", "host", visit.or("host", "127.0.0.1"), "The IP address of the client."))
+                    (fields(request, false))
+                    (field("Host", "host", request.or("host", "127.0.0.1"), "The IP address of the client."))
                     div.actions { button.primary { "May this user do that?" } }
                 }
             }
@@ -278,28 +278,28 @@ pub(crate) async fn check(visit: &Visit) -> Result<Reply> {
     )
 }
 
-pub(crate) async fn add(visit: &Visit) -> Result<Reply> {
-    let acl = Acl::given(visit)?;
+pub(crate) async fn add(request: &Request) -> Result<Reply> {
+    let acl = Acl::given(request)?;
     let change = Change {
         title: "Add an ACL".into(),
         action: "Add ACL",
         fields: html! {
-            (choice(visit, "Permission", "permission", &[("allow", "Allow"), ("deny", "Deny")]))
-            (fields(visit, true))
-            (html::check_box(visit, "All resources whose names begin like this", "prefix"))
+            (choice(request, "Permission", "permission", &[("allow", "Allow"), ("deny", "Deny")]))
+            (fields(request, true))
+            (html::check_box(request, "All resources whose names begin like this", "prefix"))
             (field("Host", "host", &acl.host, "The IP address of the client, or * for all."))
         },
-        command: acl.command(visit, &["--add"]),
+        command: acl.command(request, &["--add"]),
         done: format!("Added the ACL: {}.", acl.words()),
         back: "/access".into(),
         ..Change::default()
     };
     change
-        .offer(visit, async {
-            visit
+        .offer(request, async {
+            request
                 .given("principal")
                 .filter(|it| !it.is_empty())
-                .ok_or_else(|| Fault::invalid("Enter a principal."))?;
+                .ok_or_else(|| PageError::invalid("Enter a principal."))?;
             let creation =
                 AclCreation::default().with_resource_type(acl.kind as i8).with_resource_name(text(&acl.name));
             let creation = creation
@@ -308,28 +308,28 @@ pub(crate) async fn add(visit: &Visit) -> Result<Reply> {
                 .with_operation(acl.operation);
             let creation =
                 creation.with_resource_pattern_type(acl.codes().0).with_permission_type(acl.codes().1);
-            Ok(visit.client().create_acls(vec![creation]).await?)
+            Ok(request.client().create_acls(vec![creation]).await?)
         })
         .await
 }
 
-pub(crate) async fn remove(visit: &Visit) -> Result<Reply> {
-    let acl = Acl::given(visit)?;
+pub(crate) async fn remove(request: &Request) -> Result<Reply> {
+    let acl = Acl::given(request)?;
     if acl.operation <= ANY {
-        return Err(Fault::invalid("The link names no operation. Choose the ACL from the list."));
+        return Err(PageError::invalid("The link names no operation. Choose the ACL from the list."));
     }
     let change = Change {
         title: "Remove an ACL".into(),
         action: "Remove ACL",
         fields: html! { p { "This removes the ACL: " (acl.words()) "." } },
-        command: acl.command(visit, &["--remove", "--force"]),
+        command: acl.command(request, &["--remove", "--force"]),
         confirm: Some(acl.principal.clone()),
         done: format!("Removed the ACL: {}.", acl.words()),
         back: "/access".into(),
         ..Change::default()
     };
     change
-        .offer(visit, async {
+        .offer(request, async {
             let filter = DeleteAclsFilter::default()
                 .with_resource_type_filter(acl.kind as i8)
                 .with_resource_name_filter(Some(text(&acl.name)));
@@ -340,9 +340,9 @@ pub(crate) async fn remove(visit: &Visit) -> Result<Reply> {
                 .with_operation(acl.operation)
                 .with_pattern_type_filter(acl.codes().0)
                 .with_permission_type(acl.codes().1);
-            (visit.client().delete_acls(vec![filter]).await? > 0)
+            (request.client().delete_acls(vec![filter]).await? > 0)
                 .then_some(())
-                .ok_or_else(|| Fault::missing("There is no such ACL. Look at the list again."))
+                .ok_or_else(|| PageError::missing("There is no such ACL. Look at the list again."))
         })
         .await
 }

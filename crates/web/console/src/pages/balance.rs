@@ -10,10 +10,10 @@ use ottla_security_core::Principal;
 use ottla_types::{Millis, NodeId};
 
 use crate::{
-    Shared,
+    ConsoleState,
     change::Change,
     html::{self, Tone, count, number, size},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Number of partitions above which the page comes first, and its plan afterwards.
@@ -35,7 +35,7 @@ pub(crate) struct Job {
 }
 
 /// Shows the steps of a run in the job.
-struct Onlooker(Arc<Shared>);
+struct Onlooker(Arc<ConsoleState>);
 
 impl Onlooker {
     fn with<T>(&self, change: impl FnOnce(&mut Job) -> T) -> T {
@@ -74,12 +74,12 @@ impl Operator for Onlooker {
 }
 
 /// Returns the progress of the job, or its result.
-pub(crate) fn progress(visit: &Visit) -> Markup {
-    let job = visit.shared.job.lock();
+pub(crate) fn progress(request: &Request) -> Markup {
+    let job = request.shared.job.lock();
     let Some(job) = job.as_ref() else { return html! {} };
     if let Some((tone, text)) = &job.end {
         // An error may name a topic that other users may not see.
-        return html! { @if job.owner == visit.user { (html::alert(*tone, &html! { (text) })) } };
+        return html! { @if job.owner == request.user { (html::alert(*tone, &html! { (text) })) } };
     }
     let Progress { finished, moves_left, bytes_left, .. } = &job.progress;
     let (copied, took_ms) = job.copied;
@@ -97,18 +97,18 @@ pub(crate) fn progress(visit: &Visit) -> Markup {
                 @if copied > 0 && *bytes_left > 0 { ", about " (html::duration((*bytes_left as f64 / copied as f64 * took_ms as f64) as i64)) }
                 "." @if job.stops { " Stopping." }
             }
-            @if job.owner == visit.user {
+            @if job.owner == request.user {
                 @if let Some(reason) = &job.pause { p { (html::badge(Tone::Warn, "paused")) " " (html::sentence(reason)) } }
-                div.actions { (html::action(visit, "Stop the moves", "/brokers/stop-moves")) }
+                div.actions { (html::action(request, "Stop the moves", "/brokers/stop-moves")) }
             }
         }
     }
 }
 
-pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
-    let drained = visit.number::<NodeId>("drain")?;
-    let throttle = visit.given("throttle").unwrap_or("50MiB").trim();
-    let limit = visit.given("limit").unwrap_or("85").trim();
+pub(crate) async fn start(request: &Request) -> Result<Reply> {
+    let drained = request.number::<NodeId>("drain")?;
+    let throttle = request.given("throttle").unwrap_or("50MiB").trim();
+    let limit = request.given("limit").unwrap_or("85").trim();
     let percent = limit.parse().ok().filter(|percent| (1..=100).contains(percent));
     let goals = Goals {
         disk_limit_percent: percent.unwrap_or(85),
@@ -116,10 +116,10 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
         only_leaving: drained.is_some(),
         ..Goals::default()
     };
-    let image = visit.shared.parts.image.get();
+    let image = request.shared.parts.image.get();
     let is_large = image.topics.iter().flat_map(|topic| topic.iter()).nth(MANY_PARTITIONS).is_some();
-    let is_late = is_large && !visit.is_post && visit.given("plan").is_none();
-    let (planned, obstacle) = if is_late { Default::default() } else { make_plan(visit, &goals).await? };
+    let is_late = is_large && !request.is_post && request.given("plan").is_none();
+    let (planned, obstacle) = if is_late { Default::default() } else { make_plan(request, &goals).await? };
     let id = drained.map(|id| id.to_string());
     let title = id.as_ref().map_or("Balance the cluster".into(), |id| format!("Drain broker {id}"));
     let job = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
@@ -132,11 +132,11 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
             (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
         },
         preview: html! {
-            @if is_late { p #late role="status" { "The cluster is large, so " a href=(visit.with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
+            @if is_late { p #late role="status" { "The cluster is large, so " a href=(request.with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
             @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) }
             @else { (preview(&planned)) }
         },
-        command: visit
+        command: request
             .command("cluster", &[&job[..], &["--throttle", throttle, "--disk-limit", limit]].concat()),
         confirm: id.clone(),
         done: format!("Started {}: {}.", count(planned.moves.len(), "move"), title.to_lowercase()),
@@ -144,26 +144,26 @@ pub(crate) async fn start(visit: &Visit) -> Result<Reply> {
         ..Change::default()
     };
     change
-        .offer(visit, async {
-            obstacle.map_or(Ok(()), |why| Err(Fault::invalid(why)))?;
-            percent.ok_or_else(|| Fault::invalid("Enter a disk limit from 1 to 100."))?;
+        .offer(request, async {
+            obstacle.map_or(Ok(()), |why| Err(PageError::invalid(why)))?;
+            percent.ok_or_else(|| PageError::invalid("Enter a disk limit from 1 to 100."))?;
             let rate =
                 throttle.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|rate| *rate >= 1000);
             if rate.is_none() && throttle != "none" {
-                return Err(Fault::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
+                return Err(PageError::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
             }
             // An empty request shows whether the user may move replicas at all.
-            visit.client().reassign(&Default::default(), ottla_client::Refuse::Invalid).await?;
-            spawn(visit, title, goals, Limits { throttle: rate, moves_per_broker: 4 }, planned)
+            request.client().reassign(&Default::default(), ottla_client::Refuse::Invalid).await?;
+            spawn(request, title, goals, Limits { throttle: rate, moves_per_broker: 4 }, planned)
         })
         .await
 }
 
 /// Returns the plan, and the reason why it cannot run.
-async fn make_plan(visit: &Visit, goals: &Goals) -> Result<(Plan, Option<String>)> {
-    let survey = Survey::take(visit.client()).await?;
+async fn make_plan(request: &Request, goals: &Goals) -> Result<(Plan, Option<String>)> {
+    let survey = Survey::take(request.client()).await?;
     if goals.leaving.iter().any(|id| survey.cluster.broker(*id).is_none()) {
-        return Err(Fault::missing("The cluster has no such broker. Choose one from the list."));
+        return Err(PageError::missing("The cluster has no such broker. Choose one from the list."));
     }
     let planned = plan(&survey.cluster, goals);
     let obstacle = match survey.cluster.pause(goals) {
@@ -188,15 +188,15 @@ fn preview(plan: &Plan) -> Markup {
     }
 }
 
-fn spawn(visit: &Visit, title: String, goals: Goals, limits: Limits, plan: Plan) -> Result<()> {
-    let mut job = visit.shared.job.lock();
+fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: Plan) -> Result<()> {
+    let mut job = request.shared.job.lock();
     if job.as_ref().is_some_and(|job| job.end.is_none()) {
-        return Err(Fault::busy("Other moves are running. Wait for their end, or stop them."));
+        return Err(PageError::busy("Other moves are running. Wait for their end, or stop them."));
     }
     let progress = Progress { moves_left: plan.moves.len(), bytes_left: plan.bytes(), ..Progress::default() };
-    *job = Some(Job { title, owner: visit.user.clone(), progress, ..Job::default() });
-    let shared = visit.shared.clone();
-    let client = visit.new_client(CALL_TIMEOUT);
+    *job = Some(Job { title, owner: request.user.clone(), progress, ..Job::default() });
+    let shared = request.shared.clone();
+    let client = request.new_client(CALL_TIMEOUT);
     let drained = goals.leaving.first().copied();
     tokio::task::spawn_blocking(move || {
         let mut onlooker = Onlooker(shared.clone());
@@ -227,7 +227,7 @@ fn spawn(visit: &Visit, title: String, goals: Goals, limits: Limits, plan: Plan)
     Ok(())
 }
 
-pub(crate) async fn stop(visit: &Visit) -> Result<Reply> {
+pub(crate) async fn stop(request: &Request) -> Result<Reply> {
     let change = Change {
         title: "Stop the moves".into(),
         action: "Stop the moves",
@@ -238,11 +238,11 @@ pub(crate) async fn stop(visit: &Visit) -> Result<Reply> {
         ..Change::default()
     };
     change
-        .offer(visit, async {
-            let mut job = visit.shared.job.lock();
-            let own = job.as_mut().filter(|job| job.end.is_none() && job.owner == visit.user);
+        .offer(request, async {
+            let mut job = request.shared.job.lock();
+            let own = job.as_mut().filter(|job| job.end.is_none() && job.owner == request.user);
             own.map(|job| job.stops = true)
-                .ok_or_else(|| Fault::invalid("You have no running moves on this node."))
+                .ok_or_else(|| PageError::invalid("You have no running moves on this node."))
         })
         .await
 }

@@ -12,7 +12,7 @@ use super::{balance, problems};
 use crate::{
     cluster::{self, Answers},
     html::{self, Tone, UNKNOWN, bar, count, number},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Longest wait for the active controller. A page must also come while there is none.
@@ -23,8 +23,8 @@ pub(crate) async fn quorum(client: &Client) -> Option<Result<Quorum, Error>> {
     tokio::time::timeout(CONTROLLER_TIMEOUT, client.quorum()).await.ok()
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let client = request.client();
     // Answers of one connection come in order, so the question that may hang comes last.
     let (any, reports) = futures::join!(
         cluster::any_report(client, part::STATES),
@@ -35,20 +35,20 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let quorum = quorum(client).await;
     let live = html! {
         (reports.warning())
-        @if !reports.denies(part::DISKS) { (balance::progress(visit)) }
-        (brokers(visit, &reports, &loads(&any, &reports)))
+        @if !reports.denies(part::DISKS) { (balance::progress(request)) }
+        (brokers(request, &reports, &loads(&any, &reports)))
         h2 { "Disks" }
         @if reports.denies(part::DISKS) { (html::empty("Disks need the permission Describe on the cluster.")) } @else { (disks(&reports)) }
         h2 { "Metadata quorum" }
         @match quorum {
             Some(Ok(quorum)) => (voters(&quorum)),
-            Some(Err(error)) => (html::empty(&Fault::from(error).text)),
+            Some(Err(error)) => (html::empty(&PageError::from(error).text)),
             None => (html::alert(Tone::Bad, &html! { "No active controller answers. Start a majority of the controllers." })),
         }
     };
     Reply::page(
         "Brokers",
-        html! { (html::heading("Brokers", &html::action(visit, "Balance", "/brokers/balance"))) (html::live(&live)) },
+        html! { (html::heading("Brokers", &html::action(request, "Balance", "/brokers/balance"))) (html::live(&live)) },
     )
 }
 
@@ -64,7 +64,7 @@ fn loads(any: &Report, reports: &Answers<Report>) -> BTreeMap<NodeId, Load> {
     loads
 }
 
-fn brokers(visit: &Visit, reports: &Answers<Report>, loads: &BTreeMap<NodeId, Load>) -> Markup {
+fn brokers(request: &Request, reports: &Answers<Report>, loads: &BTreeMap<NodeId, Load>) -> Markup {
     type Column = (fn(&Load) -> u64, fn(u64) -> String);
     let columns: [Column; 4] = [
         (|it| it.replicas as u64, number),
@@ -92,7 +92,7 @@ fn brokers(visit: &Visit, reports: &Answers<Report>, loads: &BTreeMap<NodeId, Lo
                 }
                 td.tight {
                     @if answers { a href=(html::url("/brokers/configs", &[("broker", &id)])) aria-label={ "Settings of broker " (id) } { "Settings" } " " }
-                    @if visit.may_change() { a href=(html::url("/brokers/balance", &[("drain", &id)])) aria-label={ "Drain broker " (id) } { "Drain" } }
+                    @if request.may_change() { a href=(html::url("/brokers/balance", &[("drain", &id)])) aria-label={ "Drain broker " (id) } { "Drain" } }
                 }
             }
         }

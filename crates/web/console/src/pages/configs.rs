@@ -1,7 +1,7 @@
 //! The settings of topics, groups and brokers, with the help of each key.
 
 use maud::{Markup, html};
-use ottla_client::{Kind, Resource};
+use ottla_client::{ConfigScope, Resource};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 use ottla_config::{Key, Scope, Update, table};
 use ottla_types::SharedSort as _;
@@ -10,7 +10,7 @@ use super::{group, topics};
 use crate::{
     change::Change,
     html::{self, Tone},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// The owner of some settings.
@@ -23,26 +23,38 @@ struct Owner<'a> {
     source: i8,
 }
 
-pub(crate) async fn of_topic(visit: &Visit) -> Result<Reply> {
-    let name = visit.text("topic");
-    let owner =
-        Owner { resource: Resource::new(Kind::Topic, name), scope: Scope::Topic, noun: "topic", source: 1 };
-    show(visit, &owner, topics::head(visit, name)).await
+pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
+    let name = request.text("topic");
+    let owner = Owner {
+        resource: Resource::new(ConfigScope::Topic, name),
+        scope: Scope::Topic,
+        noun: "topic",
+        source: 1,
+    };
+    show(request, &owner, topics::head(request, name)).await
 }
 
-pub(crate) async fn of_group(visit: &Visit) -> Result<Reply> {
-    let id = visit.text("group");
-    let owner =
-        Owner { resource: Resource::new(Kind::Group, id), scope: Scope::Group, noun: "group", source: 8 };
-    show(visit, &owner, group::head(visit, id)).await
+pub(crate) async fn of_group(request: &Request) -> Result<Reply> {
+    let id = request.text("group");
+    let owner = Owner {
+        resource: Resource::new(ConfigScope::Group, id),
+        scope: Scope::Group,
+        noun: "group",
+        source: 8,
+    };
+    show(request, &owner, group::head(request, id)).await
 }
 
-pub(crate) async fn of_broker(visit: &Visit) -> Result<Reply> {
-    let id = visit.required::<i32>("broker")?.to_string();
+pub(crate) async fn of_broker(request: &Request) -> Result<Reply> {
+    let id = request.required::<i32>("broker")?.to_string();
     let head = html::heading(&format!("Settings of broker {id}"), &html! {});
-    let owner =
-        Owner { resource: Resource::new(Kind::Broker, id), scope: Scope::Broker, noun: "broker", source: 2 };
-    show(visit, &owner, head).await
+    let owner = Owner {
+        resource: Resource::new(ConfigScope::Broker, id),
+        scope: Scope::Broker,
+        noun: "broker",
+        source: 2,
+    };
+    show(request, &owner, head).await
 }
 
 impl Owner<'_> {
@@ -54,39 +66,39 @@ impl Owner<'_> {
         }
     }
 
-    fn url(&self, visit: &Visit, key: Option<&str>) -> String {
+    fn url(&self, request: &Request, key: Option<&str>) -> String {
         let parameters =
             [(self.noun, self.resource.name.as_str())].into_iter().chain(key.map(|key| ("key", key)));
-        html::url(&visit.path, &parameters.collect::<Vec<_>>())
+        html::url(&request.path, &parameters.collect::<Vec<_>>())
     }
 }
 
-async fn show(visit: &Visit, owner: &Owner<'_>, head: Markup) -> Result<Reply> {
-    let config = visit.client().configs(std::slice::from_ref(&owner.resource), false).await?.pop();
+async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Reply> {
+    let config = request.client().configs(std::slice::from_ref(&owner.resource), false).await?.pop();
     let mut entries = config.unwrap_or_default().0;
-    if let Some(key) = visit.given("key") {
+    if let Some(key) = request.given("key") {
         let entry = entries.iter().find(|entry| entry.name.as_str() == key);
         return change(
-            visit,
+            request,
             owner,
-            entry.ok_or_else(|| Fault::missing("There is no such key. Choose one from the list."))?,
+            entry.ok_or_else(|| PageError::missing("There is no such key. Choose one from the list."))?,
         )
         .await;
     }
-    let matches = html::matcher(visit);
+    let matches = html::matcher(request);
     entries.retain(|entry| matches(&entry.name) || owner.key(entry).is_some_and(|key| matches(key.doc)));
     entries.shared_sort_by_key(|entry| {
         (entry.config_source != owner.source, entry.config_source == 5, entry.name.to_string())
     });
-    let (shown, pages) = html::pages(visit, entries.len());
+    let (shown, pages) = html::pages(request, entries.len());
     let rows = html! {
         @for entry in &entries[shown] {
             tr {
                 td.wide { code { (entry.name.as_str()) } div.hint { (owner.key(entry).map_or("", |key| key.doc)) } }
                 td.name { @if entry.is_sensitive { span.hint { "hidden" } } @else { code { (entry.value.as_deref().unwrap_or_default()) } } }
                 td { (source(entry, owner)) }
-                td { @if visit.may_change() && !entry.read_only {
-                    a href=(owner.url(visit, Some(&entry.name))) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
+                td { @if request.may_change() && !entry.read_only {
+                    a href=(owner.url(request, Some(&entry.name))) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
                 } }
             }
         }
@@ -95,7 +107,7 @@ async fn show(visit: &Visit, owner: &Owner<'_>, head: Markup) -> Result<Reply> {
         format!("Settings of {} {}", owner.noun, owner.resource.name),
         html! {
             (head)
-            (html::filter(visit, "Key, or words of its help", &[owner.noun], &html! {}))
+            (html::filter(request, "Key, or words of its help", &[owner.noun], &html! {}))
             @if entries.is_empty() { (html::empty("No key matches the search.")) }
             @else { (html::table("Settings", &["Key", "Value", "Source", "_Action"], &rows)) (pages) }
         },
@@ -112,13 +124,13 @@ fn source(entry: &Entry, owner: &Owner<'_>) -> Markup {
     }
 }
 
-async fn change(visit: &Visit, owner: &Owner<'_>, entry: &Entry) -> Result<Reply> {
+async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<Reply> {
     let name = entry.name.as_str();
     let key = owner.key(entry);
-    let value = visit.given("value").or(entry.value.as_deref()).unwrap_or_default().trim();
-    let removes = visit.is_checked("remove");
-    let for_all = owner.scope == Scope::Broker && visit.is_checked("all");
-    let resource = if for_all { Resource::new(Kind::Broker, "") } else { owner.resource.clone() };
+    let value = request.given("value").or(entry.value.as_deref()).unwrap_or_default().trim();
+    let removes = request.is_checked("remove");
+    let for_all = owner.scope == Scope::Broker && request.is_checked("all");
+    let resource = if for_all { Resource::new(ConfigScope::Broker, "") } else { owner.resource.clone() };
     let shown = if entry.is_sensitive { "SECRET" } else { value };
     let setting = if shown.contains([',', '=']) || shown.is_empty() {
         format!("{name}=[{shown}]")
@@ -137,19 +149,19 @@ async fn change(visit: &Visit, owner: &Owner<'_>, entry: &Entry) -> Result<Reply
             @if let Some(key) = key { p { (key.doc) } }
             @if entry.is_sensitive { label.field { span { "Value" } input type="password" name="value" autocomplete="off"; } }
             @else { (html::field("Value", "value", value, &key.map(help).unwrap_or_default())) }
-            (html::check_box(visit, "Remove the value, and use the default", "remove"))
+            (html::check_box(request, "Remove the value, and use the default", "remove"))
             @if owner.scope == Scope::Broker && key.is_some_and(|key| key.update == Update::ClusterWide) {
-                (html::check_box(visit, "For all brokers", "all"))
+                (html::check_box(request, "For all brokers", "all"))
             }
         },
-        command: visit.command("kafka-configs", &[&["--alter"], &whose[..], &what].concat()),
+        command: request.command("kafka-configs", &[&["--alter"], &whose[..], &what].concat()),
         done: format!("{} {name} of {subject}.", if removes { "Removed" } else { "Set" }),
-        back: owner.url(visit, None),
+        back: owner.url(request, None),
         ..Change::default()
     };
     change
-        .offer(visit, async {
-            Ok(visit
+        .offer(request, async {
+            Ok(request
                 .client()
                 .alter_configs(&resource, &[(name.to_owned(), (!removes).then(|| value.to_owned()))])
                 .await?)

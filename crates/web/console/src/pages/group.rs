@@ -7,7 +7,7 @@ use std::collections::HashMap;
 pub(crate) use facts::{Facts, Position};
 use futures::future::join_all;
 use maud::{Markup, html};
-use ottla_client::{Client, Kind, Resource};
+use ottla_client::{Client, ConfigScope, Resource};
 use ottla_report::Queue;
 
 use super::groups;
@@ -18,7 +18,7 @@ use crate::{
         count, number,
     },
     records::Source,
-    visit::{Reply, Result, Visit},
+    request::{Reply, Request, Result},
 };
 
 /// Age of the next record in milliseconds from which a group counts as behind.
@@ -26,20 +26,20 @@ const BEHIND_MS: i64 = 10_000;
 const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
 
 /// Returns the heading and the tabs of a group's views.
-pub(crate) fn head(visit: &Visit, id: &str) -> Markup {
-    let action = |text, path| html::action(visit, text, &html::url(path, &[("group", id)]));
+pub(crate) fn head(request: &Request, id: &str) -> Markup {
+    let action = |text, path| html::action(request, text, &html::url(path, &[("group", id)]));
     html! {
         (html::heading(if id.is_empty() { "(empty id)" } else { id }, &html! { (action("Reset offsets", "/groups/reset")) (action("Delete", "/groups/delete")) }))
-        (html::tabs(visit, &[("/groups/show", "Progress"), ("/groups/configs", "Settings")], &[("group", id)]))
+        (html::tabs(request, &[("/groups/show", "Progress"), ("/groups/configs", "Settings")], &[("group", id)]))
     }
 }
 
-pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
-    let id = visit.text("group");
-    let now = visit.now();
+pub(crate) async fn show(request: &Request) -> Result<Reply> {
+    let client = request.client();
+    let id = request.text("group");
+    let now = request.now();
     let facts = Facts::gather(client, id).await?;
-    let (shown, pages) = html::pages(visit, facts.positions.len());
+    let (shown, pages) = html::pages(request, facts.positions.len());
     let positions = &facts.positions[shown];
     let ages = join_all(positions.iter().map(|position| age(client, position, now))).await;
     let oldest = positions
@@ -73,7 +73,7 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
         h2 { "Members " (groups::state(&facts.listed)) }
         (members(&facts))
     };
-    Reply::page(format!("Group {id}"), html! { (head(visit, id)) (html::live(&live)) })
+    Reply::page(format!("Group {id}"), html! { (head(request, id)) (html::live(&live)) })
 }
 
 impl Position {
@@ -172,7 +172,7 @@ fn diagnosis(facts: &Facts, oldest: Option<(&Position, i64)>) -> Markup {
 async fn queue(client: &Client, facts: &Facts) -> Markup {
     let sum =
         |of: fn(&Queue) -> i64| number(facts.reports.all().flat_map(|it| &it.queues).map(of).sum::<i64>());
-    let resource = [Resource::new(Kind::Group, &facts.listed.id)];
+    let resource = [Resource::new(ConfigScope::Group, &facts.listed.id)];
     let config = client
         .describe_configs(&resource, Some(&[DEAD_LETTERS]), false)
         .await

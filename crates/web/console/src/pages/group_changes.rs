@@ -11,18 +11,18 @@ use crate::{
     change::Change,
     cluster,
     html::{self, ROWS, Tone, count, number},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 fn page_of(id: &str) -> String {
     html::url("/groups/show", &[("group", id)])
 }
 
-pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
-    let id = visit.text("group");
+pub(crate) async fn reset(request: &Request) -> Result<Reply> {
+    let client = request.client();
+    let id = request.text("group");
     let facts = Facts::gather(client, id).await?;
-    let plan = plan(visit, &facts).await;
+    let plan = plan(request, &facts).await;
     let topics = BTreeSet::from_iter(facts.positions.iter().map(|position| &*position.at.topic));
     let topics: Vec<_> = [("", "All topics of the group")]
         .into_iter()
@@ -41,16 +41,16 @@ pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
             @if facts.listed.members > 0 {
                 (html::alert(Tone::Warn, &html! { "The group has " (count(facts.listed.members, "member")) ". A reset needs a group without members." }))
             }
-            (html::choice(visit, "Topic", "topic", &topics))
+            (html::choice(request, "Topic", "topic", &topics))
             // The tool for share groups has no option for a partition or an offset.
-            @if !facts.is_queue() { (html::field("Partition", "partition", visit.text("partition"), "Empty for all.")) }
-            (html::choice(visit, "Continue at", "to", &targets[..if facts.is_queue() { 3 } else { 4 }]))
-            (html::field("Time or offset", "at", visit.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
+            @if !facts.is_queue() { (html::field("Partition", "partition", request.text("partition"), "Empty for all.")) }
+            (html::choice(request, "Continue at", "to", &targets[..if facts.is_queue() { 3 } else { 4 }]))
+            (html::field("Time or offset", "at", request.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
         },
         preview: plan
             .as_ref()
             .map_or_else(|fault| html! { p.hint { (fault.text) } }, |plan| preview(&facts, plan)),
-        command: command(visit, &facts, plan.as_ref().unwrap_or(&BTreeMap::new())),
+        command: command(request, &facts, plan.as_ref().unwrap_or(&BTreeMap::new())),
         confirm: Some(id.into()),
         done: format!(
             "The group {id} has new offsets in {}.",
@@ -60,7 +60,7 @@ pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
         ..Change::default()
     };
     change
-        .offer(visit, async {
+        .offer(request, async {
             let plan = plan?;
             Ok(if facts.is_queue() {
                 client.set_start_offsets(id, &plan).await
@@ -72,36 +72,36 @@ pub(crate) async fn reset(visit: &Visit) -> Result<Reply> {
 }
 
 /// Returns the new offsets.
-async fn plan(visit: &Visit, facts: &Facts) -> Result<BTreeMap<TopicPartition, i64>> {
-    let topic = visit.text("topic");
-    let partition = visit.number::<i32>("partition")?;
+async fn plan(request: &Request, facts: &Facts) -> Result<BTreeMap<TopicPartition, i64>> {
+    let topic = request.text("topic");
+    let partition = request.number::<i32>("partition")?;
     let is_chosen = |it: &&Position| {
         (topic.is_empty() || *it.at.topic == *topic) && partition.is_none_or(|only| only == it.at.partition)
     };
     let chosen: Vec<&Position> = facts.positions.iter().filter(is_chosen).collect();
     if chosen.is_empty() {
-        return Err(Fault::invalid("The group has no offset in such a partition. Choose another one."));
+        return Err(PageError::invalid("The group has no offset in such a partition. Choose another one."));
     }
     let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect_tree();
     let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect_tree();
-    let wanted: BTreeMap<TopicPartition, i64> = match visit.or("to", "earliest") {
-        "earliest" | "latest" if !visit.text("at").trim().is_empty() => {
-            return Err(Fault::invalid(
+    let wanted: BTreeMap<TopicPartition, i64> = match request.or("to", "earliest") {
+        "earliest" | "latest" if !request.text("at").trim().is_empty() => {
+            return Err(PageError::invalid(
                 "Choose a time or an offset under Continue at, or clear the last field.",
             ));
         }
         "earliest" => everywhere(0),
         "latest" => everywhere(i64::MAX),
         "time" => {
-            cluster::offsets(visit.client(), &leaders, Spec(html::parse_moment(visit.text("at"))?)).await
+            cluster::offsets(request.client(), &leaders, Spec(html::parse_moment(request.text("at"))?)).await
         }
         _ => everywhere(
-            visit
+            request
                 .text("at")
                 .replace(',', "")
                 .trim()
                 .parse::<u64>()
-                .map_err(|_| Fault::invalid("Enter an offset."))?
+                .map_err(|_| PageError::invalid("Enter an offset."))?
                 .min(i64::MAX as u64) as i64,
         ),
     };
@@ -109,7 +109,7 @@ async fn plan(visit: &Visit, facts: &Facts) -> Result<BTreeMap<TopicPartition, i
         // No record is as new as the time.
         (Some(-1), Some(has)) => Ok((position.at.clone(), has.end)),
         (Some(offset), Some(has)) => Ok((position.at.clone(), (*offset).clamp(has.start, has.end))),
-        _ => Err(Fault::invalid(format!(
+        _ => Err(PageError::invalid(format!(
             "No leader answers for {}. Start its brokers, or choose other partitions.",
             position.at
         ))),
@@ -140,9 +140,9 @@ fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
     }
 }
 
-fn command(visit: &Visit, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> String {
-    let at = visit.text("at").replace(',', "");
-    let partition = visit.text("partition").trim();
+fn command(request: &Request, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> String {
+    let at = request.text("at").replace(',', "");
+    let partition = request.text("partition").trim();
     let time =
         html::parse_moment(&at).map_or("TIME".into(), |ms| html::moment(ms).replace(' ', "T") + ".000");
     let topics = by_topic(plan.keys())
@@ -152,28 +152,28 @@ fn command(visit: &Visit, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -
     let option = if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" };
     let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
     words.extend(topics.iter().flat_map(|topic| [option, topic]));
-    match visit.or("to", "earliest") {
+    match request.or("to", "earliest") {
         "earliest" => words.push("--to-earliest"),
         "latest" => words.push("--to-latest"),
         "time" => words.extend(["--to-datetime", &time]),
         _ => words.extend(["--to-offset", at.trim()]),
     }
-    visit.command(facts.tool(), &[&words[..], &["--execute"]].concat())
+    request.command(facts.tool(), &[&words[..], &["--execute"]].concat())
 }
 
-pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
-    let id = visit.text("group");
-    let facts = Facts::gather(visit.client(), id).await?;
+pub(crate) async fn delete(request: &Request) -> Result<Reply> {
+    let id = request.text("group");
+    let facts = Facts::gather(request.client(), id).await?;
     let change = Change {
         title: format!("Delete {id}"),
         action: "Delete group",
         fields: html! { p { "This deletes the group with its offsets in " (count(facts.positions.len(), "partition")) ". It must have no members. The records stay." } },
-        command: visit.command(facts.tool(), &["--delete", "--group", id]),
+        command: request.command(facts.tool(), &["--delete", "--group", id]),
         confirm: Some(id.into()),
         done: format!("Deleted the group {id}."),
         back: page_of(id),
         next: Some("/groups".into()),
         ..Change::default()
     };
-    change.offer(visit, async { Ok(visit.client().delete_group(id).await?) }).await
+    change.offer(request, async { Ok(request.client().delete_group(id).await?) }).await
 }

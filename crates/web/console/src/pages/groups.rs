@@ -9,7 +9,7 @@ use ottla_types::{CollectTree as _, SharedSort as _};
 use crate::{
     cluster::{self, Answers},
     html::{self, Tone, number},
-    visit::{Reply, Result, Visit},
+    request::{Reply, Request, Result},
 };
 
 /// A group with the lag of all its topics.
@@ -65,13 +65,13 @@ pub(crate) fn table(groups: &[Listed<'_>]) -> Markup {
     html::table("Groups", &["Group", "Type", "State", "#Members", "Topics", "#Lag in records"], &rows)
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let reports = cluster::reports(visit.client(), part::GROUPS, None).await?;
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let reports = cluster::reports(request.client(), part::GROUPS, None).await?;
     let mut groups = all(&reports);
-    let matches = html::matcher(visit);
+    let matches = html::matcher(request);
     let has_any = !groups.is_empty();
     groups.retain(|it| matches(&it.group.id) || it.topics.iter().any(|topic| matches(topic)));
-    let (shown, pages) = html::pages(visit, groups.len());
+    let (shown, pages) = html::pages(request, groups.len());
     let live = html! {
         (reports.warning())
         @if reports.all().any(|report| report.lacks_groups) {
@@ -83,6 +83,6 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     };
     Reply::page(
         "Groups",
-        html! { h1 { "Groups" } (html::filter(visit, "Group or topic", &[], &html! {})) (html::live(&live)) },
+        html! { h1 { "Groups" } (html::filter(request, "Group or topic", &[], &html! {})) (html::live(&live)) },
     )
 }

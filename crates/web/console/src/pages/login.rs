@@ -6,33 +6,34 @@ use tracing::info;
 
 use crate::{
     html::{self, Tone},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
-pub(crate) async fn log_in(visit: &Visit) -> Result<Reply> {
+pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
     // Browsers read `//host` and `/\host` as the address of another site.
     let is_own = |next: &&str| {
         next.starts_with('/')
             && !next.starts_with("//")
             && next.bytes().all(|it| it.is_ascii_graphic() && it != b'\\')
     };
-    let to = visit.given("next").filter(is_own).unwrap_or("/").to_owned();
-    if visit.user.is_some() {
+    let to = request.given("next").filter(is_own).unwrap_or("/").to_owned();
+    if request.user.is_some() {
         return Ok(Reply::to(to));
     }
-    let fault = match visit.is_post.then(|| begin(visit)) {
+    let fault = match request.is_post.then(|| begin(request)) {
         Some(Ok(session)) => return Ok(Reply::Redirect { to, session: Some(session) }),
         other => other.and_then(Result::err),
     };
-    let has_passwords = visit.shared.config().listeners.for_users().any(|listener| listener.protocol.sasl());
+    let has_passwords =
+        request.shared.config().listeners.for_users().any(|listener| listener.protocol.sasl());
     let body = html! {
         div.login {
             h1 { "Log in" }
             @if let Some(fault) = &fault { (html::alert(Tone::Bad, &html! { (fault.text) })) }
             @if has_passwords {
-                form.card method="post" action=(visit.here()) {
-                    input type="hidden" name="token" value=(visit.token);
-                    label.field { span { "User" } input name="user" value=(visit.text("user")) autocomplete="username" autofocus; }
+                form.card method="post" action=(request.here()) {
+                    input type="hidden" name="token" value=(request.token);
+                    label.field { span { "User" } input name="user" value=(request.text("user")) autocomplete="username" autofocus; }
                     label.field { span { "Password" } input type="password" name="password" autocomplete="current-password" required; }
                     p.hint { "Use the name and password of a Kafka client. With OAuth, leave the user empty, and paste a token as the password." }
                     button.primary { "Log in" }
@@ -53,19 +54,19 @@ pub(crate) async fn log_in(visit: &Visit) -> Result<Reply> {
 }
 
 /// Checks the password. Returns the id of a new session.
-fn begin(visit: &Visit) -> Result<String> {
-    let parts = &visit.shared.parts;
-    let sessions = &visit.shared.sessions;
-    let from = visit.address.ip();
+fn begin(request: &Request) -> Result<String> {
+    let parts = &request.shared.parts;
+    let sessions = &request.shared.sessions;
+    let from = request.address.ip();
     if !sessions.lock().attempt(from, parts.clock.ticks()) {
         parts.counts.refused.add(1);
-        return Err(Fault::busy("Too many logins have failed. Wait a minute."));
+        return Err(PageError::busy("Too many logins have failed. Wait a minute."));
     }
-    let Some(login) = (parts.log_in)(visit.text("user"), visit.text("password")) else {
+    let Some(login) = (parts.log_in)(request.text("user"), request.text("password")) else {
         parts.counts.failed_logins.add(1);
         // The name is not logged, because users type passwords into its field.
         info!("Failed login to the console from {from}");
-        return Err(Fault {
+        return Err(PageError {
             status: StatusCode::FORBIDDEN,
             text: "The name or the password is wrong.".into(),
         });
@@ -76,9 +77,9 @@ fn begin(visit: &Visit) -> Result<String> {
     Ok(id)
 }
 
-pub(crate) async fn log_out(visit: &Visit) -> Result<Reply> {
-    if visit.is_post {
-        visit.shared.sessions.lock().end(&visit.session);
+pub(crate) async fn log_out(request: &Request) -> Result<Reply> {
+    if request.is_post {
+        request.shared.sessions.lock().end(&request.session);
     }
-    Ok(Reply::Redirect { to: "/".into(), session: visit.is_post.then(String::new) })
+    Ok(Reply::Redirect { to: "/".into(), session: request.is_post.then(String::new) })
 }

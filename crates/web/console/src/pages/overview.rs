@@ -11,7 +11,7 @@ use crate::{
         chart::{Series, chart},
         count, number,
     },
-    visit::{Reply, Result, Visit},
+    request::{Reply, Request, Result},
 };
 
 /// Number of groups that the page shows.
@@ -19,8 +19,8 @@ const SHOWN_GROUPS: usize = 5;
 /// Number of decisions that the page shows.
 const SHOWN_DECISIONS: usize = 8;
 
-pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
+pub(crate) async fn show(request: &Request) -> Result<Reply> {
+    let client = request.client();
     // Answers of one connection come in order, so the questions that may wait for a controller come last.
     let topics = cluster::any_report(client, part::STATES).await?.states;
     let (reports, quorum, decisions) = futures::join!(
@@ -49,26 +49,27 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
             ("Partitions", number(own().map(|topic| topic.partitions).sum::<usize>())),
             ("Groups", number(groups.len())),
         ]))
-        @if own().next().is_none() { (first_steps(visit)) }
-        (charts(&reports, visit.now()))
+        @if own().next().is_none() { (first_steps(request)) }
+        (charts(&reports, request.now()))
         @if !lagging.is_empty() { h2 { "Groups with the most lag" } (groups::table(&lagging)) }
         @if let Some(report) = decisions.ok().filter(|report| report.denied == 0) { (latest(&report)) }
     };
-    let about = format!("Cluster {} · Ottla {}", visit.shared.parts.cluster_id, env!("CARGO_PKG_VERSION"));
+    let about = format!("Cluster {} · Ottla {}", request.shared.parts.cluster_id, env!("CARGO_PKG_VERSION"));
     Reply::page(
         "Overview",
         html! { (html::heading("Overview", &html! { span.hint { (about) } })) (html::live(&live)) },
     )
 }
 
-fn first_steps(visit: &Visit) -> Markup {
-    let send = format!("echo hello | {}", visit.command("kafka-console-producer", &["--topic", "greetings"]));
+fn first_steps(request: &Request) -> Markup {
+    let send =
+        format!("echo hello | {}", request.command("kafka-console-producer", &["--topic", "greetings"]));
     html! {
         section.card {
             h2 { "Send a first record" }
             p { "There are no topics yet. Any Kafka client can connect now, or you can begin here." }
             (html::command("In a terminal", &send))
-            div.actions { (html::action(visit, "Create a topic", "/topics/create")) }
+            div.actions { (html::action(request, "Create a topic", "/topics/create")) }
         }
     }
 }

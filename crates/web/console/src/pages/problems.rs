@@ -101,8 +101,8 @@ fn of_groups(reports: &Answers<Report>) -> Option<Problem> {
 }
 
 fn of_partitions(topics: &[TopicState]) -> Vec<Problem> {
-    type Kind = (fn(&TopicState) -> usize, Tone, &'static str, &'static str);
-    let kinds: [Kind; 3] = [
+    type Check = (fn(&TopicState) -> usize, Tone, &'static str, &'static str);
+    let checks: [Check; 3] = [
         (
             |it| it.offline,
             Tone::Bad,
@@ -122,7 +122,7 @@ fn of_partitions(topics: &[TopicState]) -> Vec<Problem> {
             "Replicas catch up by themselves while their brokers run.",
         ),
     ];
-    let problem = |(number, tone, state, remedy): Kind| {
+    let problem = |(number, tone, state, remedy): Check| {
         let partitions = count(topics.iter().map(number).sum::<usize>(), "partition");
         let names: Vec<&str> = topics.iter().filter(|it| number(it) > 0).map(|it| it.name.as_str()).collect();
         let fact = html! {
@@ -132,7 +132,7 @@ fn of_partitions(topics: &[TopicState]) -> Vec<Problem> {
         };
         Some(Problem { tone, fact, remedy: html! { (remedy) } })
     };
-    kinds.into_iter().filter_map(problem).collect()
+    checks.into_iter().filter_map(problem).collect()
 }
 
 /// Returns the state of a disk with its remedy, unless it is healthy.

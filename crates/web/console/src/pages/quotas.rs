@@ -9,7 +9,7 @@ use super::acls::head;
 use crate::{
     change::Change,
     html::{self, field},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// The kinds of entities: the name in requests, the label, and the name for `kafka-configs`.
@@ -25,8 +25,8 @@ const KEYS: [(&str, &str); 5] = [
     ("connection_creation_rate", "New connections per second of an IP address"),
 ];
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let entries = visit.client().quotas(None).await;
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let entries = request.client().quotas(None).await;
     let mut quotas = Vec::new();
     for entry in entries.iter().flatten() {
         let entity: Vec<_> = entry
@@ -37,7 +37,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
         quotas.extend(entry.values.iter().map(|it| (entity.clone(), it.key.as_str(), it.value.to_string())));
     }
     quotas.shared_sort_by(Ord::cmp);
-    let (shown, pages) = html::pages(visit, quotas.len());
+    let (shown, pages) = html::pages(request, quotas.len());
     let rows = html! {
         @for (entity, key, value) in &quotas[shown] {
             tr {
@@ -45,27 +45,27 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
                 td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }
                 td.n { (value.parse::<u64>().map_or(value.clone(), html::number)) }
                 // The form cannot tell an empty name from none.
-                td { @if visit.may_change() && entity.iter().all(|(_, name)| !name.is_empty()) { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
+                td { @if request.may_change() && entity.iter().all(|(_, name)| !name.is_empty()) { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
             }
         }
     };
     Reply::page(
         "Quotas",
         html! {
-            (head(visit, &html::action(visit, "Add a quota", "/access/set-quota")))
-            @if let Err(error) = &entries { (html::empty(&Fault::from(error.clone()).text)) }
+            (head(request, &html::action(request, "Add a quota", "/access/set-quota")))
+            @if let Err(error) = &entries { (html::empty(&PageError::from(error.clone()).text)) }
             @else if quotas.is_empty() { (html::empty("There are no quotas, so no client is slowed down.")) }
             @else { (html::table("Quotas", &["Applies to", "Limit on each broker", "#Value", "_Action"], &rows)) (pages) }
         },
     )
 }
 
-pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
-    let key = visit.or("key", KEYS[0].0);
-    let value = visit.text("value").trim();
-    let removes = visit.is_checked("remove");
+pub(crate) async fn set(request: &Request) -> Result<Reply> {
+    let key = request.or("key", KEYS[0].0);
+    let value = request.text("value").trim();
+    let removes = request.is_checked("remove");
     let entity: Vec<_> =
-        KINDS.iter().map(|kind| (kind, visit.text(kind.0))).filter(|(_, name)| !name.is_empty()).collect();
+        KINDS.iter().map(|kind| (kind, request.text(kind.0))).filter(|(_, name)| !name.is_empty()).collect();
     let setting = format!("{key}={value}");
     let mut words = vec!["--alter"];
     for (kind, name) in &entity {
@@ -79,12 +79,12 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
         action: "Save quota",
         fields: html! {
             p { "Name a user, a client id, both, or an IP address. " code { (DEFAULT) } " stands for each one without a quota of its own." }
-            @for (kind, label, _) in KINDS { (field(label, kind, visit.text(kind), "")) }
-            (html::choice(visit, "Limit on each broker", "key", &KEYS))
+            @for (kind, label, _) in KINDS { (field(label, kind, request.text(kind), "")) }
+            (html::choice(request, "Limit on each broker", "key", &KEYS))
             (field("Value", "value", value, ""))
-            (html::check_box(visit, "Remove this quota", "remove"))
+            (html::check_box(request, "Remove this quota", "remove"))
         },
-        command: visit.command("kafka-configs", &words),
+        command: request.command("kafka-configs", &words),
         done: if removes {
             format!("Removed the quota {key} of {whom}.")
         } else {
@@ -94,17 +94,17 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
         ..Change::default()
     };
     change
-        .offer(visit, async {
+        .offer(request, async {
             let part = |(kind, name): &(&(&str, &str, &str), &str)| {
                 EntityData::default()
                     .with_entity_type(text(kind.0))
                     .with_entity_name((*name != DEFAULT).then(|| text(name)))
             };
-            let value = if removes { 0.0 } else { visit.required("value")? };
+            let value = if removes { 0.0 } else { request.required("value")? };
             let step = OpData::default().with_key(text(key)).with_value(value).with_remove(removes);
             let entry =
                 EntryData::default().with_entity(entity.iter().map(part).collect()).with_ops(vec![step]);
-            Ok(visit.client().alter_quotas(entry).await?)
+            Ok(request.client().alter_quotas(entry).await?)
         })
         .await
 }

@@ -9,7 +9,7 @@ use crate::{
     cluster,
     html::{self, Tone},
     records::{Fate, Source, show},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Bytes of a key or value that the page shows. The rest is cut.
@@ -48,8 +48,9 @@ impl Record {
 /// Reads the first record from an offset on.
 pub(crate) async fn read(client: &Client, at: &TopicPartition, offset: i64) -> Result<(Record, Fate)> {
     let leaders = cluster::leaders([&cluster::topic(client, &at.topic).await?]);
-    let leader =
-        *leaders.get(at).ok_or_else(|| Fault::missing(format!("{at} does not exist. Check the link.")))?;
+    let leader = *leaders
+        .get(at)
+        .ok_or_else(|| PageError::missing(format!("{at} does not exist. Check the link.")))?;
     let source = Source { client, topic: &at.topic, partition: at.partition, leader };
     let found = source.first(offset, |record, fate| {
         let headers =
@@ -67,27 +68,27 @@ pub(crate) async fn read(client: &Client, at: &TopicPartition, offset: i64) -> R
         )
     });
     found.await?.ok_or_else(|| {
-        Fault::missing(format!(
+        PageError::missing(format!(
             "{at} has no record at offset {offset} or later. Try again when there is one."
         ))
     })
 }
 
-pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let name = visit.text("topic");
-    let partition = visit.required("partition")?;
-    let wanted = visit.required("offset")?;
-    let (record, outcome) = read(visit.client(), &TopicPartition::new(name, partition), wanted).await?;
+pub(crate) async fn show(request: &Request) -> Result<Reply> {
+    let name = request.text("topic");
+    let partition = request.required("partition")?;
+    let wanted = request.required("offset")?;
+    let (record, outcome) = read(request.client(), &TopicPartition::new(name, partition), wanted).await?;
     let index = partition.to_string();
     let offset = record.offset.to_string();
     let actions = html! {
         @if record.origin().is_some() {
-            (html::action(visit, "Send again", &html::url("/topics/resend", &[("topic", name), ("partition", &index), ("offset", &offset)])))
+            (html::action(request, "Send again", &html::url("/topics/resend", &[("topic", name), ("partition", &index), ("offset", &offset)])))
         }
-        @if let Some(group) = visit.given("group") {
+        @if let Some(group) = request.given("group") {
             @let next = record.offset.saturating_add(1).to_string();
             @let reset = [("group", group), ("topic", name), ("partition", &index), ("to", "offset"), ("at", &next)];
-            (html::action(visit, "Let the group skip this record", &html::url("/groups/reset", &reset)))
+            (html::action(request, "Let the group skip this record", &html::url("/groups/reset", &reset)))
         }
         a.button href=(html::url("/topics/records", &[("topic", name), ("partition", &index), ("from", "offset"), ("at", &offset)])) { "Records from here on" }
     };
@@ -112,11 +113,11 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
             }
             nav.tabs aria-label="Formats" {
                 @for (format, name) in [("auto", "Automatic"), ("json", "JSON"), ("text", "Text"), ("hex", "Hex")] {
-                    a href=(visit.with(&[("as", format)])) aria-current=[(visit.or("as", "auto") == format).then_some("page")] { (name) }
+                    a href=(request.with(&[("as", format)])) aria-current=[(request.or("as", "auto") == format).then_some("page")] { (name) }
                 }
             }
-            (bytes("Key", record.key.as_deref(), visit.text("as")))
-            (bytes("Value", record.value.as_deref(), visit.text("as")))
+            (bytes("Key", record.key.as_deref(), request.text("as")))
+            (bytes("Value", record.value.as_deref(), request.text("as")))
             h2 { "Headers" @if record.is_cut { " " span.hint { "the first " (MAX_HEADERS) } } }
             @if record.headers.is_empty() { p.hint { "None" } } @else { (html::table("Headers", &["Key", "Value"], &headers)) }
         },

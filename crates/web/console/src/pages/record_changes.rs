@@ -18,52 +18,52 @@ use crate::{
         Fate,
         show::{Preview, as_text},
     },
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
-pub(crate) async fn write(visit: &Visit) -> Result<Reply> {
-    let name = visit.text("topic");
+pub(crate) async fn write(request: &Request) -> Result<Reply> {
+    let name = request.text("topic");
     let header = |line: &str| {
         let (key, value) = line.split_once(':').unwrap_or((line, ""));
         (key.trim().into(), Some(value.trim().into()))
     };
     let record = Record {
-        key: visit.given("key").filter(|key| !key.is_empty()).map(Into::into),
+        key: request.given("key").filter(|key| !key.is_empty()).map(Into::into),
         // Browsers send each line break as two characters.
-        value: (!visit.is_checked("tombstone")).then(|| visit.text("value").replace("\r\n", "\n").into()),
-        headers: visit.text("headers").lines().filter(|line| !line.trim().is_empty()).map(header).collect(),
+        value: (!request.is_checked("tombstone")).then(|| request.text("value").replace("\r\n", "\n").into()),
+        headers: request.text("headers").lines().filter(|line| !line.trim().is_empty()).map(header).collect(),
         ..Record::default()
     };
     let change = Change {
         title: format!("Write a record to {name}"),
         action: "Write record",
         fields: html! {
-            (field("Key", "key", visit.text("key"), "Empty for none."))
-            label.field { span { "Value" } textarea name="value" rows="6" spellcheck="false" { "\n" (visit.text("value")) } }
-            (html::check_box(visit, "No value: a tombstone, which deletes the key in a compacted topic", "tombstone"))
-            label.field { span { "Headers" } textarea name="headers" rows="2" placeholder="name: value" { (visit.text("headers")) } }
-            (field("Partition", "partition", visit.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))
+            (field("Key", "key", request.text("key"), "Empty for none."))
+            label.field { span { "Value" } textarea name="value" rows="6" spellcheck="false" { "\n" (request.text("value")) } }
+            (html::check_box(request, "No value: a tombstone, which deletes the key in a compacted topic", "tombstone"))
+            label.field { span { "Headers" } textarea name="headers" rows="2" placeholder="name: value" { (request.text("headers")) } }
+            (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))
         },
-        command: command(visit, name, &record),
+        command: command(request, name, &record),
         done: format!("Wrote a record to the topic {name}."),
         back: html::url("/topics/records", &[("topic", name)]),
         ..Change::default()
     };
-    change.offer(visit, async { send(visit, name, visit.number("partition")?, &record).await }).await
+    change.offer(request, async { send(request, name, request.number("partition")?, &record).await }).await
 }
 
-pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
-    let at = TopicPartition::new(visit.text("topic"), visit.required("partition")?);
-    let offset = visit.required("offset")?;
-    let (letter, fate) = record::read(visit.client(), &at, offset).await?;
+pub(crate) async fn resend(request: &Request) -> Result<Reply> {
+    let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
+    let offset = request.required("offset")?;
+    let (letter, fate) = record::read(request.client(), &at, offset).await?;
     let origin = if letter.offset == offset && fate == Fate::Committed { letter.origin() } else { None };
-    let (origin, first) = origin.ok_or_else(|| Fault::invalid("This record is no dead letter."))?;
+    let (origin, first) = origin.ok_or_else(|| PageError::invalid("This record is no dead letter."))?;
     // A dead letter has the key and the value only if its group copies them.
     let has_copy =
         (letter.key.is_some() || letter.value.is_some()) && letter.header("__dlq.ottla.omitted").is_none();
-    let mut record = if has_copy { letter } else { record::read(visit.client(), &origin, first).await?.0 };
+    let mut record = if has_copy { letter } else { record::read(request.client(), &origin, first).await?.0 };
     if record.is_cut || (!has_copy && record.offset != first) {
-        return Err(Fault::missing("The record is no longer complete, so it cannot be sent again."));
+        return Err(PageError::missing("The record is no longer complete, so it cannot be sent again."));
     }
     record.headers.retain(|(key, _)| !key.starts_with(b"__dlq."));
     let change = Change {
@@ -73,19 +73,19 @@ pub(crate) async fn resend(visit: &Visit) -> Result<Reply> {
             p { "This writes the record to " (origin) " once more. All groups of that topic get it. The dead letter stays." }
             p { "Key: " (Preview::of(record.key.as_deref())) br; "Value: " (Preview::of(record.value.as_deref())) }
         },
-        command: command(visit, &origin.topic, &record),
+        command: command(request, &origin.topic, &record),
         // Any producer can write the headers that name the topic.
         confirm: Some(origin.topic.to_string()),
         done: format!("Sent the dead letter at offset {offset} of {at} to {origin} again."),
         back: html::record_url(&at.topic, at.partition, offset),
         ..Change::default()
     };
-    change.offer(visit, send(visit, &origin.topic, Some(origin.partition), &record)).await
+    change.offer(request, send(request, &origin.topic, Some(origin.partition), &record)).await
 }
 
 /// Returns the command that writes a record. The console producer reads a line of text, with tabs between
 /// its parts.
-fn command(visit: &Visit, topic: &str, record: &Record) -> String {
+fn command(request: &Request, topic: &str, record: &Record) -> String {
     let text = |bytes: Option<&[u8]>, separators: &[char]| match bytes {
         None => Some("NULL".to_owned()),
         Some(bytes) => as_text(bytes, false)
@@ -114,24 +114,28 @@ fn command(visit: &Visit, topic: &str, record: &Record) -> String {
     };
     let format = vec!["%s"; parts.len()].join(r"\t");
     let parts = parts.iter().map(|part| quoted(part)).collect::<Vec<_>>();
-    format!(r"printf '{format}\n' {} | {}", parts.join(" "), visit.command("kafka-console-producer", &words))
+    format!(
+        r"printf '{format}\n' {} | {}",
+        parts.join(" "),
+        request.command("kafka-console-producer", &words)
+    )
 }
 
-async fn send(visit: &Visit, name: &str, partition: Option<i32>, record: &Record) -> Result<()> {
-    let topic = cluster::topic(visit.client(), name).await?;
-    let random = (visit.shared.parts.random)() as usize;
+async fn send(request: &Request, name: &str, partition: Option<i32>, record: &Record) -> Result<()> {
+    let topic = cluster::topic(request.client(), name).await?;
+    let random = (request.shared.parts.random)() as usize;
     let count = topic.partitions.len().max(1);
     let index = partition
         .unwrap_or_else(|| record.key.as_ref().map_or(random % count, |key| partition_of(key, count)) as i32);
     let Some(leader) = topic.partitions.iter().find(|one| one.index == index).map(|one| one.leader) else {
-        return Err(Fault::invalid(format!("The topic has only the partitions 0 to {}.", count - 1)));
+        return Err(PageError::invalid(format!("The topic has only the partitions 0 to {}.", count - 1)));
     };
     let headers: Vec<_> =
         record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
     let mut batch = BatchBuilder::new(0);
-    batch.append(visit.now(), record.key.as_deref(), record.value.as_deref(), &headers);
+    batch.append(request.now(), record.key.as_deref(), record.value.as_deref(), &headers);
     let at = TopicPartition::new(name, index);
     let options = ProduceOptions { acks_all: true, timeout_ms: TIMEOUT_MS, topic_id: None };
     // A second attempt could write the record twice.
-    Ok(visit.client().produce(leader, &at, batch.build(), options, CALL_TIMEOUT).await?)
+    Ok(request.client().produce(leader, &at, batch.build(), options, CALL_TIMEOUT).await?)
 }

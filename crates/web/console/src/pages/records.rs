@@ -15,7 +15,7 @@ use crate::{
     cluster,
     html::{self, Tone, count, number},
     records::{self, Fate, Reader, Row, Source, Wanted},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Maximum number of partitions that one list merges. For a larger topic, the user chooses a partition.
@@ -30,17 +30,17 @@ struct Chosen<'a> {
     leaders: cluster::Leaders,
 }
 
-async fn choose(visit: &Visit) -> Result<Chosen<'_>> {
-    let client = visit.client();
-    let topic = visit.text("topic");
-    let only = visit.number::<i32>("partition")?;
+async fn choose(request: &Request) -> Result<Chosen<'_>> {
+    let client = request.client();
+    let topic = request.text("topic");
+    let only = request.number::<i32>("partition")?;
     let mut leaders = cluster::leaders([&cluster::topic(client, topic).await?]);
     leaders.retain(|at, _| only.is_none_or(|only| only == at.partition));
     match leaders.len() {
-        0 => return Err(Fault::missing("The topic has no such partition. Choose another one.")),
+        0 => return Err(PageError::missing("The topic has no such partition. Choose another one.")),
         1..=MAX_PARTITIONS => {}
         _ => {
-            return Err(Fault::invalid(format!(
+            return Err(PageError::invalid(format!(
                 "The topic has more than {MAX_PARTITIONS} partitions. Choose one."
             )));
         }
@@ -72,23 +72,23 @@ fn read_cursor(text: &str) -> impl Iterator<Item = (i32, Range<i64>)> {
 }
 
 /// Returns the offsets that the form or the cursor selects.
-async fn selection(visit: &Visit, chosen: &Chosen<'_>) -> Result<Vec<(i32, Range<i64>)>> {
+async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<Vec<(i32, Range<i64>)>> {
     let from = |start: i64| chosen.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
-    Ok(match (visit.given("cursor"), visit.text("from")) {
+    Ok(match (request.given("cursor"), request.text("from")) {
         (Some(cursor), _) => read_cursor(cursor).collect(),
         (_, "offset") => from(
-            visit
+            request
                 .text("at")
                 .replace(',', "")
                 .trim()
                 .parse()
-                .map_err(|_| Fault::invalid("Enter an offset."))?,
+                .map_err(|_| PageError::invalid("Enter an offset."))?,
         ),
         (_, "time") => {
             let starts = cluster::offsets(
-                visit.client(),
+                request.client(),
                 &chosen.leaders,
-                Spec(html::parse_moment(visit.text("at"))?),
+                Spec(html::parse_moment(request.text("at"))?),
             )
             .await;
             starts
@@ -114,9 +114,9 @@ fn offsets_left(readers: &[Reader<'_>]) -> i64 {
     readers.iter().map(Reader::left).map(|left| (left.end - left.start).max(0)).fold(0, i64::saturating_add)
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let name = visit.text("topic");
-    let (status, found) = match results(visit).await {
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let name = request.text("topic");
+    let (status, found) = match results(request).await {
         Ok(found) => (Default::default(), found),
         Err(fault) => (fault.status, html::alert(Tone::Bad, &html! { (fault.text) })),
     };
@@ -127,14 +127,14 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
         ("time", "From a time"),
     ];
     let body = html! {
-        (topics::head(visit, name))
+        (topics::head(request, name))
         form.filter role="search" action="/topics/records" {
             input type="hidden" name="topic" value=(name);
-            (html::field("Search", "q", visit.text("q"), ""))
-            (html::choice(visit, "Match", "match", &[("text", "Text anywhere"), ("key", "Exact key")]))
-            (html::choice(visit, "Order", "from", &starts))
-            label.field { span { "Offset or time" } input name="at" value=(visit.text("at")) size="16" placeholder=(html::moment(visit.now())); }
-            label.field { span { "Partition" } input name="partition" value=(visit.text("partition")) size="4" placeholder="all"; }
+            (html::field("Search", "q", request.text("q"), ""))
+            (html::choice(request, "Match", "match", &[("text", "Text anywhere"), ("key", "Exact key")]))
+            (html::choice(request, "Order", "from", &starts))
+            label.field { span { "Offset or time" } input name="at" value=(request.text("at")) size="16" placeholder=(html::moment(request.now())); }
+            label.field { span { "Partition" } input name="partition" value=(request.text("partition")) size="4" placeholder="all"; }
             button.primary { "Show" }
         }
         div #results { (found) }
@@ -142,19 +142,19 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     Ok(Reply::Page { status, title: format!("Records of {name}"), body })
 }
 
-async fn results(visit: &Visit) -> Result<Markup> {
-    let chosen = choose(visit).await?;
-    let text = visit.text("q").as_bytes();
-    let is_backward = visit.or("from", "newest") == "newest";
-    let selected = selection(visit, &chosen).await?;
+async fn results(request: &Request) -> Result<Markup> {
+    let chosen = choose(request).await?;
+    let text = request.text("q").as_bytes();
+    let is_backward = request.or("from", "newest") == "newest";
+    let selected = selection(request, &chosen).await?;
     let silent: Vec<_> =
         selected.iter().filter(|(partition, _)| !chosen.spans.contains_key(partition)).cloned().collect();
     let mut readers = readers(&chosen, selected, is_backward);
-    let total = visit.number("total")?.unwrap_or_else(|| offsets_left(&readers));
-    let found = match visit.text("match") {
-        _ if text.is_empty() => records::browse(visit, &mut readers).await,
-        "key" => records::search(visit, &mut readers, &Wanted::Key(text)).await?,
-        _ => records::search(visit, &mut readers, &Wanted::Text(Box::new(Finder::new(text)))).await?,
+    let total = request.number("total")?.unwrap_or_else(|| offsets_left(&readers));
+    let found = match request.text("match") {
+        _ if text.is_empty() => records::browse(request, &mut readers).await,
+        "key" => records::search(request, &mut readers, &Wanted::Key(text)).await?,
+        _ => records::search(request, &mut readers, &Wanted::Text(Box::new(Finder::new(text)))).await?,
     };
     let faults = faults(&chosen, &readers)?;
     // Partitions that cannot be read now stay in the cursor, behind the others.
@@ -163,10 +163,10 @@ async fn results(visit: &Visit) -> Result<Markup> {
     let cursor =
         write_cursor(readers.iter().map(|reader| (reader.source.partition, reader.left())).chain(silent));
     let next =
-        (!cursor.is_empty()).then(|| visit.with(&[("cursor", &cursor), ("total", &total.to_string())]));
+        (!cursor.is_empty()).then(|| request.with(&[("cursor", &cursor), ("total", &total.to_string())]));
     let can_go_on = readers.iter().any(|reader| reader.fault.is_none());
     let searched = total.saturating_sub(offsets_left(&readers)).max(0);
-    let has_tail = text.is_empty() && is_backward && visit.given("cursor").is_none();
+    let has_tail = text.is_empty() && is_backward && request.given("cursor").is_none();
     Ok(html! {
         div #faults { (faults) }
         div #progress .actions role="status" {
@@ -177,9 +177,9 @@ async fn results(visit: &Visit) -> Result<Markup> {
                     @if can_go_on { a #more .button href=(next) { "Continue" } } @else { a.button href=(next) { "Try the rest again" } }
                 }
             }
-            @if has_tail { button #tail hidden data-url=(tail_url(visit, &chosen)) { "Start live tail" } span #skipped .hint {} }
+            @if has_tail { button #tail hidden data-url=(tail_url(request, &chosen)) { "Start live tail" } span #skipped .hint {} }
         }
-        (html::table("Records", &COLUMNS, &rows(visit, &found)))
+        (html::table("Records", &COLUMNS, &rows(request, &found)))
         @if found.is_empty() { p #none .hint { "No records found." } }
         @if text.is_empty() && let Some(next) = next {
             nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if !can_go_on { "Try the rest again" } @else if is_backward { "Older" } @else { "Newer" } } }
@@ -208,30 +208,30 @@ fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>]) -> Result<Markup> {
     })
 }
 
-fn tail_url(visit: &Visit, chosen: &Chosen<'_>) -> String {
-    let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(visit.text("cursor")).collect_tree();
+fn tail_url(request: &Request, chosen: &Chosen<'_>) -> String {
+    let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(request.text("cursor")).collect_tree();
     seen.extend(chosen.spans.iter().map(|(partition, (_, has))| (*partition, has.end..has.end)));
     let cursor = write_cursor(seen.into_iter());
     html::url(
         "/topics/tail",
-        &[("topic", visit.text("topic")), ("partition", visit.text("partition")), ("cursor", &cursor)],
+        &[("topic", request.text("topic")), ("partition", request.text("partition")), ("cursor", &cursor)],
     )
 }
 
 /// Returns the newest records since the cursor, one page at most.
-pub(crate) async fn tail(visit: &Visit) -> Result<Reply> {
-    let chosen = choose(visit).await?;
-    let seen = BTreeMap::from_iter(read_cursor(visit.text("cursor")));
+pub(crate) async fn tail(request: &Request) -> Result<Reply> {
+    let chosen = choose(request).await?;
+    let seen = BTreeMap::from_iter(read_cursor(request.text("cursor")));
     let wanted = chosen
         .spans
         .keys()
         .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
     let mut readers = readers(&chosen, wanted.collect(), true);
-    let found = records::browse(visit, &mut readers).await;
+    let found = records::browse(request, &mut readers).await;
     Ok(Reply::Part(html! {
         div #faults { (faults(&chosen, &readers)?) }
-        div #tail data-url=(tail_url(visit, &chosen)) data-skipped=(offsets_left(&readers)) {}
-        (html::table("Records", &COLUMNS, &rows(visit, &found)))
+        div #tail data-url=(tail_url(request, &chosen)) data-skipped=(offsets_left(&readers)) {}
+        (html::table("Records", &COLUMNS, &rows(request, &found)))
     }))
 }
 
@@ -243,11 +243,11 @@ pub(crate) fn fate(fate: Fate) -> Markup {
     }
 }
 
-fn rows(visit: &Visit, rows: &[Row]) -> Markup {
+fn rows(request: &Request, rows: &[Row]) -> Markup {
     html! {
         @for row in rows {
             tr {
-                td.n { a href=(html::record_url(visit.text("topic"), row.partition, row.offset)) { (row.offset) } }
+                td.n { a href=(html::record_url(request.text("topic"), row.partition, row.offset)) { (row.offset) } }
                 td.n { (row.partition) }
                 td.tight { (html::moment(row.timestamp)) }
                 td.name { (row.key) }

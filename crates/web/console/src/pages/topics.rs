@@ -9,7 +9,7 @@ use ottla_types::{TopicPartition, is_internal_topic};
 use crate::{
     cluster::{self, Answers},
     html::{self, Tone, UNKNOWN, number},
-    visit::{Reply, Result, Visit},
+    request::{Reply, Request, Result},
 };
 
 /// Adds up the reports about each topic.
@@ -40,26 +40,26 @@ fn health(topic: &TopicState) -> (Tone, String) {
     }
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let (topics, reports) = futures::join!(
-        cluster::any_report(visit.client(), part::STATES),
-        cluster::reports(visit.client(), part::TOPICS, None)
+        cluster::any_report(request.client(), part::STATES),
+        cluster::reports(request.client(), part::TOPICS, None)
     );
     let mut topics = topics?.states;
     let reports = reports?;
     let uses = uses(&reports);
-    let matches = html::matcher(visit);
+    let matches = html::matcher(request);
     let has_any = topics.iter().any(|topic| !is_internal_topic(&topic.name));
-    let is_on = |name| visit.is_checked(name);
+    let is_on = |name| request.is_checked(name);
     topics.retain(|topic| matches(&topic.name) && (!is_internal_topic(&topic.name) || is_on("internal")));
     topics.retain(|topic| !is_on("unhealthy") || health(topic).0 != Tone::Good);
     let weight = |it: &TopicUse| {
-        if visit.text("sort") == "size" { it.bytes + it.tiered_bytes } else { it.bytes_in as u64 }
+        if request.text("sort") == "size" { it.bytes + it.tiered_bytes } else { it.bytes_in as u64 }
     };
-    if matches!(visit.text("sort"), "size" | "traffic") {
+    if matches!(request.text("sort"), "size" | "traffic") {
         topics.sort_by_cached_key(|topic| std::cmp::Reverse(uses.get(topic.name.as_str()).map(weight)));
     }
-    let (shown, pages) = html::pages(visit, topics.len());
+    let (shown, pages) = html::pages(request, topics.len());
     let rows = html! {
         @for topic in &topics[shown] {
             @let (tone, state) = health(topic);
@@ -75,19 +75,19 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     let options = html! {
         select name="sort" aria-label="Order" {
             @for (value, text) in [("name", "By name"), ("size", "Largest first"), ("traffic", "Busiest first")] {
-                option value=(value) selected[value == visit.text("sort")] { (text) }
+                option value=(value) selected[value == request.text("sort")] { (text) }
             }
         }
-        (html::check_box(visit, "Internal topics", "internal"))
-        (html::check_box(visit, "Only unhealthy", "unhealthy"))
+        (html::check_box(request, "Internal topics", "internal"))
+        (html::check_box(request, "Only unhealthy", "unhealthy"))
     };
     let columns = ["Topic", "State", "#Partitions", "#Replicas", "#On disks", "#Tiered", "#In", "#Out"];
     Reply::page(
         "Topics",
         html! {
-            (html::heading("Topics", &html::action(visit, "Create a topic", "/topics/create")))
+            (html::heading("Topics", &html::action(request, "Create a topic", "/topics/create")))
             (reports.warning())
-            (html::filter(visit, "Name of a topic", &[], &options))
+            (html::filter(request, "Name of a topic", &[], &options))
             @if !topics.is_empty() { (html::table("Topics", &columns, &rows)) (pages) }
             @else if has_any { (html::empty("No topic matches the search.")) }
             @else { (html::empty("There are no topics that you may see. Create one, or let a producer send a record.")) }
@@ -96,23 +96,23 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 }
 
 /// Returns the heading and the tabs of a topic's views.
-pub(crate) fn head(visit: &Visit, name: &str) -> Markup {
-    let action = |text, path| html::action(visit, text, &html::url(path, &[("topic", name)]));
+pub(crate) fn head(request: &Request, name: &str) -> Markup {
+    let action = |text, path| html::action(request, text, &html::url(path, &[("topic", name)]));
     let actions = html! {
         (action("Write a record", "/topics/write")) (action("Add partitions", "/topics/grow"))
         (action("Purge", "/topics/purge")) (action("Delete", "/topics/delete"))
     };
     let tabs =
         [("/topics/show", "Partitions"), ("/topics/records", "Records"), ("/topics/configs", "Settings")];
-    html! { (html::heading(name, &actions)) (html::tabs(visit, &tabs, &[("topic", name)])) }
+    html! { (html::heading(name, &actions)) (html::tabs(request, &tabs, &[("topic", name)])) }
 }
 
-pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
-    let name = visit.text("topic");
+pub(crate) async fn show(request: &Request) -> Result<Reply> {
+    let client = request.client();
+    let name = request.text("topic");
     let mut topic = cluster::topic(client, name).await?;
     let total = topic.partitions.len();
-    let (shown, pages) = html::pages(visit, topic.partitions.len());
+    let (shown, pages) = html::pages(request, topic.partitions.len());
     topic.partitions = topic.partitions[shown].to_vec();
     let leaders = cluster::leaders([&topic]);
     let (reports, ranges) =
@@ -145,5 +145,5 @@ pub(crate) async fn show(visit: &Visit) -> Result<Reply> {
         (html::table("Partitions", &["Partition", "Leader", "Replicas", "#First offset", "#Next offset", "#On the leader's disk"], &rows))
         (pages)
     };
-    Reply::page(name, html! { (head(visit, name)) (html::live(&live)) })
+    Reply::page(name, html! { (head(request, name)) (html::live(&live)) })
 }

@@ -13,7 +13,7 @@ use crate::{
     change::Change,
     cluster::{self, Answers},
     html::{self, ROWS, Tone, duration},
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 /// Milliseconds without a write after which a transaction may hang. `kafka-transactions` has the same
@@ -30,15 +30,15 @@ async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {
 }
 
 /// Returns the old open transactions of a partition whose coordinators do not know them.
-async fn hanging(visit: &Visit, at: &TopicPartition) -> Result<Vec<OpenTransaction>> {
-    let client = visit.client();
+async fn hanging(request: &Request, at: &TopicPartition) -> Result<Vec<OpenTransaction>> {
+    let client = request.client();
     let producers = client.producers(std::slice::from_ref(at), None).await?.into_iter().flat_map(|it| it.1);
-    let old = producers.filter(|it| is_overdue(it, visit.now(), HANGING_MS));
+    let old = producers.filter(|it| is_overdue(it, request.now(), HANGING_MS));
     let mut old = old.map(|it| (at.clone(), it)).collect();
     // ACLs may hide a transactional id from the user, or from the node.
     drop_known(client, &mut old).await?;
     // The node's error may name such an id.
-    drop_known(&visit.client_of_node(), &mut old).await.map_err(|_| Fault::busy(NO_ANSWER))?;
+    drop_known(&request.client_of_node(), &mut old).await.map_err(|_| PageError::busy(NO_ANSWER))?;
     Ok(old)
 }
 
@@ -50,19 +50,19 @@ async fn drop_known(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<(
     let listed = open(client).await?;
     // A coordinator that is down may be about to commit the transaction.
     if listed.missing().next().is_some() {
-        return Err(Fault::busy(NO_ANSWER));
+        return Err(PageError::busy(NO_ANSWER));
     }
     Ok(client.retain_hanging(old, listed.all().flatten().collect()).await?)
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let client = request.client();
     let listed = open(client).await?;
     let reports = cluster::reports(client, part::UNDECIDED, None).await?;
     let mut ids: Vec<&str> =
         listed.all().flatten().map(|listing| listing.transactional_id.as_str()).collect();
     ids.sort_unstable();
-    let (shown, pages) = html::pages(visit, ids.len());
+    let (shown, pages) = html::pages(request, ids.len());
     let states = join_all(ids[shown].iter().map(|id| client.transaction(id))).await;
     let rows = html! {
         @for (_, state) in states.iter().flatten() {
@@ -70,10 +70,10 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
             tr {
                 td.name { (id) }
                 td { (html::badge(Tone::Plain, &state.transaction_state)) }
-                td.n { (duration(visit.now() - state.transaction_start_time_ms)) }
+                td.n { (duration(request.now() - state.transaction_start_time_ms)) }
                 td.n { (duration(state.transaction_timeout_ms.into())) }
                 td.wide { (html::list(transaction_partitions(state))) }
-                td { @if visit.may_change() { a href=(html::url("/transactions/abort", &[("id", id)])) aria-label={ "Abort " (id) } { "Abort" } } }
+                td { @if request.may_change() { a href=(html::url("/transactions/abort", &[("id", id)])) aria-label={ "Abort " (id) } { "Abort" } } }
             }
         }
     };
@@ -83,7 +83,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
         .map(|(topic, index)| TopicPartition::new(topic.as_str(), *index));
     let live = html! {
         (listed.warning())
-        (all_hanging(visit, undecided.collect()).await)
+        (all_hanging(request, undecided.collect()).await)
         @if ids.is_empty() { (html::empty("The coordinators know no open transaction.")) }
         @else { (html::table("Open transactions", &["Transactional id", "State", "#Open for", "#Timeout", "Partitions", "_Action"], &rows)) (pages) }
     };
@@ -91,23 +91,26 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
 }
 
 /// Returns a warning for each hanging transaction in these partitions.
-async fn all_hanging(visit: &Visit, undecided: Vec<TopicPartition>) -> Markup {
+async fn all_hanging(request: &Request, undecided: Vec<TopicPartition>) -> Markup {
     // One request finds the few partitions that are worth a closer look.
-    let producers =
-        if undecided.is_empty() { Ok(Vec::new()) } else { visit.client().producers(&undecided, None).await };
-    let is_old = |it| is_overdue(it, visit.now(), HANGING_MS);
+    let producers = if undecided.is_empty() {
+        Ok(Vec::new())
+    } else {
+        request.client().producers(&undecided, None).await
+    };
+    let is_old = |it| is_overdue(it, request.now(), HANGING_MS);
     let mut found = Vec::new();
     for (at, _) in producers.iter().flatten().filter(|(_, all)| all.iter().any(is_old)).take(ROWS) {
-        found.extend(hanging(visit, at).await.into_iter().flatten());
+        found.extend(hanging(request, at).await.into_iter().flatten());
     }
     html! {
-        @if let Err(error) = &producers { p.hint { "The search for hanging transactions has failed. " (Fault::from(error.clone()).text) } }
+        @if let Err(error) = &producers { p.hint { "The search for hanging transactions has failed. " (PageError::from(error.clone()).text) } }
         @for (at, producer) in found {
             @let (index, start) = (at.partition.to_string(), producer.current_txn_start_offset);
             (html::alert(Tone::Bad, &html! {
                 strong { "A transaction hangs in " (at) "." } " Consumers with read_committed wait at "
                 a href=(html::record_url(&at.topic, at.partition, start)) { "offset " (start) } ". "
-                @if visit.may_change() {
+                @if request.may_change() {
                     a href=(html::url("/transactions/abort", &[("topic", &at.topic), ("partition", &index), ("offset", &start.to_string())])) { "Abort it" }
                 }
             }))
@@ -115,47 +118,47 @@ async fn all_hanging(visit: &Visit, undecided: Vec<TopicPartition>) -> Markup {
     }
 }
 
-pub(crate) async fn abort(visit: &Visit) -> Result<Reply> {
-    let client = visit.client();
+pub(crate) async fn abort(request: &Request) -> Result<Reply> {
+    let client = request.client();
     let back = "/transactions".to_owned();
     let change = Change { action: "Abort transaction", back, ..Change::default() };
-    if let Some(id) = visit.given("id") {
+    if let Some(id) = request.given("id") {
         let change = Change {
             title: format!("Abort the transaction of {id}"),
             fields: html! { p { "Consumers with read_committed will skip its records. The producer is fenced, and must start again." } },
-            command: visit
+            command: request
                 .command("kafka-transactions", &["forceTerminateTransaction", "--transactionalId", id]),
             confirm: Some(id.into()),
             done: format!("Aborted the transaction of {id}."),
             ..change
         };
-        return change.offer(visit, async { Ok(client.fence(id).await?) }).await;
+        return change.offer(request, async { Ok(client.fence(id).await?) }).await;
     }
-    let at = TopicPartition::new(visit.text("topic"), visit.required("partition")?);
-    let start = visit.required::<i64>("offset")?;
+    let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
+    let start = request.required::<i64>("offset")?;
     let place = [
         "abort",
         "--topic",
         &at.topic,
         "--partition",
-        visit.text("partition"),
+        request.text("partition"),
         "--start-offset",
-        visit.text("offset"),
+        request.text("offset"),
     ];
     let change = Change {
         title: format!("Abort the hanging transaction in {at}"),
         fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and go on behind them." } },
-        command: visit.command("kafka-transactions", &place),
+        command: request.command("kafka-transactions", &place),
         confirm: Some(at.to_string()),
         done: format!("Aborted the transaction at offset {start} of {at}."),
         ..change
     };
     change
-        .offer(visit, async {
+        .offer(request, async {
             let found =
-                hanging(visit, &at).await?.into_iter().find(|(_, it)| it.current_txn_start_offset == start);
+                hanging(request, &at).await?.into_iter().find(|(_, it)| it.current_txn_start_offset == start);
             let (_, it) = found.ok_or_else(|| {
-                Fault::missing("No transaction hangs at this offset. Look at the list again.")
+                PageError::missing("No transaction hangs at this offset. Look at the list again.")
             })?;
             Ok(client
                 .abort(&Abort {

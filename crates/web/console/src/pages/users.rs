@@ -13,13 +13,13 @@ use super::acls::head;
 use crate::{
     change::Change,
     html,
-    visit::{Fault, Reply, Result, Visit},
+    request::{PageError, Reply, Request, Result},
 };
 
 const MECHANISMS: [(&str, Hash); 2] = [("SCRAM-SHA-512", Hash::Sha512), ("SCRAM-SHA-256", Hash::Sha256)];
 
-fn mechanism(visit: &Visit) -> (&'static str, Hash) {
-    MECHANISMS.into_iter().find(|(name, _)| *name == visit.text("mechanism")).unwrap_or(MECHANISMS[0])
+fn mechanism(request: &Request) -> (&'static str, Hash) {
+    MECHANISMS.into_iter().find(|(name, _)| *name == request.text("mechanism")).unwrap_or(MECHANISMS[0])
 }
 
 /// Returns each user with each of its mechanisms.
@@ -35,17 +35,17 @@ async fn describe(client: &Client) -> Result<Vec<(String, &'static str)>> {
     Ok(users)
 }
 
-pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
-    let users = describe(visit.client()).await;
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let users = describe(request.client()).await;
     let all = users.as_deref().unwrap_or_default();
-    let (shown, pages) = html::pages(visit, all.len());
+    let (shown, pages) = html::pages(request, all.len());
     let rows = html! {
         @for (user, mechanism) in &all[shown] {
             @let url = |path| html::url(path, &[("user", user), ("mechanism", mechanism)]);
             tr {
                 td.name { (user) }
                 td { (mechanism) }
-                td.n { @if visit.may_change() {
+                td.n { @if request.may_change() {
                     a href=(url("/access/set-user")) aria-label={ "New password for " (user) } { "New password" } " "
                     a href=(url("/access/delete-user")) aria-label={ "Delete " (user) } { "Delete" }
                 } }
@@ -55,7 +55,7 @@ pub(crate) async fn list(visit: &Visit) -> Result<Reply> {
     Reply::page(
         "Users",
         html! {
-            (head(visit, &html::action(visit, "Add a user", "/access/set-user")))
+            (head(request, &html::action(request, "Add a user", "/access/set-user")))
             @if let Err(fault) = &users { (html::empty(&fault.text)) }
             @else if all.is_empty() { (html::empty("There are no users for SCRAM. Users of PLAIN, OAuth, Kerberos and certificates are kept elsewhere.")) }
             @else { (html::table("Users", &["User", "Mechanism", "_Actions"], &rows)) (pages) }
@@ -67,9 +67,9 @@ async fn alter(client: &Client, request: AlterUserScramCredentialsRequest) -> Re
     Ok(client.alter_users(request).await?)
 }
 
-pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
-    let user = visit.text("user");
-    let (name, hash) = mechanism(visit);
+pub(crate) async fn set(request: &Request) -> Result<Reply> {
+    let user = request.text("user");
+    let (name, hash) = mechanism(request);
     let setting = format!("{name}=[password=PASSWORD]");
     let change = Change {
         title: "Add a user, or set a password".into(),
@@ -77,23 +77,23 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
         fields: html! {
             (html::field("Name", "user", user, ""))
             label.field { span { "Password" } input type="password" name="password" autocomplete="new-password" required; }
-            (html::choice(visit, "Mechanism", "mechanism", &MECHANISMS.map(|(name, _)| (name, name))))
+            (html::choice(request, "Mechanism", "mechanism", &MECHANISMS.map(|(name, _)| (name, name))))
         },
-        command: visit.command(
+        command: request.command(
             "kafka-configs",
-            &["--alter", "--user", visit.or("user", "NAME"), "--add-config", &setting],
+            &["--alter", "--user", request.or("user", "NAME"), "--add-config", &setting],
         ),
         done: format!("Set the password of the user {user} for {name}."),
         back: "/access/users".into(),
         ..Change::default()
     };
     change
-        .offer(visit, async {
-            let password = visit
+        .offer(request, async {
+            let password = request
                 .given("password")
                 .filter(|it| !it.is_empty())
-                .ok_or_else(|| Fault::invalid("Enter a password."))?;
-            let salt: String = (0..2).map(|_| format!("{:016x}", (visit.shared.parts.random)())).collect();
+                .ok_or_else(|| PageError::invalid("Enter a password."))?;
+            let salt: String = (0..2).map(|_| format!("{:016x}", (request.shared.parts.random)())).collect();
             let salted = hash.salted_password(password, salt.as_bytes(), MIN_ITERATIONS);
             let credential =
                 ScramCredentialUpsertion::default().with_name(text(user)).with_mechanism(hash.id());
@@ -102,7 +102,7 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
                 .with_salt(salt.into())
                 .with_salted_password(salted.into());
             alter(
-                visit.client(),
+                request.client(),
                 AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]),
             )
             .await
@@ -110,14 +110,14 @@ pub(crate) async fn set(visit: &Visit) -> Result<Reply> {
         .await
 }
 
-pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
-    let user = visit.text("user");
-    let (name, hash) = mechanism(visit);
+pub(crate) async fn delete(request: &Request) -> Result<Reply> {
+    let user = request.text("user");
+    let (name, hash) = mechanism(request);
     let change = Change {
         title: format!("Delete the user {user}"),
         action: "Delete user",
         fields: html! { p { "The user can no longer log in with " (name) ". Open connections, sessions and ACLs stay." } },
-        command: visit.command("kafka-configs", &["--alter", "--user", user, "--delete-config", name]),
+        command: request.command("kafka-configs", &["--alter", "--user", user, "--delete-config", name]),
         confirm: Some(user.into()),
         done: format!("Deleted the password of the user {user} for {name}."),
         back: "/access/users".into(),
@@ -126,8 +126,11 @@ pub(crate) async fn delete(visit: &Visit) -> Result<Reply> {
     let deletion = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(hash.id());
     change
         .offer(
-            visit,
-            alter(visit.client(), AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion])),
+            request,
+            alter(
+                request.client(),
+                AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]),
+            ),
         )
         .await
 }

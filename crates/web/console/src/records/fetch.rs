@@ -7,7 +7,7 @@ use ottla_codec::messages::fetch_response::PartitionData;
 use ottla_records::{BatchError, RecordView};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use crate::visit::{Fault, Result};
+use crate::request::{PageError, Result};
 
 /// Smallest size of a fetch in bytes.
 const MIN_BYTES: i64 = 16 << 10;
@@ -48,7 +48,7 @@ impl Source<'_> {
                 return Ok(offsets.end);
             }
             let goes_on = pass(&data, &mut offsets, each).map_err(|error| {
-                Fault::invalid(format!(
+                PageError::invalid(format!(
                     "Offset {} cannot be read: {error}. Begin at a later one.",
                     offsets.start
                 ))
@@ -57,7 +57,7 @@ impl Source<'_> {
                 break;
             }
             if offsets.start == before {
-                return Err(Fault::busy(format!(
+                return Err(PageError::busy(format!(
                     "The leader has not sent offset {before} in time. Try again."
                 )));
             }
@@ -100,10 +100,10 @@ impl Source<'_> {
         let from = vec![Position::new(TopicPartition::new(self.topic, self.partition), offset)];
         let options = FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, is_committed };
         let Some((_, mut data)) = self.client.fetch(self.leader, from, options).await?.pop() else {
-            return Err(Fault::busy("Your quota for reading is used up. Try again in a moment."));
+            return Err(PageError::busy("Your quota for reading is used up. Try again in a moment."));
         };
         if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
-            return Err(Fault::missing(format!(
+            return Err(PageError::missing(format!(
                 "The partition has no offset {offset}. Retention may have deleted it."
             )));
         }

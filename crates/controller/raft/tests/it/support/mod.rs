@@ -21,7 +21,7 @@ use ottla_controller_core::{
 };
 use ottla_metadata::{Fact, Image, ImageCell, records};
 use ottla_raft::{
-    Codec, Fault, InitialVoters, MemoryLog, Message, MetadataLog, Options, Parts, Running, Voter,
+    Codec, InitialVoters, MemoryLog, Message, MetadataLog, Options, Parts, RaftError, Running, Voter,
 };
 use ottla_records::{Batch, Stamped};
 use ottla_storage::Store;
@@ -39,22 +39,26 @@ impl MetadataLog for Disk {
     fn end(&self) -> Offset {
         self.0.lock().expect("no panic").end()
     }
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").append(batches)
     }
-    fn sync(&mut self) -> Result<(), Fault> {
+    fn sync(&mut self) -> Result<(), RaftError> {
         Ok(())
     }
-    fn read(&self, from: Offset, each: &mut dyn FnMut(Batch) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn read(
+        &self,
+        from: Offset,
+        each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
+    ) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").read(from, each)
     }
-    fn truncate(&mut self, end: Offset) -> Result<(), Fault> {
+    fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").truncate(end)
     }
-    fn reset(&mut self, start: Offset) -> Result<(), Fault> {
+    fn reset(&mut self, start: Offset) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").reset(start)
     }
-    fn advance_start(&mut self, start: Offset) -> Result<(), Fault> {
+    fn advance_start(&mut self, start: Offset) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").advance_start(start)
     }
     fn size(&self) -> u64 {
@@ -137,7 +141,7 @@ impl Setup {
         store: Store,
         log: impl MetadataLog,
         send: impl FnMut(Vec<Message>) + Send + 'static,
-    ) -> Result<Node, Fault> {
+    ) -> Result<Node, RaftError> {
         let voter = |id: &NodeId| Voter {
             id: *id,
             directory_id: Uuid::from_u128(u128::from(id.unsigned_abs())),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_controller_core::{Answer, Command, Controller, State};
 use ottla_raft::{
-    Core, Fault, InitialVoters, MemoryDisk, Message, MessageType, MetadataLog, Options, Output, PeerInfo,
+    Core, InitialVoters, MemoryDisk, Message, MessageType, MetadataLog, Options, Output, PeerInfo, RaftError,
     SubmitError, Voter, VoterChange, VoterEndpoint, node_of,
 };
 use ottla_state_machine::{Ctx, Token};
@@ -21,7 +21,7 @@ pub struct Member {
     pub core: Option<Core<Controller>>,
     /// Raft ids whose address this member knows.
     places: BTreeSet<u64>,
-    pub faults: Vec<Fault>,
+    pub faults: Vec<RaftError>,
 }
 
 pub struct World {
@@ -103,7 +103,7 @@ impl World {
         self.try_start(id).expect("recovers");
     }
 
-    pub fn try_start(&mut self, id: NodeId) -> Result<(), Fault> {
+    pub fn try_start(&mut self, id: NodeId) -> Result<(), RaftError> {
         let now = self.now;
         let max_entries = self.max_entries;
         let member = self.members.get_mut(&id).expect("a member");

@@ -21,19 +21,22 @@ use crate::{
     Protocol, Record,
     types::{
         consumer::{ClassicDetails, Consumer, ConsumerFact, ResolvedRegex, Subscription},
-        modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+        modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
     },
 };
 
-pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+pub(super) fn encode(
+    group: StrBytes,
+    fact: &ModernRecord<Consumer>,
+) -> Result<(Bytes, Option<Bytes>), EncodeError> {
     let stored = match fact {
-        Fact::Epoch(value) => Stored::ConsumerGroupMetadata(
+        ModernRecord::Epoch(value) => Stored::ConsumerGroupMetadata(
             ConsumerGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
                 ConsumerGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
             }),
         ),
-        Fact::TargetEpoch(value) => Stored::ConsumerGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => Stored::ConsumerGroupTargetAssignmentMetadata(
             ConsumerGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 ConsumerGroupTargetAssignmentMetadataValue::default()
@@ -41,11 +44,11 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, O
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        Fact::Member(id, value) => Stored::ConsumerGroupMemberMetadata(
+        ModernRecord::Member(id, value) => Stored::ConsumerGroupMemberMetadata(
             ConsumerGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        Fact::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
             ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|units| {
                 let topics = by_topic(units.iter().map(|unit| (unit, &0))).into_iter();
@@ -55,17 +58,17 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Consumer>) -> Result<(Bytes, O
                 ConsumerGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
             }),
         ),
-        Fact::Current(id, value) => Stored::ConsumerGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => Stored::ConsumerGroupCurrentMemberAssignment(
             ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        Fact::Own(ConsumerFact::Regex(regex, value)) => Stored::ConsumerGroupRegularExpression(
+        ModernRecord::Own(ConsumerFact::Regex(regex, value)) => Stored::ConsumerGroupRegularExpression(
             ConsumerGroupRegularExpressionKey::default()
                 .with_group_id(group)
                 .with_regular_expression(wire(regex)),
             value.as_deref().map(encode_regex),
         ),
-        Fact::Own(ConsumerFact::OldTopics(value)) => {
+        ModernRecord::Own(ConsumerFact::OldTopics(value)) => {
             return Ok((
                 encode_key(&ConsumerGroupPartitionMetadataKey::default().with_group_id(group))?,
                 value.clone(),
@@ -84,18 +87,18 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
                 topics_hash: it.metadata_hash,
                 metadata: (),
             });
-            (&key.group_id, Fact::Epoch(epoch))
+            (&key.group_id, ModernRecord::Epoch(epoch))
         }
         Stored::ConsumerGroupTargetAssignmentMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| TargetEpoch {
                 epoch: it.assignment_epoch,
                 computed_at_ms: it.assignment_timestamp,
             });
-            (&key.group_id, Fact::TargetEpoch(epoch))
+            (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
         Stored::ConsumerGroupMemberMetadata(key, value) => (
             &key.group_id,
-            Fact::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
+            ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
         Stored::ConsumerGroupTargetAssignmentMember(key, value) => {
             let units = value.as_ref().map(|value| {
@@ -106,11 +109,11 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
                         .collect(),
                 )
             });
-            (&key.group_id, Fact::Target(text(&key.member_id), units))
+            (&key.group_id, ModernRecord::Target(text(&key.member_id), units))
         }
         Stored::ConsumerGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
-            Fact::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
+            ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
         Stored::ConsumerGroupRegularExpression(key, value) => {
             let resolved = value.as_ref().map(|it| ResolvedRegex {
@@ -120,11 +123,11 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
             });
             (
                 &key.group_id,
-                Fact::Own(ConsumerFact::Regex(text(&key.regular_expression), resolved.map(Arc::new))),
+                ModernRecord::Own(ConsumerFact::Regex(text(&key.regular_expression), resolved.map(Arc::new))),
             )
         }
         Stored::ConsumerGroupPartitionMetadata(key, _) => {
-            (&key.group_id, Fact::Own(ConsumerFact::OldTopics(raw.map(Bytes::copy_from_slice))))
+            (&key.group_id, ModernRecord::Own(ConsumerFact::OldTopics(raw.map(Bytes::copy_from_slice))))
         }
         _ => return None,
     };

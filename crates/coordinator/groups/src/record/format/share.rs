@@ -22,20 +22,23 @@ use crate::{
     Record,
     order::IntoTree,
     types::{
-        modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+        modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
         share::{Share, StatePartitions, StateTopic},
     },
 };
 
-pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+pub(super) fn encode(
+    group: StrBytes,
+    fact: &ModernRecord<Share>,
+) -> Result<(Bytes, Option<Bytes>), EncodeError> {
     let stored = match fact {
-        Fact::Epoch(value) => Stored::ShareGroupMetadata(
+        ModernRecord::Epoch(value) => Stored::ShareGroupMetadata(
             ShareGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
                 ShareGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
             }),
         ),
-        Fact::TargetEpoch(value) => Stored::ShareGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => Stored::ShareGroupTargetAssignmentMetadata(
             ShareGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 ShareGroupTargetAssignmentMetadataValue::default()
@@ -43,11 +46,11 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Opti
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        Fact::Member(id, value) => Stored::ShareGroupMemberMetadata(
+        ModernRecord::Member(id, value) => Stored::ShareGroupMemberMetadata(
             ShareGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        Fact::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
             ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|units| {
                 let topics = by_topic(units.iter()).into_iter();
@@ -56,11 +59,11 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Opti
                 ShareGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
             }),
         ),
-        Fact::Current(id, value) => Stored::ShareGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => Stored::ShareGroupCurrentMemberAssignment(
             ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        Fact::Own(value) => Stored::ShareGroupStatePartitionMetadata(
+        ModernRecord::Own(value) => Stored::ShareGroupStatePartitionMetadata(
             ShareGroupStatePartitionMetadataKey::default().with_group_id(group),
             value.as_deref().map(encode_partitions),
         ),
@@ -70,25 +73,25 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Share>) -> Result<(Bytes, Opti
 
 /// Returns `None` for records of other types.
 pub(super) fn decode(stored: &Stored) -> Option<Record> {
-    let (group, fact): (_, Fact<Share>) = match stored {
+    let (group, fact): (_, ModernRecord<Share>) = match stored {
         Stored::ShareGroupMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| GroupEpoch {
                 epoch: it.epoch,
                 topics_hash: it.metadata_hash,
                 metadata: (),
             });
-            (&key.group_id, Fact::Epoch(epoch))
+            (&key.group_id, ModernRecord::Epoch(epoch))
         }
         Stored::ShareGroupTargetAssignmentMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| TargetEpoch {
                 epoch: it.assignment_epoch,
                 computed_at_ms: it.assignment_timestamp,
             });
-            (&key.group_id, Fact::TargetEpoch(epoch))
+            (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
         Stored::ShareGroupMemberMetadata(key, value) => (
             &key.group_id,
-            Fact::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
+            ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
         Stored::ShareGroupTargetAssignmentMember(key, value) => {
             let target = value.as_ref().map(|value| {
@@ -96,14 +99,14 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
                     value.topic_partitions.iter().flat_map(|it| units(it.topic_id, &it.partitions)).collect(),
                 )
             });
-            (&key.group_id, Fact::Target(text(&key.member_id), target))
+            (&key.group_id, ModernRecord::Target(text(&key.member_id), target))
         }
         Stored::ShareGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
-            Fact::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
+            ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
         Stored::ShareGroupStatePartitionMetadata(key, value) => {
-            (&key.group_id, Fact::Own(value.as_ref().map(decode_partitions).map(Arc::new)))
+            (&key.group_id, ModernRecord::Own(value.as_ref().map(decode_partitions).map(Arc::new)))
         }
         _ => return None,
     };

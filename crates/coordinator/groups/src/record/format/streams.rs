@@ -21,7 +21,7 @@ use crate::{
     Record,
     order::IntoTree,
     types::{
-        modern::{Current, Fact, GroupEpoch, Profile, TargetEpoch},
+        modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
         streams::{
             AssignorSettings, CopartitionGroup, Endpoint, Process, Role, Streams, StreamsMetadata,
             Subtopology, Task, TopicInfo, Topology,
@@ -35,13 +35,16 @@ const FIRST_STATE: i8 = 1;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
-pub(super) fn encode(group: StrBytes, fact: &Fact<Streams>) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+pub(super) fn encode(
+    group: StrBytes,
+    fact: &ModernRecord<Streams>,
+) -> Result<(Bytes, Option<Bytes>), EncodeError> {
     let stored = match fact {
-        Fact::Epoch(value) => Stored::StreamsGroupMetadata(
+        ModernRecord::Epoch(value) => Stored::StreamsGroupMetadata(
             StreamsGroupMetadataKey::default().with_group_id(group),
             value.as_ref().map(encode_epoch),
         ),
-        Fact::TargetEpoch(value) => Stored::StreamsGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => Stored::StreamsGroupTargetAssignmentMetadata(
             StreamsGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 StreamsGroupTargetAssignmentMetadataValue::default()
@@ -49,19 +52,19 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Streams>) -> Result<(Bytes, Op
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        Fact::Member(id, value) => Stored::StreamsGroupMemberMetadata(
+        ModernRecord::Member(id, value) => Stored::StreamsGroupMemberMetadata(
             StreamsGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        Fact::Target(id, value) => Stored::StreamsGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => Stored::StreamsGroupTargetAssignmentMember(
             StreamsGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_target),
         ),
-        Fact::Current(id, value) => Stored::StreamsGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => Stored::StreamsGroupCurrentMemberAssignment(
             StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        Fact::Own(value) => Stored::StreamsGroupTopology(
+        ModernRecord::Own(value) => Stored::StreamsGroupTopology(
             StreamsGroupTopologyKey::default().with_group_id(group),
             value.as_deref().map(encode_topology),
         ),
@@ -73,29 +76,29 @@ pub(super) fn encode(group: StrBytes, fact: &Fact<Streams>) -> Result<(Bytes, Op
 pub(super) fn decode(stored: &Stored) -> Option<Record> {
     let (group, fact) = match stored {
         Stored::StreamsGroupMetadata(key, value) => {
-            (&key.group_id, Fact::Epoch(value.as_ref().map(decode_epoch)))
+            (&key.group_id, ModernRecord::Epoch(value.as_ref().map(decode_epoch)))
         }
         Stored::StreamsGroupTargetAssignmentMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| TargetEpoch {
                 epoch: it.assignment_epoch,
                 computed_at_ms: it.assignment_timestamp,
             });
-            (&key.group_id, Fact::TargetEpoch(epoch))
+            (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
         Stored::StreamsGroupMemberMetadata(key, value) => (
             &key.group_id,
-            Fact::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
+            ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
         Stored::StreamsGroupTargetAssignmentMember(key, value) => (
             &key.group_id,
-            Fact::Target(text(&key.member_id), value.as_ref().map(decode_target).map(Arc::new)),
+            ModernRecord::Target(text(&key.member_id), value.as_ref().map(decode_target).map(Arc::new)),
         ),
         Stored::StreamsGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
-            Fact::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
+            ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
         Stored::StreamsGroupTopology(key, value) => {
-            (&key.group_id, Fact::Own(value.as_ref().map(decode_topology).map(Arc::new)))
+            (&key.group_id, ModernRecord::Own(value.as_ref().map(decode_topology).map(Arc::new)))
         }
         _ => return None,
     };

@@ -13,11 +13,11 @@ fn unit(number: usize, partition: i32) -> TopicPartitionId {
 }
 
 /// Assigns topics with these partition counts. The bits of a subscription choose the topics.
-fn run(counts: &[i32], subscriptions: &[u8], previous: &[Units]) -> Vec<Units> {
+fn run(counts: &[i32], subscriptions: &[u8], previous: &[Partitions]) -> Vec<Partitions> {
     let units = |(number, count): (usize, &i32)| {
         (topic(number), (0..*count).map(|partition| unit(number, partition)).collect::<Vec<_>>())
     };
-    let none = Units::new();
+    let none = Partitions::new();
     let readers: Vec<Reader<'_>> = (subscriptions.iter().enumerate())
         .map(|(index, bits)| Reader {
             topics: (0..counts.len()).filter(|bit| bits & (1 << bit) != 0).map(topic).collect(),
@@ -28,16 +28,16 @@ fn run(counts: &[i32], subscriptions: &[u8], previous: &[Units]) -> Vec<Units> {
 }
 
 /// Checks the parts that the members of one pool have of its `size` partitions.
-fn check_pool(parts: &[Units], size: usize) {
+fn check_pool(parts: &[Partitions], size: usize) {
     let mut holders: BTreeMap<TopicPartitionId, usize> = BTreeMap::new();
     parts.iter().flatten().for_each(|unit| *holders.entry(*unit).or_default() += 1);
     assert_eq!(holders.len(), size, "each partition has a member");
     assert!(holders.values().all(|count| *count == parts.len().div_ceil(size)), "{holders:?}");
-    let fewest = parts.iter().map(Units::len).min().unwrap_or(0);
+    let fewest = parts.iter().map(Partitions::len).min().unwrap_or(0);
     assert!(fewest > 0 && parts.iter().all(|part| part.len() <= fewest + 1), "{parts:?}");
 }
 
-fn targets() -> impl Strategy<Value = Vec<Units>> {
+fn targets() -> impl Strategy<Value = Vec<Partitions>> {
     let units = (0usize..4, 0i32..9).prop_map(|(number, partition)| unit(number, partition));
     prop::collection::vec(prop::collection::btree_set(units, 0..6), 0..12)
 }
@@ -65,7 +65,7 @@ proptest! {
         for (number, count) in counts.iter().enumerate() {
             let mut parts = Vec::new();
             for (bits, target) in subscriptions.iter().zip(&targets) {
-                let part: Units = target.iter().filter(|it| it.topic == topic(number)).copied().collect();
+                let part: Partitions = target.iter().filter(|it| it.topic == topic(number)).copied().collect();
                 if bits & (1 << number) == 0 {
                     prop_assert!(part.is_empty());
                 } else {

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use ottla_groups::{
     Answer,
     consumer::{Consumer, ConsumerFact, Subscription},
-    modern::{Current, Described, Fact, Kind, MemberAnswer},
+    modern::{Current, Described, GroupKind, MemberAnswer, ModernRecord},
     share::{Share, StateTopic, TopicNames},
     streams::{Process, Role, Streams, StreamsAnswer, Task},
 };
 use ottla_metadata::Image;
 use ottla_types::{ApiError, TopicId, TopicPartitionId};
 
-pub(super) trait Show: Kind {
-    fn unit(unit: &Self::Unit, image: &Image) -> String;
+pub(super) trait Show: GroupKind {
+    fn unit(unit: &Self::Assignable, image: &Image) -> String;
     fn details(details: &Self::Details) -> String;
     fn own(own: &Self::Own) -> String;
 }
@@ -97,32 +97,34 @@ fn refusal(error: &ApiError) -> String {
     format!("{} {}", error.code.name(), error.message.as_deref().unwrap_or("-"))
 }
 
-fn units<'a, K: Show>(units: impl IntoIterator<Item = &'a K::Unit>, image: &Image) -> String {
+fn units<'a, K: Show>(units: impl IntoIterator<Item = &'a K::Assignable>, image: &Image) -> String {
     let units: Vec<String> = units.into_iter().map(|unit| K::unit(unit, image)).collect();
     if units.len() > 20 { format!("[{} units]", units.len()) } else { format!("[{}]", joined(units)) }
 }
 
 fn current<K: Show>(it: &Current<K>, image: &Image) -> String {
-    let show = |units: &BTreeMap<K::Unit, i32>| {
+    let show = |units: &BTreeMap<K::Assignable, i32>| {
         joined(units.iter().map(|(unit, epoch)| format!("{}@{epoch}", K::unit(unit, image))))
     };
     let revoking = optional("revoking", Some(show(&it.revoking)).filter(|text| !text.is_empty()));
     format!("epoch={}/{} {:?} [{}]{revoking}", it.epoch, it.previous_epoch, it.state, show(&it.assigned))
 }
 
-pub(super) fn fact<K: Show>(fact: &Fact<K>, image: &Image) -> String {
+pub(super) fn fact<K: Show>(fact: &ModernRecord<K>, image: &Image) -> String {
     let (key, value) = match fact {
-        Fact::Epoch(it) => ("epoch".to_owned(), it.as_ref().map(|it| it.epoch.to_string())),
-        Fact::TargetEpoch(it) => ("target epoch".to_owned(), it.map(|it| it.epoch.to_string())),
-        Fact::Member(id, it) => {
+        ModernRecord::Epoch(it) => ("epoch".to_owned(), it.as_ref().map(|it| it.epoch.to_string())),
+        ModernRecord::TargetEpoch(it) => ("target epoch".to_owned(), it.map(|it| it.epoch.to_string())),
+        ModernRecord::Member(id, it) => {
             let value = it
                 .as_ref()
                 .map(|it| K::details(&it.details) + &optional("instance", it.instance_id.as_ref()));
             (format!("member {id}"), value)
         }
-        Fact::Target(id, it) => (format!("target {id}"), it.as_ref().map(|it| units::<K>(&**it, image))),
-        Fact::Current(id, it) => (format!("current {id}"), it.as_ref().map(|it| current(it, image))),
-        Fact::Own(own) => return K::own(own) + if K::is_tombstone(own) { " gone" } else { "" },
+        ModernRecord::Target(id, it) => {
+            (format!("target {id}"), it.as_ref().map(|it| units::<K>(&**it, image)))
+        }
+        ModernRecord::Current(id, it) => (format!("current {id}"), it.as_ref().map(|it| current(it, image))),
+        ModernRecord::Own(own) => return K::own(own) + if K::is_tombstone(own) { " gone" } else { "" },
     };
     format!("{key} {}", value.as_deref().unwrap_or("gone"))
 }

@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, Millis, NO_LEADER, Offset, TopicPartitionId};
 
 use super::{Queue, answer};
 use crate::{
-    Fault,
+    PlantedFault,
     broker::share_states::{StateStore, is_lasting},
     env::Env,
     log::{Batch, Payload, unplaced},
@@ -39,7 +39,7 @@ impl Queue {
 
     /// Ends the write of state. Returns false if the queue must be loaded again.
     pub(super) fn written(&mut self, env: &mut Env<'_>, result: Result<(), ErrorCode>) -> bool {
-        let result = if env.has(Fault::IgnoreFailedWrite) { Ok(()) } else { result };
+        let result = if env.has(PlantedFault::IgnoreFailedWrite) { Ok(()) } else { result };
         let Some(core) = &mut self.core else { return false };
         core.written(result.is_ok());
         let start = core.stored_start();
@@ -61,7 +61,7 @@ impl Queue {
         if letters.is_empty() {
             return;
         }
-        if env.has(Fault::FinishBeforeDeadLetter) {
+        if env.has(PlantedFault::FinishBeforeDeadLetter) {
             core.archive(&letters, Offset::MAX);
         }
         let id = env.id();

@@ -21,7 +21,7 @@ use super::ModernMember;
 use crate::{
     broker::text,
     env::Env,
-    holding::{Confirmation, TIMEOUT_MS, Unit},
+    holding::{Assignable, Confirmation, TIMEOUT_MS},
 };
 
 /// The version of subscriptions and assignments.
@@ -156,7 +156,7 @@ impl ModernMember {
     }
 
     /// Returns the partitions of an assignment. `None` if the member's metadata lacks one of the topics.
-    fn decode(&self, mut bytes: Bytes) -> Option<BTreeSet<Unit>> {
+    fn decode(&self, mut bytes: Bytes) -> Option<BTreeSet<Assignable>> {
         let mut units = BTreeSet::new();
         // A member that the leader has left out gets no bytes.
         let Ok(version) = bytes.try_get_i16() else { return Some(units) };
@@ -164,7 +164,9 @@ impl ModernMember {
             ConsumerProtocolAssignment::decode(&mut bytes, version).expect("assignments are valid");
         for assigned in assignment.assigned_partitions {
             let topic = self.cluster.image.topic(assigned.topic.0.as_str())?.id;
-            units.extend(assigned.partitions.into_iter().map(|partition| Unit::of_topic(topic, partition)));
+            units.extend(
+                assigned.partitions.into_iter().map(|partition| Assignable::of_topic(topic, partition)),
+            );
         }
         Some(units)
     }

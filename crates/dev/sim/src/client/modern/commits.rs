@@ -9,7 +9,7 @@ use ottla_types::ErrorCode;
 use super::ModernMember;
 use crate::{
     env::{Env, Note},
-    holding::{Source, Unit},
+    holding::{Assignable, Source},
 };
 
 /// True for the answer to a commit without any error.
@@ -23,7 +23,7 @@ impl ModernMember {
     pub(super) fn commit(&mut self, env: &mut Env<'_>) {
         let image = &self.cluster.image;
         let offset = env.now.0;
-        let entry = |unit: Unit| {
+        let entry = |unit: Assignable| {
             let topic = match &unit.source {
                 Source::Topic(id) => image.topic_by_id(*id)?,
                 Source::Subtopology(name) => image.topic(name)?,

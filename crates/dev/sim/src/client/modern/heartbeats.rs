@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_groups::{
     Command,
     consumer::ConsumerHeartbeat,
-    modern::{AWAY_EPOCH, JOIN_EPOCH, Kind, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat},
+    modern::{AWAY_EPOCH, GroupKind, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat},
     streams::{Role, StreamsHeartbeat, Subtopology, Task, TopicInfo, Topology},
 };
 use ottla_state_machine::Ask as _;
@@ -14,27 +14,27 @@ use ottla_types::TopicPartitionId;
 use super::{ModernMember, Protocol};
 use crate::{
     env::Env,
-    holding::{Confirmation, STATEFUL, Source, TIMEOUT_MS, Unit},
+    holding::{Assignable, Confirmation, STATEFUL, Source, TIMEOUT_MS},
 };
 
-impl From<TopicPartitionId> for Unit {
+impl From<TopicPartitionId> for Assignable {
     fn from(tp: TopicPartitionId) -> Self {
         Self::of_topic(tp.topic, tp.partition)
     }
 }
 
-impl From<Task> for Unit {
+impl From<Task> for Assignable {
     fn from(Task { role, subtopology, partition }: Task) -> Self {
         Self { source: Source::Subtopology(subtopology), partition, is_standby: role != Role::Active }
     }
 }
 
-fn as_partition(unit: Unit) -> Option<TopicPartitionId> {
+fn as_partition(unit: Assignable) -> Option<TopicPartitionId> {
     let Source::Topic(topic) = unit.source else { return None };
     Some(TopicPartitionId { topic, partition: unit.partition })
 }
 
-fn as_task(unit: Unit) -> Option<Task> {
+fn as_task(unit: Assignable) -> Option<Task> {
     let Source::Subtopology(subtopology) = unit.source else { return None };
     let role = if unit.is_standby { Role::Standby } else { Role::Active };
     Some(Task { role, subtopology, partition: unit.partition })
@@ -84,7 +84,7 @@ impl ModernMember {
         }
     }
 
-    fn request(&self, member: MemberHeartbeat, owned: Option<BTreeSet<Unit>>) -> Command {
+    fn request(&self, member: MemberHeartbeat, owned: Option<BTreeSet<Assignable>>) -> Command {
         let is_full = member.rebalance_timeout_ms.is_some();
         let joins = member.member_epoch == JOIN_EPOCH;
         let names = self.subscription.names;
@@ -109,7 +109,7 @@ impl ModernMember {
         heartbeat.command()
     }
 
-    pub(super) fn heartbeat_answered<K: Kind<Unit: Into<Unit>>>(
+    pub(super) fn heartbeat_answered<K: GroupKind<Assignable: Into<Assignable>>>(
         &mut self,
         env: &mut Env<'_>,
         request: Confirmation,

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use ottla_config::BearerRules;
 use serde_json::{Map, Value};
 
-use super::Fault;
+use super::TokenError;
 
 /// Checks the types of the claims that Kafka reads. A claim that is `null` counts as absent.
-pub(super) fn check_claims(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), Fault> {
+pub(super) fn check_claims(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), TokenError> {
     let demand = |name: &str, kind: &str, fits: fn(&Value) -> bool| match claims.get(name) {
         Some(value) if !value.is_null() && !fits(value) => Err(format!("the claim {name} is not {kind}")),
         _ => Ok(()),

@@ -9,7 +9,7 @@ use base64::{
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
-use super::{Fault, shown};
+use super::{TokenError, shown};
 
 /// Lengths of an RSA modulus in bytes. Other keys are ignored.
 const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
@@ -71,7 +71,7 @@ impl KeySet {
         id: Option<&str>,
         signed: &[u8],
         signature: &[u8],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TokenError> {
         let named = || self.keys.iter().filter(|key| id.is_none() || key.id.as_deref() == id);
         let fitting = named().filter(|key| key.algorithm.as_deref().is_none_or(|only| only == algorithm));
         let mut usable = fitting.filter_map(|key| key.material.as_ref().ok());
@@ -90,7 +90,7 @@ impl KeySet {
                 shown(algorithm)
             ),
         };
-        Err(Fault { wants_keys: true, ..text.into() })
+        Err(TokenError { wants_keys: true, ..text.into() })
     }
 }
 

@@ -8,7 +8,7 @@ use ottla_types::{CollectTree as _, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{
     cluster::{self, Answers},
-    visit::{Fault, Result},
+    request::{PageError, Result},
 };
 
 /// A member of a group.
@@ -46,11 +46,11 @@ impl Facts {
             // This request tells whether the user may see the group, and whether its coordinator runs.
             client.committed(id).await?;
             if reports.all().any(|report| report.lacks_groups) {
-                return Err(Fault::busy(
+                return Err(PageError::busy(
                     "A coordinator does not answer. Try again, or look at the overview.",
                 ));
             }
-            return Err(Fault::missing(format!(
+            return Err(PageError::missing(format!(
                 "The group {id} does not exist. Check its name in the list of groups."
             )));
         };

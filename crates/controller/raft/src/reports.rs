@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of members. A survey ignores further ones, and a message that names more is rejected.
+/// Maximum number of members. Further ones are ignored, and a message that names more is rejected.
 pub(crate) const MAX_MEMBERS: usize = 1000;
 
 /// End of a raft log. The order is raft's: the greater log is more up to date.
@@ -16,7 +16,7 @@ pub(crate) struct Position {
     pub(crate) index: u64,
 }
 
-/// A member's answer to a survey.
+/// A member's answer to the question how far its log is.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     /// End of its log.
@@ -29,7 +29,7 @@ pub(crate) struct Report {
 
 /// Reports that a member has collected since it noticed the loss.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct VoterReports {
     /// Raft id of the member that asks.
     own: u64,
     reports: BTreeMap<u64, Report>,
@@ -39,7 +39,7 @@ pub(crate) struct Survey {
     is_observer: bool,
 }
 
-impl Survey {
+impl VoterReports {
     pub(crate) fn new(own: u64) -> Self {
         Self { own, reports: BTreeMap::new(), heard: BTreeSet::new(), is_observer: false }
     }
@@ -105,41 +105,41 @@ mod tests {
 
     #[test]
     fn has_no_goal_until_all_voters_have_reported() {
-        let mut survey = Survey::new(1);
+        let mut reports = VoterReports::new(1);
         let voters = [1, 2, 3];
-        assert_eq!(survey.goal(&voters), None);
-        assert!(survey.record(2, report(4, 90, &voters)));
-        assert_eq!((survey.goal(&voters), survey.missing(&voters)), (None, vec![3]));
-        assert!(survey.record(3, report(5, 70, &voters)));
-        assert_eq!(survey.goal(&voters), Some(Position { term: 5, index: 70 }));
-        assert!(!survey.record(3, report(5, 80, &voters)));
-        assert_eq!(survey.goal(&voters), Some(Position { term: 5, index: 70 }));
+        assert_eq!(reports.goal(&voters), None);
+        assert!(reports.record(2, report(4, 90, &voters)));
+        assert_eq!((reports.goal(&voters), reports.missing(&voters)), (None, vec![3]));
+        assert!(reports.record(3, report(5, 70, &voters)));
+        assert_eq!(reports.goal(&voters), Some(Position { term: 5, index: 70 }));
+        assert!(!reports.record(3, report(5, 80, &voters)));
+        assert_eq!(reports.goal(&voters), Some(Position { term: 5, index: 70 }));
     }
 
     #[test]
     fn waits_for_voters_that_only_others_know() {
-        let mut survey = Survey::new(1);
-        survey.record(2, report(4, 90, &[1, 2, 4]));
-        assert_eq!((survey.goal(&[1, 2]), survey.missing(&[1, 2])), (None, vec![4]));
-        assert_eq!(survey.missing(&[1, 5]), [5], "the voters of a removed member do not count");
+        let mut reports = VoterReports::new(1);
+        reports.record(2, report(4, 90, &[1, 2, 4]));
+        assert_eq!((reports.goal(&[1, 2]), reports.missing(&[1, 2])), (None, vec![4]));
+        assert_eq!(reports.missing(&[1, 5]), [5], "the voters of a removed member do not count");
     }
 
     #[test]
     fn asks_senders_when_it_knows_no_voters() {
-        let mut survey = Survey::new(1);
-        survey.heard(2);
-        assert_eq!((survey.goal(&[]), survey.recipients(&[])), (None, [2].into()));
-        survey.record(2, report(4, 90, &[1, 2, 3]));
-        assert_eq!((survey.goal(&[]), survey.recipients(&[])), (None, [2, 3].into()));
+        let mut reports = VoterReports::new(1);
+        reports.heard(2);
+        assert_eq!((reports.goal(&[]), reports.recipients(&[])), (None, [2].into()));
+        reports.record(2, report(4, 90, &[1, 2, 3]));
+        assert_eq!((reports.goal(&[]), reports.recipients(&[])), (None, [2, 3].into()));
     }
 
     #[test]
     fn needs_only_the_leader_when_it_is_no_voter() {
-        let mut survey = Survey::new(1);
-        survey.record(2, Report { is_final: true, ..report(4, 90, &[1, 2, 3]) });
-        survey.record(4, report(4, 80, &[2, 3, 4]));
-        assert_eq!(survey.goal(&[]), None);
-        survey.record(2, Report { is_final: true, ..report(4, 90, &[2, 3, 4]) });
-        assert_eq!(survey.goal(&[]), Some(Position { term: 4, index: 90 }));
+        let mut reports = VoterReports::new(1);
+        reports.record(2, Report { is_final: true, ..report(4, 90, &[1, 2, 3]) });
+        reports.record(4, report(4, 80, &[2, 3, 4]));
+        assert_eq!(reports.goal(&[]), None);
+        reports.record(2, Report { is_final: true, ..report(4, 90, &[2, 3, 4]) });
+        assert_eq!(reports.goal(&[]), Some(Position { term: 4, index: 90 }));
     }
 }

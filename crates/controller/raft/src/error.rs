@@ -6,7 +6,7 @@ use ottla_types::Offset;
 
 /// An error that stops the driver.
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub enum RaftError {
     /// The log dir's store or log failed.
     #[error("metadata log dir: {0}")]
     Storage(#[from] ottla_storage::Fault),
@@ -82,7 +82,7 @@ pub enum Fault {
     },
 }
 
-impl Fault {
+impl RaftError {
     /// True if the write can be repeated when the disk has room.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {

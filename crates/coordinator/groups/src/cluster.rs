@@ -40,7 +40,7 @@ impl MetadataChange {
 
 /// The newest metadata. A group compares the versions with those that it has seen, so no change is lost.
 #[derive(Clone, Debug)]
-pub(crate) struct Catalog {
+pub(crate) struct ClusterView {
     pub(crate) image: Arc<Image>,
     /// Grows when the hash of a topic may have changed.
     pub(crate) topics_version: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Catalog {
     hashes: HashMap<Arc<str>, u64>,
 }
 
-impl Catalog {
+impl ClusterView {
     pub(crate) fn new(image: Arc<Image>) -> Self {
         Self { image, topics_version: 0, names_version: 0, hashes: HashMap::new() }
     }
@@ -140,9 +140,9 @@ mod tests {
                 PartitionRecord { topic_id, partition_id, replicas: vec![1, 2, 3], ..Default::default() };
             image.apply(&Fact::at_level(partition, i16::MAX));
         }
-        let mut catalog = Catalog::new(Arc::new(image));
+        let mut cluster = ClusterView::new(Arc::new(image));
         // The number comes from hash4j, the library that Kafka uses.
-        assert_eq!(catalog.hash(&["missing".into(), "orders".into()]), 1_876_667_393_706_757_873);
-        assert_eq!(catalog.hash(&["missing".into()]), 0);
+        assert_eq!(cluster.hash(&["missing".into(), "orders".into()]), 1_876_667_393_706_757_873);
+        assert_eq!(cluster.hash(&["missing".into()]), 0);
     }
 }

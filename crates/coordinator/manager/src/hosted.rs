@@ -9,7 +9,7 @@ use ottla_types::Offset;
 use crate::driver::Driver;
 
 /// A coordinator that this crate can run on the partitions of an internal topic.
-pub trait Kind:
+pub trait Hosted:
     Coordinator<Command: Clone + Send, Answer: Send, Work: Send> + Sized + Send + 'static
 {
     /// The name of the topic.

@@ -14,18 +14,18 @@ use ottla_codec::messages::OttlaActAsRequest;
 use ottla_security_core::Principal;
 use ottla_types::{ErrorCode, SharedSort as _};
 
-use crate::{Shared, html};
+use crate::{ConsoleState, html};
 
 /// Longest time for a question to the cluster. A node that needs longer counts as down.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of parameters of a request. Further ones are ignored.
 const MAX_PARAMETERS: usize = 64;
 
-pub(crate) type Result<T, E = Fault> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = PageError> = std::result::Result<T, E>;
 
 /// A request that has passed the guard.
-pub(crate) struct Visit {
-    pub shared: Arc<Shared>,
+pub(crate) struct Request {
+    pub shared: Arc<ConsoleState>,
     /// `None` before the login.
     pub user: Option<Principal>,
     /// The id in the cookie, or an empty text.
@@ -68,12 +68,12 @@ impl Reply {
 
 /// The reason why a page or a change has failed. The text has the remedy.
 #[derive(Clone, Debug)]
-pub(crate) struct Fault {
+pub(crate) struct PageError {
     pub status: StatusCode,
     pub text: String,
 }
 
-impl Fault {
+impl PageError {
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, text: text.into() }
     }
@@ -87,7 +87,7 @@ impl Fault {
     }
 }
 
-impl From<Error> for Fault {
+impl From<Error> for PageError {
     fn from(error: Error) -> Self {
         use ErrorCode as Code;
         let (status, remedy) = match error.code() {
@@ -114,9 +114,9 @@ impl From<Error> for Fault {
     }
 }
 
-impl Visit {
+impl Request {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<ConsoleState>,
         (path, query, form): (&str, &str, &[u8]),
         (user, session, address): (Option<Principal>, &str, SocketAddr),
         token: String,
@@ -160,14 +160,14 @@ impl Visit {
     /// Returns a number, unless the value is empty.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
-            text.parse().map_err(|_| Fault::invalid(format!("Enter a valid number for {name}.")))
+            text.parse().map_err(|_| PageError::invalid(format!("Enter a valid number for {name}.")))
         };
         Some(self.text(name).trim()).filter(|text| !text.is_empty()).map(parse).transpose()
     }
 
     /// Returns a number that must be there.
     pub(crate) fn required<T: FromStr>(&self, name: &str) -> Result<T> {
-        self.number(name)?.ok_or_else(|| Fault::invalid(format!("Enter a number for {name}.")))
+        self.number(name)?.ok_or_else(|| PageError::invalid(format!("Enter a number for {name}.")))
     }
 
     /// Returns the URL of this page.

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, NodeId};
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS};
 use crate::{
-    Fault,
+    PlantedFault,
     env::{Env, Note},
     message::Message,
 };
@@ -25,7 +25,7 @@ const HEARTBEAT_MS: i64 = 150;
 
 /// A broker's state in its life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Life {
+pub(crate) enum Lifecycle {
     Registering,
     Running,
     /// Waits for the controller's permission to exit.
@@ -39,8 +39,8 @@ pub(crate) fn text(s: &str) -> StrBytes {
 impl Broker {
     /// Starts a controlled shutdown.
     pub(crate) fn leave(&mut self, env: &mut Env<'_>) {
-        if self.life == Life::Running {
-            self.life = Life::Leaving;
+        if self.lifecycle == Lifecycle::Running {
+            self.lifecycle = Lifecycle::Leaving;
             self.next_heartbeat = env.now;
         }
     }
@@ -53,9 +53,9 @@ impl Broker {
         if self.asked.is_some() || self.next_heartbeat > env.now {
             return;
         }
-        let command = match self.life {
-            Life::Registering => Command::RegisterBroker(self.registration(env)),
-            Life::Running | Life::Leaving => Command::BrokerHeartbeat(self.heartbeat(env)),
+        let command = match self.lifecycle {
+            Lifecycle::Registering => Command::RegisterBroker(self.registration(env)),
+            Lifecycle::Running | Lifecycle::Leaving => Command::BrokerHeartbeat(self.heartbeat(env)),
         };
         let id = env.id();
         env.send(self.hint, Message::Command { id, command: Box::new(command) });
@@ -68,8 +68,8 @@ impl Broker {
             .with_broker_id(BrokerId(self.id))
             .with_broker_epoch(self.epoch)
             .with_current_metadata_offset(self.image.position.offset)
-            .with_want_shut_down(self.life == Life::Leaving);
-        if env.has(Fault::ElectLastLeader) {
+            .with_want_shut_down(self.lifecycle == Lifecycle::Leaving);
+        if env.has(PlantedFault::ElectLastLeader) {
             return heartbeat;
         }
         let reports = self.replicas.iter().filter(|_| !env.variant.single);
@@ -91,7 +91,7 @@ impl Broker {
         });
         let listener =
             registration::Listener::default().with_name(text("PLAINTEXT")).with_host(text("simulated"));
-        let claims = env.has(Fault::ClaimCleanShutdown) || env.has(Fault::IgnoreBrokerEpochs);
+        let claims = env.has(PlantedFault::ClaimCleanShutdown) || env.has(PlantedFault::IgnoreBrokerEpochs);
         BrokerRegistrationRequest::default()
             .with_broker_id(BrokerId(self.id))
             .with_cluster_id(text(CLUSTER))
@@ -133,7 +133,7 @@ impl Broker {
             Ok(Answer::RegisterBroker(answer)) => {
                 if answer.error_code == 0 {
                     self.epoch = answer.broker_epoch;
-                    self.life = Life::Running;
+                    self.lifecycle = Lifecycle::Running;
                     self.next_heartbeat = env.now;
                     env.trace_line(|| format!("registered with epoch {}", answer.broker_epoch));
                 }
@@ -147,7 +147,7 @@ impl Broker {
                     if code == ErrorCode::STALE_BROKER_EPOCH {
                         env.note(Note::Stopped);
                     }
-                } else if self.life == Life::Leaving && answer.should_shut_down {
+                } else if self.lifecycle == Lifecycle::Leaving && answer.should_shut_down {
                     env.note(Note::Stopped);
                 }
             }
