@@ -18,6 +18,7 @@ use ottla_types::{ErrorCode, Millis};
 
 pub(crate) use self::request::{Begun, Mode, News, Owner, PartitionKey, SessionRequest, Wanted, Watched};
 use self::session::Session;
+use crate::repeats::merge_repeats;
 
 /// Session epoch of a request for a new session.
 const INITIAL_EPOCH: i32 = 0;
@@ -242,18 +243,7 @@ fn next_epoch(epoch: i32) -> i32 {
 
 /// Removes duplicate partitions. The first position and the last values count.
 fn last_of_each(wanted: Vec<Wanted>) -> Vec<Wanted> {
-    let mut places = HashMap::with_capacity(wanted.len());
-    let mut kept: Vec<Wanted> = Vec::with_capacity(wanted.len());
-    for one in wanted {
-        match places.get(&one.key) {
-            Some(&place) => kept[place] = one,
-            None => {
-                places.insert(one.key.clone(), kept.len());
-                kept.push(one);
-            }
-        }
-    }
-    kept
+    merge_repeats(wanted, |one| one.key.clone(), |first, last| *first = last)
 }
 
 #[cfg(test)]

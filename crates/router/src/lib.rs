@@ -22,6 +22,7 @@
 //! - `signing_keys`: the keys that sign OAuth tokens;
 //! - `loopback`: warns if clients elsewhere are told to connect to localhost;
 //! - `topics`, `coordinators`, `configs`, `tokens`: the steps that the APIs of each of these have in common;
+//! - `repeats`: merges the entries that a request names more than once;
 //! - `text`: converts the strings of messages.
 
 mod access;
@@ -43,6 +44,7 @@ mod loopback;
 mod metadata_log;
 mod quorum;
 mod quotas;
+mod repeats;
 mod request_log;
 mod service;
 mod share;

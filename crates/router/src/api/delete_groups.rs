@@ -5,7 +5,7 @@
 //!
 //! Versions: 3 adds an error message, which Kafka sets for streams groups only.
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, GroupId, delete_groups_response::DeletableGroupResult,
@@ -14,7 +14,10 @@ use ottla_coordinator_manager::{Coordinators, Outcome, groups::DeleteGroup};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask_all, text::shared};
+use crate::{
+    Authorization, Handler, Reply, RequestContext, coordinators::groups::ask_all, repeats::distinct,
+    text::shared,
+};
 
 pub(crate) struct DeleteGroups {
     pub(crate) coordinators: Arc<Coordinators>,
@@ -29,8 +32,7 @@ impl Handler for DeleteGroups {
         let groups = &mut request.groups_names;
         let denied = ctx.take_denied(Operation::Delete, groups, |id| Resource::group(id));
         Authorization::without(denied, |response: &mut DeleteGroupsResponse, denied| {
-            let mut seen = HashSet::new();
-            let refused = denied.into_iter().filter(|id| seen.insert(id.clone())).map(|id| {
+            let refused = distinct(&denied).into_iter().map(|id| {
                 DeletableGroupResult::default()
                     .with_group_id(id)
                     .with_error_code(ErrorCode::GROUP_AUTHORIZATION_FAILED.0)
@@ -41,9 +43,7 @@ impl Handler for DeleteGroups {
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // As in Kafka, a group that the request names twice is deleted and answered once.
-        let mut seen = HashSet::with_capacity(request.groups_names.len());
-        let groups: Vec<GroupId> =
-            request.groups_names.iter().filter(|id| seen.insert(id.as_str())).cloned().collect();
+        let groups = distinct(&request.groups_names);
         let requests = groups.iter().map(|id| shared(id)).map(|id| (id.clone(), DeleteGroup(id)));
         ask_all(&self.coordinators, requests).map(move |outcomes| response(groups, outcomes))
     }

@@ -4,7 +4,7 @@
 //! versions lack.
 
 use std::{
-    collections::{HashMap, HashSet, hash_map::Entry},
+    collections::{HashMap, HashSet},
     ops::RangeInclusive,
     sync::Arc,
 };
@@ -32,6 +32,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::denied::config_denial,
     configs::loggers::Loggers,
+    repeats::merge_repeats,
     text::{MALFORMED, message},
 };
 
@@ -175,30 +176,21 @@ impl Handler for DescribeConfigs {
 /// Merges duplicate resources, so that a small request cannot cause a huge response. The name of a broker has
 /// several spellings (`1`, `01`).
 fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
-    let mut places = HashMap::with_capacity(asked.len());
-    let mut kept: Vec<DescribeConfigsResource> = Vec::with_capacity(asked.len());
-    for resource in asked {
+    let key = |resource: &DescribeConfigsResource| {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let is_broker = matches!(ResourceType(kind), ResourceType::BROKER | ResourceType::BROKER_LOGGER);
-        let number = name.parse::<NodeId>().ok().filter(|_| is_broker);
-        let name = number.is_none().then(|| name.clone());
-        match places.entry((kind, number, name)) {
-            Entry::Vacant(place) => {
-                place.insert(kept.len());
-                kept.push(resource.clone());
-            }
-            Entry::Occupied(place) => {
-                let first = &mut kept[*place.get()].configuration_keys;
-                let more = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-                match (first.as_mut().filter(|keys| !keys.is_empty()), more) {
-                    (Some(keys), Some(more)) => keys.extend(more.iter().cloned()),
-                    _ => *first = None,
-                }
-            }
+        let number = if is_broker { name.parse::<NodeId>().ok() } else { None };
+        (kind, number, number.is_none().then(|| name.clone()))
+    };
+    merge_repeats(asked.iter().cloned(), key, |first, repeat| {
+        let first = &mut first.configuration_keys;
+        let more = repeat.configuration_keys.filter(|keys| !keys.is_empty());
+        match (first.as_mut().filter(|keys| !keys.is_empty()), more) {
+            (Some(keys), Some(more)) => keys.extend(more),
+            _ => *first = None,
         }
-    }
-    kept
+    })
 }
 
 /// Returns the requested entries. Returns all entries if the request names no keys.

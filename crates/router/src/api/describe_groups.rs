@@ -3,7 +3,7 @@
 //! Versions: 3 adds authorized operations (KIP-430); 4 adds instance ids; 6 returns an error for a group that
 //! does not exist or is not a classic group (KIP-1043). Older versions describe it as a dead group.
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
@@ -20,6 +20,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::OMITTED,
     coordinators::groups::ask_all,
+    repeats::distinct,
     text::{message, shared, wire, wire_option},
 };
 
@@ -49,9 +50,7 @@ impl Handler for DescribeGroups {
         let ctx = ctx.clone();
         let is_asked = request.include_authorized_operations;
         // Describe each group once, so that a small request cannot cause a huge response.
-        let mut seen = HashSet::with_capacity(request.groups.len());
-        let groups: Vec<GroupId> =
-            request.groups.iter().filter(|id| seen.insert(id.as_str())).cloned().collect();
+        let groups = distinct(&request.groups);
         let requests = groups.iter().map(|id| shared(id)).map(|id| (id.clone(), DescribeGroup(id)));
         ask_all(&self.coordinators, requests).map(move |outcomes| {
             let groups = groups.iter().zip(outcomes);

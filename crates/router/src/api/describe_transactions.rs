@@ -1,6 +1,6 @@
 //! DescribeTransactions (65), version 0 (KIP-664).
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
@@ -16,6 +16,7 @@ use ottla_types::{ErrorCode, TopicPartition};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::pending::all,
+    repeats::distinct,
     text::{shared, wire},
 };
 
@@ -47,9 +48,7 @@ impl Handler for DescribeTransactions {
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         // Describe each transaction once, so that a small request cannot cause a huge response.
-        let mut ids = request.transactional_ids;
-        let mut seen = HashSet::new();
-        ids.retain(|id| seen.insert(id.clone()));
+        let ids = distinct(&request.transactional_ids);
         let submit = |id: &TransactionalId| self.coordinators.submit(id, DescribeTransaction(shared(id)));
         all(ids.iter().map(submit).collect()).map(move |outcomes| {
             let states = ids.into_iter().zip(outcomes).map(|(id, outcome)| state(id, outcome));

@@ -7,11 +7,7 @@
 //! groups of the consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is on every
 //! partition, because an empty response would mean that nothing is committed.
 
-use std::{
-    collections::{HashMap, HashSet},
-    ops::RangeInclusive,
-    sync::Arc,
-};
+use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{
     GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName,
@@ -33,6 +29,7 @@ use ottla_types::{ErrorCode, TopicId};
 use crate::{
     Authorization, Handler, RawRequest, Reply, RequestContext,
     coordinators::groups::ask_all,
+    repeats::{distinct, merge_repeats},
     text::{shared, wire},
     topics::topic_ref::TopicRef,
 };
@@ -197,19 +194,12 @@ impl Wanted {
     /// Merges duplicate groups, so that a small request cannot cause a huge response. The first one names
     /// the member.
     fn groups(image: &Image, version: i16, groups: &[OffsetFetchRequestGroup]) -> Vec<Self> {
-        let mut places = HashMap::with_capacity(groups.len());
-        let mut kept: Vec<Self> = Vec::with_capacity(groups.len());
-        for group in groups {
-            let wanted = Self::group(image, version, group);
-            let place = *places.entry(group.group_id.as_str()).or_insert(kept.len());
-            match kept.get_mut(place) {
-                Some(first) => match (&mut first.topics, wanted.topics) {
-                    (Some(topics), Some(mut more)) => topics.append(&mut more),
-                    (topics, _) => *topics = None,
-                },
-                None => kept.push(wanted),
-            }
-        }
+        let merge = |first: &mut Self, repeat: Self| match (&mut first.topics, repeat.topics) {
+            (Some(topics), Some(more)) => topics.extend(more),
+            (topics, _) => *topics = None,
+        };
+        let groups = groups.iter().map(|group| Self::group(image, version, group));
+        let mut kept = merge_repeats(groups, |group| group.group_id.clone(), merge);
         for wanted in &mut kept {
             wanted.topics = wanted.topics.take().map(|topics| merged(topics.into_iter()));
         }
@@ -292,18 +282,11 @@ impl Wanted {
 
 /// Merges duplicate topics and partitions, so that a small request cannot cause a huge response.
 fn merged(topics: impl Iterator<Item = (FetchTopic, bool)>) -> Vec<(FetchTopic, bool)> {
-    let mut places = HashMap::new();
-    let mut kept: Vec<(FetchTopic, bool)> = Vec::new();
-    for (mut topic, known) in topics {
-        let place = *places.entry((topic.name.clone(), topic.topic_id)).or_insert(kept.len());
-        match kept.get_mut(place) {
-            Some((first, _)) => first.partitions.append(&mut topic.partitions),
-            None => kept.push((topic, known)),
-        }
-    }
+    let key = |(topic, _): &(FetchTopic, bool)| (topic.name.clone(), topic.topic_id);
+    let mut kept =
+        merge_repeats(topics, key, |(first, _), (more, _)| first.partitions.extend(more.partitions));
     for (topic, _) in &mut kept {
-        let mut seen = HashSet::with_capacity(topic.partitions.len());
-        topic.partitions.retain(|partition| seen.insert(*partition));
+        topic.partitions = distinct(&topic.partitions);
     }
     kept
 }

@@ -23,7 +23,7 @@
 //! ([`transaction`]). If the answer takes time, the batches are appended after the handler has returned. The
 //! connection's next request then waits for the response.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use ottla_codec::{
@@ -57,6 +57,7 @@ use self::{
 };
 use crate::{
     Authorization, Handler, Reply, RequestContext,
+    repeats::merge_repeats,
     topics::leader_hint::leader_hint,
     topics::topic_ref::{TopicRef, take_refused},
 };
@@ -469,20 +470,9 @@ fn refuse_all(request: ProduceRequest, code: ErrorCode, message: Option<String>)
 
 /// Removes duplicate partitions. As in Kafka, the first position and the last batch count.
 fn last_of_each(partitions: Vec<PartitionProduceData>) -> Vec<PartitionProduceData> {
-    let mut places = HashMap::new();
-    if partitions.len() < 2 || partitions.iter().all(|partition| places.insert(partition.index, 0).is_none())
-    {
+    let mut seen = HashSet::new();
+    if partitions.len() < 2 || partitions.iter().all(|partition| seen.insert(partition.index)) {
         return partitions;
     }
-    places.clear();
-    let mut kept: Vec<PartitionProduceData> = Vec::with_capacity(partitions.len());
-    for partition in partitions {
-        let place = *places.entry(partition.index).or_insert(kept.len());
-        if place < kept.len() {
-            kept[place] = partition;
-        } else {
-            kept.push(partition);
-        }
-    }
-    kept
+    merge_repeats(partitions, |partition| partition.index, |first, last| *first = last)
 }

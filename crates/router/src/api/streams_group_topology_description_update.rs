@@ -2,7 +2,7 @@
 //!
 //! The coordinator keeps a description as bytes, in the format of StreamsGroupDescribe.
 
-use std::{collections::HashSet, hash::Hash, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use ottla_codec::{
@@ -27,6 +27,7 @@ use crate::{
         groups::ask,
         modern::{ModernGroups, flatten},
     },
+    repeats::distinct,
     text::{message, shared},
 };
 
@@ -127,11 +128,6 @@ fn node(node: &sent::TopologyDescriptionNode) -> Result<Node, ApiError> {
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, format!("Unknown topology node type: {other}")))
         }
     }
-}
-
-fn distinct<T: Clone + Eq + Hash>(names: &[T]) -> Vec<T> {
-    let mut seen = HashSet::new();
-    names.iter().filter(|name| seen.insert(*name)).cloned().collect()
 }
 
 #[cfg(test)]
