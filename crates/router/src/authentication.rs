@@ -128,10 +128,7 @@ impl Authenticator {
             if sasl.stage() == Stage::Requests {
                 // A token may be accepted just after its end. Its lifetime of 0 would then mean no limit.
                 let is_over = sasl.is_expired(self.clock.ticks().plus(1));
-                return sasl
-                    .principal()
-                    .filter(|_| !is_over)
-                    .map(|user| (user.clone(), accepted.lifetime_ms));
+                return if is_over { None } else { Some((sasl.principal()?.clone(), accepted.lifetime_ms)) };
             }
             token = client.answer(&accepted.token).ok()??;
         }

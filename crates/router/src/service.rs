@@ -126,7 +126,8 @@ impl Router {
         }
         let head = header::parse(&mut frame).map_err(|e| e.to_string())?;
         if let Some(user) = session.client.user.get() {
-            (session.principal, session.peer) = (Some(user.0.clone()), user.1);
+            session.principal = Some(user.0.clone());
+            session.peer = user.1;
         }
         let principal = session.principal.as_ref().unwrap_or(&self.anonymous).clone();
         let client_id = head.client_id.as_deref().unwrap_or_default();
@@ -223,7 +224,7 @@ impl FrameService for Router {
             return Work::Login;
         }
         // Frames of a login are small, and invalid ones are refused without a look at their bodies.
-        let head = header::peek(frame).ok().filter(|_| session.stage() == Stage::Requests);
+        let head = if session.stage() == Stage::Requests { header::peek(frame).ok() } else { None };
         let served =
             |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
         let Some(entry) = head.and_then(served) else { return Work::Quick };

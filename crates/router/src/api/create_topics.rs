@@ -48,7 +48,8 @@ impl ControllerRequest for CreateTopicsRequest {
             let created = response.topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::NONE.0);
             for topic in created.filter(|topic| hidden.contains(topic.name.as_str())) {
                 topic.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
-                (topic.num_partitions, topic.replication_factor) = (-1, -1);
+                topic.num_partitions = -1;
+                topic.replication_factor = -1;
                 topic.configs = Some(Vec::new());
             }
             response.topics.extend(refused);

@@ -58,7 +58,7 @@ impl Handler for DeleteTopics {
             error.is_none()
         });
         request.topics.retain(|topic| {
-            let by_id = image.topic_by_id(TopicId(topic.topic_id)).filter(|_| topic.name.is_none());
+            let by_id = if topic.name.is_none() { image.topic_by_id(TopicId(topic.topic_id)) } else { None };
             let error = match (&topic.name, by_id) {
                 (Some(name), _) => denial(ctx, &image, name),
                 (None, Some(known)) => denial(ctx, &image, &known.name),

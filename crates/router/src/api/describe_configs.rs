@@ -213,7 +213,7 @@ fn result(entry: ConfigEntry, request: &DescribeConfigsRequest) -> DescribeConfi
             .with_source(synonym.source as i8)
     };
     let synonyms = if request.include_synonyms { entry.synonyms } else { Vec::new() };
-    let documentation = entry.documentation.filter(|_| request.include_documentation);
+    let documentation = if request.include_documentation { entry.documentation } else { None };
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_string(entry.name))
         .with_value(entry.value.map(StrBytes::from_string))

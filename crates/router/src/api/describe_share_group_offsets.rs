@@ -85,7 +85,8 @@ impl Handler for DescribeShareGroupOffsets {
                     match all.outcome().await {
                         Ok(all) => group.topics = LARGE_ANSWERS.run(|| visible_topics(&ctx, &image, &all)),
                         Err(code) => {
-                            (group.error_code, group.error_message) = (code.0, explanation(&code.into()));
+                            group.error_code = code.0;
+                            group.error_message = explanation(&code.into());
                         }
                     }
                 }
@@ -204,7 +205,8 @@ fn fill(group: &mut Group, summaries: &Summaries, ends: &Ends) {
             let unit =
                 TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
             if let Some(summary) = summaries.get(&ShareKey { group: id.clone(), partition: unit }) {
-                fill_partition(partition, summary, ends.get(&unit).copied().filter(|_| has_lag(summary)));
+                let end = if has_lag(summary) { ends.get(&unit).copied() } else { None };
+                fill_partition(partition, summary, end);
             }
         }
     }
@@ -215,7 +217,8 @@ fn fill_partition(partition: &mut Partition, summary: &StateSummary, end: Option
         Ok(end) => {
             let done = summary.start.saturating_add(summary.finished.into());
             partition.lag = end.map_or(-1, |end| end.saturating_sub(done).max(0));
-            (partition.start_offset, partition.leader_epoch) = (summary.start, summary.leader_epoch);
+            partition.start_offset = summary.start;
+            partition.leader_epoch = summary.leader_epoch;
         }
         Err(code) => fail(partition, code),
     }

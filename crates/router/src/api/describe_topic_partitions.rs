@@ -84,23 +84,17 @@ impl Handler for DescribeTopicPartitions {
                 break;
             }
         }
-        let denied = hidden.into_iter().filter(|_| !request.topics.is_empty()).map(|name| {
-            DescribeTopicPartitionsResponseTopic::default()
-                .with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
-                .with_name(Some(topic_name(name)))
-        });
-        response.topics.extend(denied);
+        if !request.topics.is_empty() {
+            let denied = hidden.into_iter().map(|name| failed(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+            response.topics.extend(denied);
+        }
         Reply::Now(response)
     }
 }
 
 /// Returns INVALID_REQUEST for each requested topic, because the response has no error for the whole request.
 fn refused(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let topics = request.topics.iter().map(|topic| {
-        DescribeTopicPartitionsResponseTopic::default()
-            .with_error_code(ErrorCode::INVALID_REQUEST.0)
-            .with_name(Some(topic.name.clone()))
-    });
+    let topics = request.topics.iter().map(|topic| failed(&topic.name, ErrorCode::INVALID_REQUEST));
     DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
 }
 
@@ -112,15 +106,13 @@ fn topic_name(name: &str) -> TopicName {
     TopicName(StrBytes::from_string(name.to_owned()))
 }
 
+fn failed(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic::default().with_error_code(code.0).with_name(Some(topic_name(name)))
+}
+
 fn unknown(ctx: &RequestContext, name: &str) -> DescribeTopicPartitionsResponseTopic {
-    let code = match metadata::check_name(name) {
-        Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        Err(code) => code,
-    };
-    DescribeTopicPartitionsResponseTopic::default()
-        .with_error_code(code.0)
-        .with_name(Some(topic_name(name)))
-        .with_topic_authorized_operations(ctx.authorized_operations(Resource::topic(name)))
+    let code = metadata::check_name(name).err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    failed(name, code).with_topic_authorized_operations(ctx.authorized_operations(Resource::topic(name)))
 }
 
 fn describe(

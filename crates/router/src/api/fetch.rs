@@ -175,10 +175,12 @@ impl Fetch {
             follower: is_follower && ctx.allows(Operation::ClusterAction, Resource::CLUSTER),
             generation: shared.replicas.generation(),
         };
-        if let Some(charge) = ctx.charge.as_ref().filter(|_| session.follower) {
+        if session.follower
+            && let Some(charge) = &ctx.charge
+        {
             charge.exempt_follower();
         }
-        let charge = ctx.charge.clone().filter(|_| !is_follower);
+        let charge = if is_follower { None } else { ctx.charge.clone() };
         let most =
             charge.as_ref().map_or(shared.max_bytes, |charge| charge.fetch_max_bytes().min(shared.max_bytes));
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
@@ -215,8 +217,7 @@ impl Fetch {
         };
         terms.mode = mode;
         let is_large = wanted.len() > FEW_PARTITIONS as usize;
-        let allowed =
-            ctx.authorizer.as_ref().filter(|_| !repairs).map(|_| allowed(ctx, &wanted, &terms, &image));
+        let allowed = (ctx.authorizer.is_some() && !repairs).then(|| allowed(ctx, &wanted, &terms, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
         // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the
         // client may read it. The session continues.
@@ -283,9 +284,11 @@ impl FetchContext {
             let follower = matches!(terms.reader, ReadAs::Follower(_));
             let mut is_unchanged =
                 watched.as_ref().is_none_or(|watched| watched.changes.watch(&poll, watched.mark));
-            for one in found.iter().filter(|_| watched.is_none()) {
-                if let (Some(replica), Ok(fetched)) = (&one.replica, &one.fetched) {
-                    is_unchanged &= poll.watch(replica, &fetched.view, follower);
+            if watched.is_none() {
+                for one in &found {
+                    if let (Some(replica), Ok(fetched)) = (&one.replica, &one.fetched) {
+                        is_unchanged &= poll.watch(replica, &fetched.view, follower);
+                    }
                 }
             }
             drop(found);

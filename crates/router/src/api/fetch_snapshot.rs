@@ -103,7 +103,9 @@ impl Handler for FetchSnapshot {
             .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
             .with_partitions(vec![answer.with_index(asked.partition)]);
         let mut response = FetchSnapshotResponse::default().with_topics(vec![topic]);
-        if let Some(endpoint) = self.leader.endpoint(leader, &ctx.listener).filter(|_| names_endpoints(ctx)) {
+        if names_endpoints(ctx)
+            && let Some(endpoint) = self.leader.endpoint(leader, &ctx.listener)
+        {
             response.node_endpoints.push(
                 NodeEndpoint::default()
                     .with_node_id(leader.into())

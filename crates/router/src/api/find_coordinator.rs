@@ -66,7 +66,7 @@ impl Handler for FindCoordinator {
             if ctx.allows(Operation::Describe, resource(&request.key)) {
                 return Authorization::Pass;
             }
-            let text = message(&denied(code)).filter(|_| says_none(ctx.api_version));
+            let text = if says_none(ctx.api_version) { message(&denied(code)) } else { None };
             let refused = FindCoordinatorResponse::default().with_error_code(code.0).with_error_message(text);
             return Authorization::refuse(refused.with_node_id(BrokerId(-1)).with_port(-1));
         }
@@ -180,8 +180,9 @@ fn answer(image: &Image, ctx: &RequestContext, request: &FindCoordinatorRequest)
     }
     let found = find(image, ctx, request.key_type, &request.key);
     let message = match ErrorCode(found.error_code) {
-        ErrorCode::NONE if says_none(ctx.api_version) => Some(wire("NONE")),
-        _ => found.error_message.filter(|_| says_none(ctx.api_version)),
+        _ if !says_none(ctx.api_version) => None,
+        ErrorCode::NONE => Some(wire("NONE")),
+        _ => found.error_message,
     };
     FindCoordinatorResponse::default()
         .with_error_code(found.error_code)

@@ -150,7 +150,7 @@ fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
     let by_id = topics.iter().any(|topic| !topic.topic_id.is_nil());
     let mut seen = HashSet::with_capacity(topics.len());
     topics.retain(|topic| {
-        let name = topic.name.clone().filter(|_| !by_id);
+        let name = if by_id { None } else { topic.name.clone() };
         by_id != topic.topic_id.is_nil() && seen.insert((topic.topic_id, name))
     });
     topics
@@ -224,7 +224,10 @@ impl Wanted {
 
     /// Removes the topics that the client may not see. Their error does not tell whether they exist.
     fn hide_topics(&mut self, ctx: &RequestContext, image: &Image) {
-        let Some(topics) = self.topics.as_mut().filter(|_| ctx.authorizer.is_some()) else { return };
+        if ctx.authorizer.is_none() {
+            return;
+        }
+        let Some(topics) = &mut self.topics else { return };
         let hidden = take_refused(topics, |topic| {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
             let named = TopicRef::new(!topic.topic_id.is_nil(), TopicId(topic.topic_id), name);
@@ -232,7 +235,7 @@ impl Wanted {
         });
         let denied = |(topic, code): (MetadataRequestTopic, ErrorCode)| {
             MetadataResponseTopic::default()
-                .with_name(topic.name.filter(|_| topic.topic_id.is_nil()))
+                .with_name(if topic.topic_id.is_nil() { topic.name } else { None })
                 .with_topic_id(topic.topic_id)
                 .with_error_code(code.0)
         };

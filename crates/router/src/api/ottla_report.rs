@@ -89,6 +89,8 @@ fn hide(ctx: &RequestContext, report: &mut Report) {
     for group in &mut report.groups {
         let all = group.topics.len();
         group.topics.retain(|(topic, _)| sees_topic(topic));
-        group.grows_since = group.grows_since.filter(|_| all > 0 && group.topics.len() == all);
+        if all == 0 || group.topics.len() < all {
+            group.grows_since = None;
+        }
     }
 }

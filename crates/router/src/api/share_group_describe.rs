@@ -50,8 +50,8 @@ impl Handler for ShareGroupDescribe {
 
 /// Returns the context for the checks of groups and topics. Brokers pass all of these checks.
 fn rights(ctx: &RequestContext) -> RequestContext {
-    let is_broker = ctx.is_broker();
-    RequestContext { authorizer: ctx.authorizer.clone().filter(|_| !is_broker), ..ctx.clone() }
+    let authorizer = if ctx.is_broker() { None } else { ctx.authorizer.clone() };
+    RequestContext { authorizer, ..ctx.clone() }
 }
 
 /// Describes groups for one client.

@@ -102,9 +102,11 @@ fn refusal(error: &ApiError) -> Response {
 /// Returns the response without endpoints. `obstacle` says why the internal topics are not created.
 fn response(answer: &StreamsAnswer, obstacle: Option<&str>) -> Response {
     let status = answer.status.iter().map(|status| {
-        let detail = match obstacle.filter(|_| status.code == StatusCode::MissingInternalTopics) {
-            Some(obstacle) => wire_cut(&format!("{}; {obstacle}", status.detail)),
-            None => wire_cut(&status.detail),
+        let detail = match (status.code, obstacle) {
+            (StatusCode::MissingInternalTopics, Some(obstacle)) => {
+                wire_cut(&format!("{}; {obstacle}", status.detail))
+            }
+            _ => wire_cut(&status.detail),
         };
         Status::default().with_status_code(status.code as i8).with_status_detail(detail)
     });

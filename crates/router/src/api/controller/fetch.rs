@@ -17,7 +17,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::{
     StrBytes,
@@ -27,7 +27,9 @@ use ottla_metadata::ImageCell;
 use ottla_raft::SnapshotId;
 use ottla_replica_core::{EpochEnd, LeaderEpochs};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId, WarnOnce, warn_once};
+use ottla_types::{
+    Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId, WarnOnce, millis, warn_once,
+};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -123,19 +125,19 @@ impl Handler for Fetch {
             names_endpoints: names_endpoints(ctx.api_version),
         };
         let invalid = wanted.from < 0 || wanted.last_epoch < 0 || wanted.last_epoch > wanted.leader_epoch;
-        let Some(wait) = u64::try_from(request.max_wait_ms).ok().filter(|_| !invalid) else {
+        if invalid || request.max_wait_ms < 0 {
             return Reply::Now(served.refused(&wanted, ErrorCode::INVALID_REQUEST));
-        };
+        }
         // Subscribed before the log is read, so that every later append ends the wait.
         let mut status = served.leader.quorum.status();
         let (reply, is_final) = served.read(&wanted, &mut status);
         self.observed(&request, partition, &reply);
-        if is_final || wait == 0 {
+        if is_final || request.max_wait_ms == 0 {
             return Reply::Now(reply);
         }
         drop(reply);
         let served = Arc::clone(served);
-        let deadline = Instant::now() + Duration::from_millis(wait);
+        let deadline = Instant::now() + millis(request.max_wait_ms);
         Reply::later(async move { served.wait(wanted, status, deadline).await })
     }
 }
@@ -224,19 +226,16 @@ impl Served {
         let (leader, epoch) = self.leader.now();
         partition.current_leader = Some((leader, epoch));
         partition.aborted = Some(Vec::new());
-        let endpoint = self.leader.endpoint(leader, &wanted.listener).filter(|_| wanted.names_endpoints);
         let topic = TopicReply {
             topic: TopicName(StrBytes::from_static_str(METADATA_TOPIC)).into(),
             topic_id: TopicId::METADATA,
             partitions: vec![partition],
         };
-        FetchReply {
-            throttle_time_ms: 0,
-            error: ErrorCode::NONE,
-            session_id: 0,
-            topics: vec![topic],
-            endpoints: endpoint.into_iter().collect(),
+        let mut reply = FetchReply { topics: vec![topic], ..FetchReply::default() };
+        if wanted.names_endpoints {
+            reply.endpoints.extend(self.leader.endpoint(leader, &wanted.listener));
         }
+        reply
     }
 }
 

@@ -82,7 +82,9 @@ impl FetchContext {
                 }
                 None => Found::new(None, Err(self.absent(key, terms))),
             };
-            if let Some(replica) = one.replica.as_ref().filter(|_| !terms.has_waited) {
+            if !terms.has_waited
+                && let Some(replica) = &one.replica
+            {
                 replica.count_read(one.fetched.as_ref().map_or_else(|code| *code, |fetched| fetched.error));
             }
             if let Ok(fetched) = &one.fetched {
@@ -148,7 +150,7 @@ impl FetchContext {
             }
             ReadAs::Uncommitted | ReadAs::Committed => false,
         };
-        let preferred = preferred.filter(|_| !fetched.is_final());
+        let preferred = if fetched.is_final() { None } else { preferred };
         Found { replica: held, fetched: Ok(fetched), preferred, settled }
     }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Response to a Fetch request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct FetchReply {
     /// Time in milliseconds that the client must wait, because it is above its quota.
     pub(crate) throttle_time_ms: i32,
@@ -79,13 +79,7 @@ impl FetchReply {
     /// Returns a response without partitions. The session id is 0 for none.
     #[must_use]
     pub(crate) fn empty(session_id: i32) -> Self {
-        Self {
-            throttle_time_ms: 0,
-            error: ErrorCode::NONE,
-            session_id,
-            topics: Vec::new(),
-            endpoints: Vec::new(),
-        }
+        Self { session_id, ..Self::default() }
     }
 
     /// Adds a partition to the last topic, or to a new one if the topic differs.
@@ -116,17 +110,13 @@ impl PartitionReply {
             },
             Ok(fetched) if !fetched.error.is_ok() => Self::empty(index, fetched.error),
             Ok(fetched) => Self {
-                index,
-                error: fetched.error,
                 high_watermark: fetched.view.high_watermark,
                 last_stable_offset: fetched.view.last_stable_offset,
                 log_start: fetched.view.log_start,
                 diverging: fetched.diverging,
-                snapshot: None,
-                preferred_replica: NO_LEADER,
-                current_leader: None,
                 aborted: fetched.aborted,
                 records: fetched.records,
+                ..Self::empty(index, fetched.error)
             },
             Err(error) => Self {
                 // As in Kafka, unknown and forbidden partitions have an empty list instead of null.

@@ -57,7 +57,10 @@ pub(super) fn reader(request: &FetchRequest) -> ReadAs {
 pub(super) fn refuse_isolation(wanted: &[Wanted], session: SessionRequest) -> FetchReply {
     let code = ErrorCode::UNKNOWN_SERVER_ERROR;
     let mut reply = FetchReply { session_id: session.id, ..FetchReply::refused(code) };
-    for one in wanted.iter().filter(|_| !session.uses_ids) {
+    if session.uses_ids {
+        return reply;
+    }
+    for one in wanted {
         let refused = PartitionReply::empty(one.key.partition, code);
         reply.add(one.key.clone(), PartitionReply { aborted: Some(Vec::new()), ..refused });
     }

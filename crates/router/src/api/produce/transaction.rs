@@ -62,9 +62,10 @@ impl Joining {
                 new.extend(replica.and_then(|replica| replica.verify(of_batch.0, of_batch.1)));
             }
         }
-        let Some((producer_id, producer_epoch)) = producer.filter(|_| !new.is_empty()) else {
+        let Some((producer_id, producer_epoch)) = producer else { return Ok(None) };
+        if new.is_empty() {
             return Ok(None);
-        };
+        }
         let producer = Producer { transactional_id: shared(id), producer_id, producer_epoch };
         let adds = adds_partitions(version);
         let asks = adds || replicas.config().transactions.partition_verification;
