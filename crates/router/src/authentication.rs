@@ -6,10 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use ottla_codec::{
     Encodable, StrBytes, api, header,
-    messages::{
-        ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-        SaslHandshakeResponse,
-    },
+    messages::{ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse},
 };
 use ottla_config::{BrokerConfig, ClientAuth, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol};
 use ottla_metadata::ImageCell;
@@ -25,7 +22,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{debug, info};
 
-use crate::{Handler, Session, SigningKeys, api as apis};
+use crate::{
+    Handler, Session, SigningKeys,
+    api::{
+        sasl_authenticate::{SaslAuthenticate, has_lifetime},
+        sasl_handshake::SaslHandshake,
+    },
+};
 
 /// Authenticates clients with the current configuration and credentials.
 pub struct Authenticator {
@@ -167,9 +170,8 @@ impl Authenticator {
     /// Returns the last response of a connection. The delay slows down attackers who guess passwords.
     fn last(&self, response: Option<Bytes>) -> Outcome {
         let delay = self.configs.borrow().connections.failed_authentication_delay_ms;
-        let delay = millis(delay);
         let answer = async move {
-            tokio::time::sleep(delay).await;
+            tokio::time::sleep(millis(delay)).await;
             response.map(Frame::from)
         };
         Outcome::Last(answer.boxed())
@@ -184,15 +186,10 @@ impl Authenticator {
     }
 
     fn token(&self, sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {
-        let (head, request) = request.decode::<apis::sasl_authenticate::SaslAuthenticate>()?;
-        let request: SaslAuthenticateRequest = request;
+        let (head, request) = request.decode::<SaslAuthenticate>()?;
         match self.check(sasl, rules, &request.auth_bytes) {
             Ok(accepted) => {
-                let lifetime = if apis::sasl_authenticate::has_lifetime(head.version) {
-                    accepted.lifetime_ms
-                } else {
-                    0
-                };
+                let lifetime = if has_lifetime(head.version) { accepted.lifetime_ms } else { 0 };
                 let response = SaslAuthenticateResponse::default()
                     // As in Kafka, the message is empty and not null.
                     .with_error_message(Some(StrBytes::default()))
@@ -252,8 +249,7 @@ fn password_listeners(config: &BrokerConfig) -> impl Iterator<Item = &String> {
 }
 
 fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {
-    let (head, request) = request.decode::<apis::sasl_handshake::SaslHandshake>()?;
-    let request: SaslHandshakeRequest = request;
+    let (head, request) = request.decode::<SaslHandshake>()?;
     let names = rules.mechanisms.iter().map(|own| StrBytes::from_static_str(own.mechanism.name()));
     let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
     match sasl.handshake(rules, &request.mechanism, head.version) {

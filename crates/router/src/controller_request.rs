@@ -19,7 +19,7 @@ use ottla_controller_core::{Asker, Controller, Metered, Requested};
 use ottla_membership::quorum;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_state_machine::Ask;
-use ottla_types::{ApiError, ErrorCode, millis};
+use ottla_types::{ApiError, ErrorCode};
 
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied};
 
@@ -171,9 +171,4 @@ impl<R: CommandRequest> Handler for OnController<R> {
         submit(&*self.quorum, ctx, Metered { question: request.clone(), client })
             .reply_to(request, ctx.api_version)
     }
-}
-
-/// Returns the time limit of a request with `timeout_ms`. Zero means that the time is over.
-pub(crate) fn time_limit(timeout_ms: i32) -> Duration {
-    millis(timeout_ms)
 }

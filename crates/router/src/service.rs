@@ -53,18 +53,15 @@ impl Router {
         quotas: Arc<Quotas>,
     ) -> Self {
         table.count_in(&metrics.requests);
-        let anonymous = Principal::anonymous();
-        let software = metrics.software.clone();
-        let meter = Meter::new(quotas, clock.clone());
         Self {
             table,
+            meter: Meter::new(quotas, clock.clone()),
             clock,
-            anonymous,
-            software,
+            anonymous: Principal::anonymous(),
+            software: metrics.software.clone(),
             loopback: LoopbackListeners::default(),
             authorizer,
             authenticator,
-            meter,
             unsupported: UnsupportedVersions::new(metrics.unsupported_versions.clone()),
         }
     }

@@ -115,12 +115,8 @@ macro_rules! acknowledgements {
                 let parsed =
                     ottla_share_core::delivery::Acknowledgement::parse(batches, $request.is_renew_ack);
                 let topic = ottla_types::TopicId(topic.topic_id);
-                let partition = entry.partition_index;
-                $crate::share::add_entry(
-                    &mut all,
-                    ottla_types::TopicPartitionId { topic, partition },
-                    parsed,
-                );
+                let id = ottla_types::TopicPartitionId { topic, partition: entry.partition_index };
+                $crate::share::add_entry(&mut all, id, parsed);
             }
         }
         all

@@ -44,9 +44,7 @@ impl AddPartitionsToTxn {
         is_from_broker: bool,
     ) -> Pending<Vec<ErrorCode>> {
         let partitions: Vec<TopicPartition> = partitions(&transaction.topics);
-        let exists = |one: &TopicPartition| {
-            image.topic(&one.topic).is_some_and(|topic| topic.partition(one.partition).is_some())
-        };
+        let exists = |one: &TopicPartition| image.partition(&one.topic, one.partition).is_some();
         if !partitions.iter().all(exists) {
             let error = |one| match exists(one) {
                 true => ErrorCode::OPERATION_NOT_ATTEMPTED,
@@ -76,15 +74,11 @@ fn knows_fenced(version: i16) -> bool {
 }
 
 fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
-    let of_topic = |topic: &AddPartitionsToTxnTopic| {
+    let partitions = topics.iter().flat_map(|topic| {
         let name = shared(&topic.name);
-        topic
-            .partitions
-            .iter()
-            .map(move |index| TopicPartition::new(name.clone(), *index))
-            .collect::<Vec<_>>()
-    };
-    topics.iter().flat_map(of_topic).collect()
+        topic.partitions.iter().map(move |index| TopicPartition::new(name.clone(), *index))
+    });
+    partitions.collect()
 }
 
 impl Handler for AddPartitionsToTxn {

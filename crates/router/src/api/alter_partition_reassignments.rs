@@ -10,10 +10,10 @@ use ottla_codec::messages::{
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
 };
-use ottla_types::ApiError;
+use ottla_types::{ApiError, millis};
 
 use crate::{
-    controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
+    controller_request::{CommandRequest, ControllerRequest, OnController},
     text::message,
 };
 
@@ -41,7 +41,7 @@ impl ControllerRequest for AlterPartitionReassignmentsRequest {
 
     fn time_limit(&self) -> Option<Duration> {
         // An empty request has nothing to wait for.
-        (!self.topics.is_empty()).then(|| time_limit(self.timeout_ms))
+        (!self.topics.is_empty()).then(|| millis(self.timeout_ms))
     }
 }
 

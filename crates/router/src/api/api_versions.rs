@@ -19,7 +19,7 @@ use ottla_codec::{
 use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_types::{ErrorCode, NodeId};
 
-use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served};
+use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served, text::wire};
 
 pub(crate) struct ApiVersions {
     advertised: Vec<ApiVersion>,
@@ -41,7 +41,7 @@ impl ApiVersions {
         kraft_version: KRaftVersion,
     ) -> Self {
         let advertised = served.iter().map(|api| entry(api.key, &api.advertised)).collect();
-        let cluster_id = StrBytes::from_string(cluster_id.to_owned());
+        let cluster_id = wire(cluster_id);
         Self { advertised, image, cluster_id, node_id, kraft_version, features: None }
     }
 
@@ -103,7 +103,7 @@ impl ApiVersions {
         let supported = supported.iter().filter(|feature| feature.min > 0 || may_say_zero(version));
         let supported = supported.map(|feature| {
             SupportedFeatureKey::default()
-                .with_name(StrBytes::from_string(feature.name.to_string()))
+                .with_name(wire(&feature.name))
                 .with_min_version(feature.min)
                 .with_max_version(feature.max)
         });
@@ -111,7 +111,7 @@ impl ApiVersions {
         let raft = Some((feature::KRAFT_VERSION, (self.kraft_version)())).filter(|(_, level)| *level > 0);
         let finalized = image.features.iter().chain(raft).map(|(name, level)| {
             FinalizedFeatureKey::default()
-                .with_name(StrBytes::from_string(name.to_owned()))
+                .with_name(wire(name))
                 .with_min_version_level(level)
                 .with_max_version_level(level)
         });

@@ -9,11 +9,11 @@ use ottla_codec::messages::{
     create_partitions_response::CreatePartitionsTopicResult,
 };
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, ErrorCode, millis};
 
 use crate::{
     Authorization, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
+    controller_request::{CommandRequest, ControllerRequest, OnController},
     text::message,
 };
 
@@ -41,7 +41,7 @@ impl ControllerRequest for CreatePartitionsRequest {
     }
 
     fn time_limit(&self) -> Option<Duration> {
-        Some(time_limit(self.timeout_ms))
+        Some(millis(self.timeout_ms))
     }
 }
 

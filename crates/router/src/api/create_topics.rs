@@ -12,11 +12,11 @@ use ottla_codec::messages::{
 };
 use ottla_membership::controller::OwnRequest;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, ErrorCode, millis};
 
 use crate::{
     Authorization, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
+    controller_request::{CommandRequest, ControllerRequest, OnController},
     text::message,
 };
 
@@ -70,7 +70,7 @@ impl ControllerRequest for CreateTopicsRequest {
     }
 
     fn time_limit(&self) -> Option<Duration> {
-        Some(time_limit(self.timeout_ms))
+        Some(millis(self.timeout_ms))
     }
 }
 

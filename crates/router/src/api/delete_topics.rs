@@ -10,13 +10,13 @@ use ottla_codec::messages::{
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, TopicId};
+use ottla_types::{ApiError, ErrorCode, TopicId, millis};
 use uuid::Uuid;
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
     access::denied::denied,
-    controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
+    controller_request::{CommandRequest, ControllerRequest, OnController},
     text::{message, wire},
 };
 
@@ -128,7 +128,7 @@ impl ControllerRequest for DeleteTopicsRequest {
     }
 
     fn time_limit(&self) -> Option<Duration> {
-        Some(time_limit(self.timeout_ms))
+        Some(millis(self.timeout_ms))
     }
 }
 

@@ -16,8 +16,8 @@ use ottla_metadata::ImageCell;
 use ottla_types::ErrorCode;
 
 use super::metadata::any_broker;
-use crate::access::OMITTED;
 use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::{access::OMITTED, text::wire};
 
 /// Endpoint type of a broker's listener.
 pub(crate) const BROKERS: i8 = 1;
@@ -31,7 +31,7 @@ pub(crate) struct DescribeCluster {
 
 impl DescribeCluster {
     pub(crate) fn new(image: Arc<ImageCell>, cluster_id: &str) -> Self {
-        Self { image, cluster_id: StrBytes::from_string(cluster_id.to_owned()) }
+        Self { image, cluster_id: wire(cluster_id) }
     }
 }
 
@@ -52,11 +52,11 @@ impl Handler for DescribeCluster {
         let shown = image.brokers.values().filter(|broker| !broker.fenced || request.include_fenced_brokers);
         let brokers = shown.filter_map(|broker| {
             let endpoint = broker.listener(&ctx.listener)?;
-            let rack = broker.rack.as_ref().map(|rack| StrBytes::from_string(rack.to_string()));
+            let rack = broker.rack.as_deref().map(wire);
             Some(
                 DescribeClusterBroker::default()
                     .with_broker_id(BrokerId(broker.id))
-                    .with_host(StrBytes::from_string(endpoint.host.to_string()))
+                    .with_host(wire(&endpoint.host))
                     .with_port(endpoint.port.into())
                     .with_rack(rack)
                     .with_is_fenced(broker.fenced),

@@ -21,7 +21,7 @@ use ottla_replica_manager::{DescribedDir, DescribedLog, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicPartition};
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext, text::wire};
 
 pub(crate) struct DescribeLogDirs {
     replicas: Arc<ReplicaManager>,
@@ -77,19 +77,14 @@ impl Handler for DescribeLogDirs {
 fn result(dir: DescribedDir) -> DescribeLogDirsResult {
     // As in Kafka, a size that exceeds the field is returned as the greatest number.
     let bytes = |bytes: Option<u64>| bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
-    let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
-    for log in dir.logs {
-        // The logs are sorted by name.
-        if topics.last().is_none_or(|topic| *topic.name.0 != *log.name.topic) {
-            let name = TopicName(StrBytes::from_string(log.name.topic.to_string()));
-            topics.push(DescribeLogDirsTopic::default().with_name(name));
-        }
-        if let Some(topic) = topics.last_mut() {
-            topic.partitions.push(partition(&log));
-        }
-    }
+    // The logs are sorted by name.
+    let topics = dir.logs.chunk_by(|a, b| a.name.topic == b.name.topic).map(|logs| {
+        DescribeLogDirsTopic::default()
+            .with_name(TopicName(wire(&logs[0].name.topic)))
+            .with_partitions(logs.iter().map(partition).collect())
+    });
     DescribeLogDirsResult::default()
-        .with_topics(topics)
+        .with_topics(topics.collect())
         .with_total_bytes(bytes(dir.total_bytes))
         .with_usable_bytes(bytes(dir.usable_bytes))
         .with_is_cordoned(dir.is_cordoned)

@@ -20,7 +20,7 @@ use ottla_codec::{
     },
 };
 use ottla_metadata::ImageCell;
-use ottla_raft::{QuorumView, ReplicaView};
+use ottla_raft::{QuorumView, ReplicaView, VoterEndpoint};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NO_LEADER};
 use uuid::Uuid;
@@ -145,17 +145,12 @@ fn replica(replica: &ReplicaView) -> ReplicaState {
 
 /// Returns the listeners of the voters.
 fn nodes(view: &QuorumView) -> Vec<Node> {
-    let listeners = |voter: &ReplicaView| {
-        let listeners = voter.endpoints.iter().map(|endpoint| {
-            Listener::default()
-                .with_name(wire(&endpoint.name))
-                .with_host(wire(&endpoint.host))
-                .with_port(endpoint.port)
-        });
-        listeners.collect()
+    let listener = |at: &VoterEndpoint| {
+        Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)
     };
     let node = |voter: &ReplicaView| {
-        Node::default().with_node_id(BrokerId(voter.id)).with_listeners(listeners(voter))
+        let listeners = voter.endpoints.iter().map(listener).collect();
+        Node::default().with_node_id(BrokerId(voter.id)).with_listeners(listeners)
     };
     view.voters.iter().map(node).collect()
 }

@@ -8,13 +8,10 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
-        describe_topic_partitions_response::{
-            Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
-        },
+use ottla_codec::messages::{
+    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
+    describe_topic_partitions_response::{
+        Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     },
 };
 use ottla_metadata::{Image, ImageCell, Partition, Topic};
@@ -22,7 +19,7 @@ use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, is_internal_topic};
 
 use super::metadata;
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, Reply, RequestContext, text::wire};
 
 pub(crate) struct DescribeTopicPartitions {
     pub(crate) image: Arc<ImageCell>,
@@ -103,7 +100,7 @@ fn cursor(topic: &str, partition: i32) -> Cursor {
 }
 
 fn topic_name(name: &str) -> TopicName {
-    TopicName(StrBytes::from_string(name.to_owned()))
+    TopicName(wire(name))
 }
 
 fn failed(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {

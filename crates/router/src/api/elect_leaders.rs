@@ -9,10 +9,10 @@ use ottla_codec::messages::{
     ElectLeadersRequest, ElectLeadersResponse,
     elect_leaders_response::{PartitionResult, ReplicaElectionResult},
 };
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, ErrorCode, millis};
 
 use crate::{
-    controller_request::{CommandRequest, ControllerRequest, OnController, time_limit},
+    controller_request::{CommandRequest, ControllerRequest, OnController},
     text::message,
 };
 
@@ -39,7 +39,7 @@ impl ControllerRequest for ElectLeadersRequest {
     fn time_limit(&self) -> Option<Duration> {
         // An empty request has nothing to wait for.
         let is_empty = self.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-        (!is_empty).then(|| time_limit(self.timeout_ms))
+        (!is_empty).then(|| millis(self.timeout_ms))
     }
 }
 

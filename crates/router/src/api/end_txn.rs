@@ -53,10 +53,8 @@ impl Handler for EndTxn {
 }
 
 fn response(version: i16, outcome: Outcome<ProducerAnswer>) -> EndTxnResponse {
-    let (error, producer_id, producer_epoch) = match outcome {
-        Ok(ProducerAnswer { error, producer_id, producer_epoch }) => (error, producer_id, producer_epoch),
-        Err(error) => (error, -1, -1),
-    };
+    let ProducerAnswer { error, producer_id, producer_epoch } =
+        outcome.unwrap_or_else(|error| ProducerAnswer { error, producer_id: -1, producer_epoch: -1 });
     EndTxnResponse::default()
         .with_error_code(error_for_client(error, knows_fenced(version)).0)
         .with_producer_id(ProducerId(producer_id))

@@ -6,13 +6,10 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        FetchSnapshotRequest, FetchSnapshotResponse, TopicName, fetch_snapshot_request,
-        fetch_snapshot_response::{
-            LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId as WireId, TopicSnapshot,
-        },
+use ottla_codec::messages::{
+    FetchSnapshotRequest, FetchSnapshotResponse, TopicName, fetch_snapshot_request,
+    fetch_snapshot_response::{
+        LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId as WireId, TopicSnapshot,
     },
 };
 use ottla_metadata::ImageCell;
@@ -21,8 +18,11 @@ use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, METADATA_TOPIC};
 use tracing::error;
 
-use crate::quorum::quorum_leader::{QuorumLeader, check_leader};
 use crate::{Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext};
+use crate::{
+    quorum::quorum_leader::{QuorumLeader, check_leader},
+    text::wire,
+};
 
 /// Maximum size of a piece in bytes. The observer requests the rest.
 const MAX_PIECE: usize = 8 << 20;
@@ -100,7 +100,7 @@ impl Handler for FetchSnapshot {
             failed(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         };
         let topic = TopicSnapshot::default()
-            .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
+            .with_name(TopicName(wire(&topic.name)))
             .with_partitions(vec![answer.with_index(asked.partition)]);
         let mut response = FetchSnapshotResponse::default().with_topics(vec![topic]);
         if names_endpoints(ctx)
@@ -109,7 +109,7 @@ impl Handler for FetchSnapshot {
             response.node_endpoints.push(
                 NodeEndpoint::default()
                     .with_node_id(leader.into())
-                    .with_host(StrBytes::from_string(endpoint.host.to_string()))
+                    .with_host(wire(&endpoint.host))
                     .with_port(u16::try_from(endpoint.port).unwrap_or(0)),
             );
         }

@@ -71,15 +71,8 @@ impl Handler for FindCoordinator {
             return Authorization::refuse(refused.with_node_id(BrokerId(-1)).with_port(-1));
         }
         let keys = &mut request.coordinator_keys;
-        let refused =
-            ctx.take_denied(Operation::Describe, keys, |key| resource(key)).into_iter().map(|key| {
-                Coordinator::default()
-                    .with_key(key)
-                    .with_node_id(BrokerId(-1))
-                    .with_port(-1)
-                    .with_error_code(code.0)
-                    .with_error_message(Some(StrBytes::default()))
-            });
+        let refused = ctx.take_denied(Operation::Describe, keys, |key| resource(key));
+        let refused = refused.iter().map(|key| failed(key, code, ""));
         Authorization::without(refused.collect(), |response: &mut FindCoordinatorResponse, refused| {
             response.coordinators.extend(refused);
         })

@@ -6,16 +6,14 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_client_metrics::Telemetry;
-use ottla_codec::{
-    StrBytes,
-    messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse},
-};
+use ottla_codec::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 use ottla_metadata::ImageCell;
 use ottla_records::Codec;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     client::telemetry_client::{forget_at_close, with_client},
+    text::wire,
 };
 
 /// Accepted compressions, the preferred one first.
@@ -51,7 +49,7 @@ impl Handler for GetTelemetrySubscriptions {
             Err(error) => return Reply::Now(response.with_error_code(error.0)),
         };
         forget_at_close(ctx, &self.telemetry, id);
-        let metrics = wanted.metrics.iter().map(|name| StrBytes::from_string(name.to_string()));
+        let metrics = wanted.metrics.iter().map(|name| wire(name));
         Reply::Now(
             response
                 .with_client_instance_id(id)

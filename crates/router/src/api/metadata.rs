@@ -39,6 +39,7 @@ use uuid::Uuid;
 use crate::{
     Authorization, Controllers, DeletedTopics, Handler, Losses, RawRequest, Reply, RequestContext,
     access::OMITTED,
+    text::wire,
     topics::topic_ref::{TopicRef, take_refused},
 };
 
@@ -69,7 +70,7 @@ impl Metadata {
         cluster_id: &str,
         auto_create: bool,
     ) -> Self {
-        let cluster_id = StrBytes::from_string(cluster_id.to_owned());
+        let cluster_id = wire(cluster_id);
         Self { image, controllers, losses, deleted_topics, cluster_id, auto_create }
     }
 }
@@ -107,7 +108,7 @@ impl Handler for Metadata {
         let (missing, forbidden) = creatable(ctx, missing);
         let is_deleted = |name: &Arc<str>| self.deleted_topics.contains(name, ctx.now);
         let (deleted, new): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_deleted);
-        let cluster = ClusterView { cluster_id: self.cluster_id.clone(), losses: self.losses.clone() };
+        let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), losses: self.losses.clone() };
         let controllers = self.controllers.clone();
         if new.is_empty() && !self.losses.is_in_doubt(|broker| request.names_leader(&image, broker)) {
             let answer = request.answer(&image, ctx, &cluster, &forbidden);
@@ -183,14 +184,14 @@ fn broker_response(broker: &BrokerRegistration, ctx: &RequestContext) -> Option<
     Some(
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
-            .with_host(StrBytes::from_string(endpoint.host.to_string()))
+            .with_host(wire(&endpoint.host))
             .with_port(endpoint.port.into())
-            .with_rack(broker.rack.as_ref().map(|rack| StrBytes::from_string(rack.to_string()))),
+            .with_rack(broker.rack.as_deref().map(wire)),
     )
 }
 
 /// Parts of every response that do not come from the image.
-struct ClusterView {
+struct ClusterInfo {
     cluster_id: StrBytes,
     losses: Arc<Losses>,
 }
@@ -208,11 +209,7 @@ struct Wanted {
 
 impl Wanted {
     fn from(request: MetadataRequest, version: i16) -> Self {
-        let all = if empty_means_all(version) {
-            request.topics.as_ref().is_none_or(Vec::is_empty)
-        } else {
-            request.topics.is_none()
-        };
+        let all = request.topics.as_ref().is_none_or(|topics| topics.is_empty() && empty_means_all(version));
         Self {
             topics: if all { None } else { request.topics.map(each_once) },
             hidden: Vec::new(),
@@ -264,7 +261,7 @@ impl Wanted {
         &self,
         image: &Image,
         ctx: &RequestContext,
-        cluster: &ClusterView,
+        cluster: &ClusterInfo,
         refused: &HashMap<Arc<str>, ErrorCode>,
     ) -> MetadataResponse {
         let sees = |topic: &&Arc<Topic>| ctx.would_allow(Operation::Describe, Resource::topic(&topic.name));
@@ -299,16 +296,13 @@ impl Wanted {
     ) -> MetadataResponseTopic {
         let unknown =
             MetadataResponseTopic::default().with_name(asked.name.clone()).with_topic_id(asked.topic_id);
-        if !asked.topic_id.is_nil() {
-            return match image.topic_by_id(TopicId(asked.topic_id)) {
-                Some(topic) => self.describe(image, ctx, topic),
-                None => unknown.with_name(None).with_error_code(ErrorCode::UNKNOWN_TOPIC_ID.0),
-            };
-        }
-        let name = asked.name.as_ref().map_or("", |name| name.as_str());
-        if let Some(topic) = image.topic(name) {
+        if let Some(topic) = find(image, asked) {
             return self.describe(image, ctx, topic);
         }
+        if !asked.topic_id.is_nil() {
+            return unknown.with_name(None).with_error_code(ErrorCode::UNKNOWN_TOPIC_ID.0);
+        }
+        let name = asked.name.as_ref().map_or("", |name| name.as_str());
         let code = match check_name(name) {
             Err(code) => code,
             Ok(()) => refused.get(name).copied().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -326,7 +320,7 @@ impl Wanted {
         let partitions =
             topic.iter().map(|(index, partition)| describe_partition(image, ctx, index, partition));
         MetadataResponseTopic::default()
-            .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
+            .with_name(Some(TopicName(wire(&topic.name))))
             .with_topic_id(topic.id.0)
             .with_is_internal(is_internal_topic(&topic.name))
             .with_partitions(partitions.collect())
@@ -346,10 +340,9 @@ fn describe_partition(
     partition: &Partition,
 ) -> MetadataResponsePartition {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|id| BrokerId(*id)).collect::<Vec<_>>();
-    let (leader, code) = leader(image, ctx, partition);
+    let (leader, mut code) = leader(image, ctx, partition);
     let mut replicas = ids(&partition.replicas);
     let mut isr = ids(&partition.isr);
-    let mut code = code;
     if hides_absent_replicas(ctx.api_version) {
         let is_here = |id: &BrokerId| image.broker(id.0).is_some_and(|broker| is_reachable(broker, ctx));
         replicas.retain(is_here);

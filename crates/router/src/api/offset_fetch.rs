@@ -142,12 +142,11 @@ impl Handler for OffsetFetch {
         };
         let requests = wanted.iter().map(|wanted| wanted.request(stable)).map(|it| (it.group_id.clone(), it));
         ask_all(&self.coordinators, requests).map(move |outcomes| {
-            let answers =
+            let mut answers =
                 wanted.iter().zip(outcomes).map(|(wanted, outcome)| wanted.answer(&image, version, outcome));
             if has_several_groups(version) {
                 OffsetFetchResponse::default().with_groups(answers.map(Answered::group).collect())
             } else {
-                let mut answers = answers;
                 answers.next().map(|answer| answer.single(version)).unwrap_or_default()
             }
         })
@@ -244,15 +243,12 @@ impl Wanted {
     }
 
     fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchAnswer>) -> Answered {
-        let answer = outcome.unwrap_or_else(|error| OffsetFetchAnswer { error, topics: Vec::new() });
-        let answer = match answer.error {
-            // Java consumers before 3.9 fail on COORDINATOR_NOT_AVAILABLE here, though other group requests
-            // use it.
-            ErrorCode::COORDINATOR_NOT_AVAILABLE => {
-                OffsetFetchAnswer { error: ErrorCode::NOT_COORDINATOR, ..answer }
-            }
-            _ => answer,
-        };
+        let mut answer = outcome.unwrap_or_else(|error| OffsetFetchAnswer { error, topics: Vec::new() });
+        // Java consumers before 3.9 fail on COORDINATOR_NOT_AVAILABLE here, though other group requests
+        // use it.
+        if answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE {
+            answer.error = ErrorCode::NOT_COORDINATOR;
+        }
         let topics = match &self.topics {
             // Version 1 has no error for the whole response, so every partition gets the error.
             Some(wanted) if answer.error != ErrorCode::NONE => {

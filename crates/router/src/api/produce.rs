@@ -58,6 +58,7 @@ use self::{
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     repeats::merge_repeats,
+    text::wire,
     topics::leader_hint::leader_hint,
     topics::topic_ref::{TopicRef, take_refused},
 };
@@ -428,9 +429,9 @@ fn name_leaders(response: &mut ProduceResponse, image: &Image, version: i16, lis
                 node_endpoints.push(
                     NodeEndpoint::default()
                         .with_node_id(endpoint.node.into())
-                        .with_host(StrBytes::from_string(endpoint.host.to_string()))
+                        .with_host(wire(&endpoint.host))
                         .with_port(endpoint.port)
-                        .with_rack(endpoint.rack.map(|rack| StrBytes::from_string(rack.to_string()))),
+                        .with_rack(endpoint.rack.as_deref().map(wire)),
                 );
             }
         }

@@ -9,7 +9,7 @@
 //!
 //! Versions: 2 adds the acquire mode (KIP-1206), and renews locks (KIP-1222).
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use ottla_codec::messages::ShareFetchRequest;
 use ottla_net::{Part, Work, blocking::block_in_place_if};
@@ -55,7 +55,7 @@ impl Handler for ShareFetch {
             Ok(reply) => reply,
             // Clients repeat the request at once. As in Kafka, the wait slows them down.
             Err(code @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
-                let wait = max_wait(&request);
+                let wait = millis(request.max_wait_ms);
                 let answer = async move {
                     sleep(wait).await;
                     ShareReply::refused(code)
@@ -105,7 +105,7 @@ impl ShareFetch {
             mode,
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
-            deadline: Instant::now() + max_wait(request),
+            deadline: Instant::now() + millis(request.max_wait_ms),
         };
         reply.throttle_time_ms = self.limit(ctx, &mut fetch);
         let listener = ctx.listener.clone();
@@ -192,10 +192,6 @@ fn check(request: &ShareFetchRequest) -> Result<AcquireMode, ErrorCode> {
         1 => Ok(AcquireMode::Records),
         _ => Err(ErrorCode::INVALID_REQUEST),
     }
-}
-
-fn max_wait(request: &ShareFetchRequest) -> Duration {
-    millis(request.max_wait_ms)
 }
 
 fn has_acknowledgements(request: &ShareFetchRequest) -> bool {

@@ -4,11 +4,8 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse, update_raft_voter_response::CurrentLeader,
-    },
+use ottla_codec::messages::{
+    BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse, update_raft_voter_response::CurrentLeader,
 };
 use ottla_metadata::ImageCell;
 use ottla_raft::{Voter, VoterChange};
@@ -19,6 +16,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     quorum::quorum_leader::{QuorumLeader, check_leader},
     quorum::voters::{Voters, endpoint, error_for_client},
+    text::wire,
 };
 
 pub(crate) struct UpdateRaftVoter {
@@ -74,7 +72,7 @@ impl Handler for UpdateRaftVoter {
             let (id, epoch) = leader.now();
             let mut current = CurrentLeader::default().with_leader_id(BrokerId(id)).with_leader_epoch(epoch);
             if let Some(endpoint) = leader.endpoint(id, &listener) {
-                current.host = StrBytes::from_string(endpoint.host.to_string());
+                current.host = wire(&endpoint.host);
                 current.port = endpoint.port;
             }
             UpdateRaftVoterResponse::default().with_error_code(code).with_current_leader(current)
@@ -92,7 +90,10 @@ mod tests {
 
     fn node(is_active: bool) -> (UpdateRaftVoter, Arc<FakeQuorum>) {
         let quorum = FakeQuorum::new(is_active);
-        quorum.status.send_modify(|status| (status.leader, status.epoch) = (Some(2), 17));
+        quorum.status.send_modify(|status| {
+            status.leader = Some(2);
+            status.epoch = 17;
+        });
         let voters = Voters { quorum: quorum.clone(), cluster_id: "c".into(), listener: "CONTROLLER".into() };
         (UpdateRaftVoter::new(voters, image()), quorum)
     }

@@ -94,13 +94,11 @@ fn wanted<'a>(
 ) -> Result<(&'a str, Option<LogLevel>), ApiError> {
     let logger = change.name.as_str();
     let refuse = |code, message: String| Err(ApiError::new(code, message));
-    let is_known = || match levels.has(logger) {
-        true => Ok(()),
-        false => Err(ApiError::new(ErrorCode::INVALID_CONFIG, format!("Logger {logger} does not exist!"))),
-    };
+    if matches!(change.config_operation, SET | DELETE) && !levels.has(logger) {
+        return refuse(ErrorCode::INVALID_CONFIG, format!("Logger {logger} does not exist!"));
+    }
     match change.config_operation {
         SET => {
-            is_known()?;
             let text = change.value.as_deref().unwrap_or_default();
             // Kafka accepts the names in upper case only.
             let Some(level) = SETTABLE.into_iter().find(|level| level.name() == text) else {
@@ -114,7 +112,6 @@ fn wanted<'a>(
             Ok((logger, Some(level)))
         }
         DELETE => {
-            is_known()?;
             if logger == ROOT_LOGGER {
                 let message = "Removing the log level of the root logger is not allowed";
                 return refuse(ErrorCode::INVALID_REQUEST, message.into());

@@ -130,14 +130,9 @@ fn explain(internal_topics: &[InternalTopic], name: &str, code: ErrorCode, messa
     if code == ErrorCode::INVALID_REPLICATION_FACTOR {
         let internal = internal_topics.iter().find(|internal| internal.name == name);
         let key = internal.map_or("default.replication.factor", |internal| internal.replication_key);
-        text = format!("{} Start more brokers, or lower {key}", sentence(text));
+        text = format!("{}. Start more brokers, or lower {key}", text.strip_suffix('.').unwrap_or(&text));
     }
     text
-}
-
-/// Ends a text with a period.
-fn sentence(text: String) -> String {
-    if text.ends_with('.') { text } else { text + "." }
 }
 
 /// Returns the error that Metadata reports for a topic that could not be created.

@@ -17,8 +17,11 @@ use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::NO_LEADER;
 
 use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext, access::OMITTED, access::denied::denied,
-    api::describe_cluster, text::message,
+    Authorization, Handler, Quorum, Reply, RequestContext,
+    access::OMITTED,
+    access::denied::denied,
+    api::describe_cluster,
+    text::{message, wire},
 };
 
 pub(crate) struct DescribeCluster {
@@ -29,7 +32,7 @@ pub(crate) struct DescribeCluster {
 
 impl DescribeCluster {
     pub(crate) fn new(image: Arc<ImageCell>, quorum: Arc<dyn Quorum>, cluster_id: &str) -> Self {
-        Self { image, quorum, cluster_id: StrBytes::from_string(cluster_id.to_owned()) }
+        Self { image, quorum, cluster_id: wire(cluster_id) }
     }
 }
 
@@ -60,7 +63,7 @@ impl Handler for DescribeCluster {
                 Some(
                     DescribeClusterBroker::default()
                         .with_broker_id(BrokerId(controller.id))
-                        .with_host(StrBytes::from_string(endpoint.host.to_string()))
+                        .with_host(wire(&endpoint.host))
                         .with_port(endpoint.port.into())
                         .with_rack(None),
                 )
