@@ -170,14 +170,13 @@ impl TokenRefresh {
 impl BearerRules {
     /// Reads the rules of a listener.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
-        match class(get, SERVER_HANDLER) {
-            None => return Ok(Self::unsigned(module)),
-            Some(name) if name == "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler" => {
+        match class(get, SERVER_HANDLER).as_deref() {
+            None | Some("internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler") => {
                 return Ok(Self::unsigned(module));
             }
-            Some(name) if name == "OAuthBearerValidatorCallbackHandler" => {}
+            Some("OAuthBearerValidatorCallbackHandler") => {}
             Some(name) => {
-                return unsupported(SERVER_HANDLER, place, &name, "OAuthBearerValidatorCallbackHandler");
+                return unsupported(SERVER_HANDLER, place, name, "OAuthBearerValidatorCallbackHandler");
             }
         }
         if let Some(name) = class(get, VALIDATOR)

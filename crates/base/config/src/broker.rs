@@ -433,13 +433,7 @@ fn read_bootstrap_servers(from: &mut Reader<'_>) -> Vec<(String, u16)> {
 
 fn read_log_dirs(layers: &Layers) -> Vec<String> {
     let key = if layers.set_text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-    let mut dirs: Vec<String> = Vec::new();
-    for dir in layers.list(key) {
-        if !dirs.contains(&dir) {
-            dirs.push(dir);
-        }
-    }
-    dirs
+    layers.list(key)
 }
 
 /// Returns the directory of the metadata log. `/data` and `/data/` are the same directory, and the spelling

@@ -195,7 +195,7 @@ impl Listeners {
         Self {
             listeners,
             advertised,
-            inter_broker: named.filter(|_| is_broker),
+            inter_broker: if is_broker { named } else { None },
             to_brokers,
             controllers,
             protocols,
@@ -232,22 +232,16 @@ fn read_protocols(
     let text = layers.text(KEY).unwrap_or_default();
     let mut protocols = Vec::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-        let parsed =
-            entry.rsplit_once(':').map(|(name, protocol)| (name, SecurityProtocol::parse(protocol.trim())));
-        match parsed {
-            Some((name, Some(protocol))) => protocols.push((name.trim().to_uppercase(), protocol)),
-            Some((_, None)) => {
-                let protocol = entry.rsplit(':').next().unwrap_or_default();
-                rules.push(Rule::new(
-                    KEY,
-                    format!("Invalid security protocol `{protocol}` defined in {KEY}"),
-                    "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
-                ));
-            }
+        let Some((name, protocol)) = entry.rsplit_once(':') else {
+            rules.push(Rule::new(KEY, format!("Unable to parse {entry}"), "write entries as NAME:PROTOCOL"));
+            continue;
+        };
+        match SecurityProtocol::parse(protocol.trim()) {
+            Some(protocol) => protocols.push((name.trim().to_uppercase(), protocol)),
             None => rules.push(Rule::new(
                 KEY,
-                format!("Unable to parse {entry}"),
-                "write entries as NAME:PROTOCOL",
+                format!("Invalid security protocol `{protocol}` defined in {KEY}"),
+                "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
             )),
         }
     }

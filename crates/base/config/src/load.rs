@@ -58,12 +58,7 @@ pub struct Loaded {
 /// # Errors
 /// All errors of the configuration. A syntax error in the file or an argument is reported alone.
 pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
-    let mut sources = vec![
-        Flat::new("without a file"),
-        Flat::new("file"),
-        Flat::new("environment"),
-        Flat::new("arguments"),
-    ];
+    let mut sources = ["without a file", "file", "environment", "arguments"].map(Flat::new);
     read_file(inputs.file, &mut sources[1])?;
     read_arguments(inputs.overrides, &mut sources[3])?;
     for (variable, text) in inputs.environment {
@@ -78,12 +73,8 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     mirror_node_id(&mut settings);
     settings.jvm = Jvm::read(inputs.environment);
     if let Some(file) = inputs.logins {
-        let path = || file.path.to_owned();
-        let contexts = parse_file(file.text);
-        settings.set_logins(
-            contexts
-                .map_err(|problem| ConfigErrors(vec![ConfigError::LoginFile { path: path(), problem }]))?,
-        );
+        let error = |problem| ConfigErrors(vec![ConfigError::LoginFile { path: file.path.into(), problem }]);
+        settings.set_logins(parse_file(file.text).map_err(error)?);
     }
     let mut errors = fill_placeholders(&mut settings, inputs);
     if errors.is_empty() {

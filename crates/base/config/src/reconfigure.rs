@@ -61,17 +61,14 @@ fn required(now: &Layers, next: &Layers) -> Result<(), String> {
     let broken = |layers: &Layers| BrokerConfig::resolve(layers).err().unwrap_or_default();
     let before = broken(now);
     let new: Option<Rule> = broken(next).into_iter().find(|rule| !before.contains(rule));
+    let failed = |problem: String| Err(format!("requirement failed: {problem}"));
     match new {
         // Kafka finds these errors in other places, so their messages have no prefix.
         Some(rule) if rule.key == "max.connections.per.ip.overrides" || rule.key.starts_with("group.") => {
-            return Err(rule.problem);
+            Err(rule.problem)
         }
-        Some(rule) => return Err(format!("requirement failed: {}", rule.problem)),
-        None => {}
-    }
-    match cleaner_buffer(next) {
-        Some(problem) => Err(format!("requirement failed: {problem}")),
-        None => Ok(()),
+        Some(rule) => failed(rule.problem),
+        None => cleaner_buffer(next).map_or(Ok(()), failed),
     }
 }
 

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     bearer::{BearerRules, KEYS_URL, SERVER_HANDLER, TOKEN_URL, TokenSource},
+    fields::FromValue,
     jaas::{JAAS, LoginModule, Secret, parse_module},
     kerberos::KerberosRules,
     listeners::Listeners,
@@ -123,10 +124,7 @@ impl SaslConfig {
 }
 
 fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<Rule>) -> SaslListener {
-    let enabled: Vec<String> = match of_listener(layers, listener, "", ENABLED) {
-        Some(Value::List(names)) => names.into_iter().filter(|name| !name.is_empty()).collect(),
-        _ => Vec::new(),
-    };
+    let enabled: Vec<String> = Vec::from_value(of_listener(layers, listener, "", ENABLED));
     let mut found: Vec<SaslRules> = Vec::new();
     for name in &enabled {
         match read_mechanism(layers, listener, name) {
@@ -143,8 +141,8 @@ fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<Rule>) -> Sasl
             remedy,
         ));
     }
-    let bytes = number(layers, listener, "", "sasl.server.max.receive.size");
-    SaslListener { mechanisms: found, max_receive_bytes: usize::try_from(bytes).unwrap_or(0) }
+    let bytes = of_listener(layers, listener, "", "sasl.server.max.receive.size");
+    SaslListener { mechanisms: found, max_receive_bytes: usize::from_value(bytes) }
 }
 
 fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslRules, Rule> {
@@ -163,7 +161,7 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslRul
     Ok(SaslRules {
         mechanism,
         users: if mechanism == SaslMechanism::Plain { users(&module) } else { own_user(&module) },
-        max_reauth_ms: number(layers, listener, name, "connections.max.reauth.ms"),
+        max_reauth_ms: i64::from_value(of_listener(layers, listener, name, "connections.max.reauth.ms")),
         bearer: match mechanism {
             SaslMechanism::OauthBearer => {
                 let rules = BearerRules::read(&place, &module, &get)?;
@@ -279,15 +277,7 @@ fn of_listener(layers: &Layers, listener: &str, mechanism: &str, key: &str) -> O
 /// Returns the text of a key for a mechanism on a listener. `None` if the key is empty, or not a broker key.
 fn text_of_listener(layers: &Layers, listener: &str, mechanism: SaslMechanism, key: &str) -> Option<String> {
     table::find_broker(key)?;
-    let value = of_listener(layers, listener, mechanism.name(), key)?;
-    Some(value.to_string()).filter(|text| !text.is_empty())
-}
-
-fn number(layers: &Layers, listener: &str, mechanism: &str, key: &str) -> i64 {
-    match of_listener(layers, listener, mechanism, key) {
-        Some(Value::Number(number)) => number,
-        _ => unreachable!("{key} is a number with a default"),
-    }
+    Option::from_value(of_listener(layers, listener, mechanism.name(), key))
 }
 
 #[cfg(test)]

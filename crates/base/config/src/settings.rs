@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use crate::{
+    fields::FromValue,
     jaas::LoginContexts,
     jvm::Jvm,
     key::{Key, Scope},
@@ -195,10 +196,7 @@ impl Layers {
 
     /// Returns the items of a LIST. Null is the empty list.
     pub fn list(&self, name: &str) -> Vec<String> {
-        match self.value(name) {
-            Some(Value::List(items)) => items.into_iter().filter(|item| !item.is_empty()).collect(),
-            _ => Vec::new(),
-        }
+        Vec::from_value(self.value(name))
     }
 }
 

@@ -8,23 +8,16 @@ use crate::{key::Scope, table};
 /// `log.retention.hours`.
 pub fn of_broker_key(name: &str) -> Vec<&str> {
     match name {
-        "log.roll.ms" | "log.roll.hours" => from(name, &["log.roll.ms", "log.roll.hours"]),
-        "log.roll.jitter.ms" | "log.roll.jitter.hours" => {
-            from(name, &["log.roll.jitter.ms", "log.roll.jitter.hours"])
-        }
+        "log.roll.ms" => vec![name, "log.roll.hours"],
+        "log.roll.jitter.ms" => vec![name, "log.roll.jitter.hours"],
         "log.flush.interval.ms" => vec![name, "log.flush.scheduler.interval.ms"],
-        "log.retention.ms" | "log.retention.minutes" | "log.retention.hours" => {
-            from(name, &["log.retention.ms", "log.retention.minutes", "log.retention.hours"])
-        }
+        "log.retention.ms" => vec![name, "log.retention.minutes", "log.retention.hours"],
+        "log.retention.minutes" => vec![name, "log.retention.hours"],
         name => match table::listener_base(name) {
             Some(base) => vec![name, base],
             None => vec![name],
         },
     }
-}
-
-fn from<'a>(name: &str, ranks: &[&'a str]) -> Vec<&'a str> {
-    ranks.iter().copied().skip_while(|rank| *rank != name).collect()
 }
 
 /// Returns the broker key that sets the default of a topic key. `None` if only topics have the key.

@@ -2,7 +2,7 @@
 
 use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 
-use crate::{SecurityProtocol, key::Scope, settings::Layers, table, value::Value};
+use crate::{SecurityProtocol, fields::FromValue, key::Scope, settings::Layers, table, value::Value};
 
 impl Layers {
     /// Reads the TLS settings of a listener. Values with its prefix override those without.
@@ -19,10 +19,7 @@ impl Layers {
         // A placeholder without a value stays as it is, so the key store cannot be opened.
         let reveal = |text: String| self.secrets.reveal(&text).unwrap_or(&text).to_owned();
         let secret = |key: &str| text(key).map(reveal);
-        let list = |key: &str| match value(key) {
-            Some(Value::List(items)) => items.into_iter().filter(|item| !item.is_empty()).collect(),
-            _ => Vec::new(),
-        };
+        let list = |key: &str| Vec::from_value(value(key));
         let flag = |key: &str| value(key) == Some(Value::Boolean(true));
         let revealed = |store: KeyStoreConfig| KeyStoreConfig {
             password: store.password.map(reveal),
@@ -32,9 +29,9 @@ impl Layers {
         // KIP-684: with SASL, certificates of clients are only requested if the listener's own key says so.
         let auth_key = "ssl.client.auth";
         let is_requested = !protocol.sasl() || self.set_text(&format!("{prefix}{auth_key}")).is_some();
-        let client_auth = match text(auth_key).filter(|_| is_requested).as_deref() {
-            Some("required") => ClientAuth::Required,
-            Some("requested") => ClientAuth::Requested,
+        let client_auth = match text(auth_key).as_deref() {
+            Some("required") if is_requested => ClientAuth::Required,
+            Some("requested") if is_requested => ClientAuth::Requested,
             _ => ClientAuth::None,
         };
         self.fixed.jvm.apply(TlsConfig {
@@ -51,7 +48,7 @@ impl Layers {
             principal_rules: text("ssl.principal.mapping.rules").unwrap_or_default(),
             allow_dn_changes: flag("ssl.allow.dn.changes"),
             allow_san_changes: flag("ssl.allow.san.changes"),
-            kernel_may_encrypt: self.value("ottla.ssl.kernel.enable") == Some(Value::Boolean(true)),
+            kernel_may_encrypt: self.flag("ottla.ssl.kernel.enable"),
         })
     }
 }

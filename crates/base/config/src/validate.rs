@@ -38,16 +38,9 @@ fn check_names(scope: Scope, overrides: &Overrides) -> Result<(), String> {
 pub fn validate_topic_overrides(overrides: &Overrides, layers: &Layers) -> Result<(), String> {
     check_names(Scope::Topic, overrides)?;
     overrides.iter().try_for_each(|(name, text)| validate_topic_override(name, text))?;
-    let number = |name: &str| match topic::effective(
-        table::find(Scope::Topic, name).expect("a topic key"),
-        overrides,
-        layers,
-    ) {
-        Some(Value::Number(number)) => number,
-        _ => unreachable!("{name} has a numeric default"),
-    };
-    let least = number("min.compaction.lag.ms");
-    let most = number("max.compaction.lag.ms");
+    let values = topic::TopicValues { overrides, layers };
+    let least: i64 = values.get("min.compaction.lag.ms");
+    let most: i64 = values.get("max.compaction.lag.ms");
     if least > most {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"

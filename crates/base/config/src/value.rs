@@ -93,24 +93,15 @@ fn check(key: &Key, value: &Value) -> Result<(), String> {
         (_, Value::List(items)) if items.iter().any(String::is_empty) => {
             Err(format!("Configuration '{}' values must not be empty.", key.name))
         }
-        (Range::AtLeast(low), Value::Number(n)) => bounds(key, value, *n as f64, Some(low as f64), None),
-        (Range::Between(low, high), Value::Number(n)) => {
-            bounds(key, value, *n as f64, Some(low as f64), Some(high as f64))
-        }
-        (Range::AtLeast(low), Value::Real(n)) => bounds(key, value, *n, Some(low as f64), None),
-        (Range::Between(low, high), Value::Real(n)) => {
-            bounds(key, value, *n, Some(low as f64), Some(high as f64))
-        }
-        (Range::Fraction(low, high), Value::Real(n)) => bounds(key, value, *n, Some(low), Some(high)),
         (Range::BetweenOr(low, high, other), Value::Number(n))
             if !(low..=high).contains(n) && *n != other =>
         {
             let problem = format!("Value must be between {low} and {high} or equal to {other}");
             Err(invalid(key, value, problem))
         }
-        (Range::OneOf(words), Value::Text(text)) if !words.contains(&text.as_str()) => {
-            Err(invalid(key, text, format_args!("String must be one of: {}", words.join(", "))))
-        }
+        (_, Value::Number(n)) => check_bounds(key, value, *n as f64),
+        (_, Value::Real(n)) => check_bounds(key, value, *n),
+        (Range::OneOf(words), Value::Text(text)) => check_list(key, words, std::slice::from_ref(text)),
         (Range::OneOfAnyCase(words), Value::Text(text))
             if !words.iter().any(|word| word.eq_ignore_ascii_case(text)) =>
         {
@@ -130,16 +121,20 @@ fn check(key: &Key, value: &Value) -> Result<(), String> {
 }
 
 /// Checks a number against its limits. `NaN` passes, as in Kafka.
-fn bounds(key: &Key, value: &Value, number: f64, low: Option<f64>, high: Option<f64>) -> Result<(), String> {
-    match (low, high) {
-        (Some(low), _) if number < low => {
-            Err(invalid(key, value, format_args!("Value must be at least {low}")))
-        }
-        (_, Some(high)) if number > high => {
-            Err(invalid(key, value, format_args!("Value must be no more than {high}")))
-        }
-        _ => Ok(()),
+fn check_bounds(key: &Key, value: &Value, number: f64) -> Result<(), String> {
+    let (low, high) = match key.range {
+        Range::AtLeast(low) => (low as f64, f64::INFINITY),
+        Range::Between(low, high) => (low as f64, high as f64),
+        Range::Fraction(low, high) => (low, high),
+        _ => return Ok(()),
+    };
+    if number < low {
+        return Err(invalid(key, value, format_args!("Value must be at least {low}")));
     }
+    if number > high {
+        return Err(invalid(key, value, format_args!("Value must be no more than {high}")));
+    }
+    Ok(())
 }
 
 fn check_list(key: &Key, words: &[&str], items: &[String]) -> Result<(), String> {

@@ -108,7 +108,7 @@ fn advertised(config: &BrokerConfig, rules: &mut Vec<Rule>) {
                 format!("remove one of the addresses of {}", endpoint.name),
             ));
         }
-        if matches!(endpoint.host.as_str(), "0.0.0.0" | "::") && endpoint.host != "::" {
+        if endpoint.host == "0.0.0.0" {
             rules.push(Rule::new(
                 "advertised.listeners",
                 "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.",
