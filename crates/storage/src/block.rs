@@ -122,7 +122,8 @@ fn follow(bytes: &[u8], mut offset: Offset, epochs: &[(LeaderEpoch, Offset)]) ->
         if !is_expected || !is_sound(&batch) {
             break;
         }
-        (at, offset) = (at + header.size_in_bytes(), header.next_offset());
+        at += header.size_in_bytes();
+        offset = header.next_offset();
     }
     (at, offset)
 }

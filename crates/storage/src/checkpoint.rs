@@ -206,7 +206,8 @@ pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<
     let fits = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
     if !fits {
         // The next start reads the producers from the log.
-        (checkpoint.latest_snapshot, checkpoint.synced_snapshot) = (None, None);
+        checkpoint.latest_snapshot = None;
+        checkpoint.synced_snapshot = None;
     }
     changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
     describe_index(reader, state, changes);
@@ -299,7 +300,7 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
     let done = {
         let state = reader.state.read();
         if log_start {
-            let at_start = state.snapshots.latest.as_ref().filter(|_| state.remote_start.is_some());
+            let at_start = if state.remote_start.is_some() { state.snapshots.latest.as_ref() } else { None };
             let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
             LogStart::of(&state, producers).put(reader, &mut changes);
         }

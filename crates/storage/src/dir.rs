@@ -156,7 +156,10 @@ impl LogDir {
         for entry in fs::read_dir(path).map_err(Fault::io("list", path))? {
             let entry = entry.map_err(Fault::io("list", path))?;
             let name = entry.file_name();
-            let Some(name) = name.to_str().filter(|_| is_dir(&entry)) else { continue };
+            let Some(name) = name.to_str() else { continue };
+            if !is_dir(&entry) {
+                continue;
+            }
             if names::parse_deleted(name).is_some() {
                 self.shared.deleter.delete(path.join(name), Vec::new());
                 continue;

@@ -115,7 +115,8 @@ fn true_length(
         let found =
             piece.windows(wanted.len()).skip(1).position(|bytes| bytes == wanted).map(|place| place + 1);
         let step = found.unwrap_or(if piece.len() < PIECE { piece.len() } else { PIECE - wanted.len() });
-        (at, crc) = (at + step as u64, crc32c::crc32c_append(crc, &piece[..step]));
+        at += step as u64;
+        crc = crc32c::crc32c_append(crc, &piece[..step]);
         let length = i32::try_from(at - position - BatchHeader::LOG_OVERHEAD as u64);
         let (1.., Ok(batch_length @ ..=MAX_LENGTH)) = (step, length) else { return Ok(None) };
         if crc == header.crc && batch_length >= BatchHeader::MIN_LENGTH {

@@ -59,7 +59,10 @@ impl Remote {
     pub(crate) fn of_texts(partition: &TopicPartition, start: Option<Offset>, state: &State) -> Option<Self> {
         let first_epoch =
             state.epochs.first().map(|(_, first)| *first).filter(|first| *first < state.log_start);
-        let start = start.max(first_epoch).filter(|_| &*partition.topic != METADATA_TOPIC)?;
+        if &*partition.topic == METADATA_TOPIC {
+            return None;
+        }
+        let start = start.max(first_epoch)?;
         Self::between(start, state.log_start, &state.epochs)
     }
 }
@@ -83,7 +86,7 @@ impl LogStart {
         let mut reader = Reader(&value);
         let id = reader.bytes(16);
         let meant = topic_id == TopicId::ZERO || id == Some(topic_id.0.as_bytes().as_slice());
-        Ok(Self::decode(reader).filter(|_| meant))
+        Ok(if meant { Self::decode(reader) } else { None })
     }
 
     fn decode(mut reader: Reader<'_>) -> Option<Self> {

@@ -34,7 +34,7 @@ pub struct MissingLog {
 /// Reads all losses.
 pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
     let mut losses = Losses::new();
-    store.scan(Family::Index, names::LOSSES.0, names::LOSSES.1, |key, value| {
+    store.scan(Family::Index, names::LOSSES.start, names::LOSSES.end, |key, value| {
         losses.extend(names::parse_key(key).zip(decode(value)));
         ControlFlow::Continue(())
     })?;
@@ -124,7 +124,7 @@ pub(crate) fn missing(
         let gone = shared.texts.recovery_points.iter().filter(|(name, _)| is_gone(name));
         missing.extend(gone.map(|(name, synced)| (name.clone(), TopicId::ZERO, *synced)));
     }
-    shared.store.scan(Family::Index, names::CHECKPOINTS.0, names::CHECKPOINTS.1, |key, value| {
+    shared.store.scan(Family::Index, names::CHECKPOINTS.start, names::CHECKPOINTS.end, |key, value| {
         if let Some(name) = names::parse_key(key).filter(is_gone)
             && let Some(checkpoint) = Checkpoint::from_bytes(value)
         {

@@ -118,11 +118,11 @@ fn key(family: u8, partition: &TopicPartition, rest: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Range of the keys of all checkpoints: first key, and the key after the last.
-pub(crate) const CHECKPOINTS: (&[u8], &[u8]) = (b"c", b"d");
+/// Range of the keys of all checkpoints.
+pub(crate) const CHECKPOINTS: std::ops::Range<&[u8]> = b"c"..b"d";
 
 /// Range of the keys of all losses.
-pub(crate) const LOSSES: (&[u8], &[u8]) = (b"x", b"y");
+pub(crate) const LOSSES: std::ops::Range<&[u8]> = b"x"..b"y";
 
 /// Key of the note that a log has lost records.
 pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {

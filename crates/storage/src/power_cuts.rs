@@ -45,7 +45,8 @@ struct Disk {
 /// Runs `work`, which changes the synced log in the directory `path`. Returns a copy of the log dir for each
 /// state that a power cut could leave.
 pub(crate) fn during(path: &Path, work: impl FnOnce()) -> Vec<TempDir> {
-    let (path, names) = (path.to_owned(), names_in(path));
+    let names = names_in(path);
+    let path = path.to_owned();
     let mut disk = Disk { path, names, contents: BTreeMap::new(), open: Vec::new(), cuts: Vec::new() };
     for name in disk.names.clone().values() {
         disk.sync(&File::open(disk.path.join(name)).expect("opens"), true);
@@ -78,7 +79,7 @@ impl Disk {
         let again = format!("/proc/self/fd/{}", file.as_raw_fd());
         let content = self.contents.entry(found.ino()).or_default();
         content.bytes = fs::read(&again).expect("reads");
-        content.modified = found.modified().ok().filter(|_| with_time);
+        content.modified = if with_time { found.modified().ok() } else { None };
         self.open.push(File::open(again).expect("opens"));
     }
 

@@ -88,7 +88,8 @@ fn valid_snapshots(
         if slot == SYNCED {
             snapshots.synced = Some((offset, bytes.clone()));
         }
-        (snapshots.latest, newest) = (Some((offset, bytes)), Some(slot));
+        snapshots.latest = Some((offset, bytes));
+        newest = Some(slot);
     }
     // Write the snapshots again, unless the store has the latest one in its slot already.
     snapshots.version = u32::from(newest != Some(LATEST));

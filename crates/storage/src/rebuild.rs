@@ -123,7 +123,8 @@ impl<'a> Rebuild<'a> {
             let report = self.report;
             *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
             self.verify(listing)?;
-            (self.report, self.stale) = (LoadReport { recovered: 1, ..report }, true);
+            self.report = LoadReport { recovered: 1, ..report };
+            self.stale = true;
         }
         Ok(loss)
     }
@@ -187,7 +188,7 @@ impl<'a> Rebuild<'a> {
         let empty = segment.size == 0;
         let torn = segment.size < size;
         self.segments.push(segment);
-        let known_end = self.known_end(base, size).filter(|_| !torn);
+        let known_end = if torn { None } else { self.known_end(base, size) };
         Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
     }
 
@@ -218,9 +219,10 @@ impl<'a> Rebuild<'a> {
             first_timestamp: NONE,
             index: Some(Index::default()),
         };
-        let Some(checkpoint) = self.checkpoint.filter(|_| self.trusts_checkpoint) else {
+        let Some(checkpoint) = self.checkpoint else { return Ok(whole_segment) };
+        if !self.trusts_checkpoint {
             return Ok(whole_segment);
-        };
+        }
         let Some((place, end)) = self.known(base) else {
             self.trusts_checkpoint = false;
             // Usually the segment is newer than the checkpoint, which is no contradiction.
@@ -233,7 +235,8 @@ impl<'a> Rebuild<'a> {
             return Ok(whole_segment);
         }
         if size < record.size || (!active && size > record.size) {
-            (self.trusts_checkpoint, self.stale) = (false, true);
+            self.trusts_checkpoint = false;
+            self.stale = true;
             return Ok(whole_segment);
         }
         let valid_to = checkpoint.recovery_point;
@@ -340,7 +343,8 @@ impl<'a> Rebuild<'a> {
                 && let Some(header) = headers::restore(&mut scanner, position, before).map_err(read)?
             {
                 headers::write(&path, position, &header)?;
-                (at, is_sound) = (At::Batch(header), true);
+                at = At::Batch(header);
+                is_sound = true;
             }
             let mut header = match at {
                 At::Batch(header) => header,
@@ -356,14 +360,15 @@ impl<'a> Rebuild<'a> {
             }
             let is_rotten = !is_sound;
             if is_rotten {
-                let next = scanner.after_rotten(position, &header).map_err(read)?.filter(|_| !is_metadata);
+                let next = scanner.after_rotten(position, &header).map_err(read)?;
+                let next = if is_metadata { None } else { next };
                 let Some(next) = next else { break Some("a checksum is wrong") };
                 // The batch stays for a repair. Reads must verify it, and its timestamp may be wrong.
                 let end = position + header.size_in_bytes() as u64;
                 *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
                 let now = self.shared.clock.wall().0;
-                (header.max_timestamp, self.has_damage) =
-                    (header.max_timestamp.min(now).max(next.max_timestamp), true);
+                header.max_timestamp = header.max_timestamp.min(now).max(next.max_timestamp);
+                self.has_damage = true;
             }
             if !segment.note(index, &header, self.config.index_interval_bytes) {
                 break Some("an offset is too high for the segment");
@@ -391,7 +396,7 @@ impl<'a> Rebuild<'a> {
 
     /// Returns the end of the verified batches, and the leader epoch there.
     fn before(&self) -> Before {
-        let known = self.checkpoint.filter(|_| !self.stale).map_or(&[][..], |known| &known.epochs);
+        let known = if self.stale { &[][..] } else { self.checkpoint.map_or(&[][..], |known| &known.epochs) };
         let known = || known[..known.partition_point(|(_, start)| *start <= self.log_end)].last();
         Before { end: self.log_end, epoch: self.epochs.last().or_else(known).map(|(epoch, _)| *epoch) }
     }

@@ -195,7 +195,7 @@ pub(crate) fn load_one(
             .unwrap_or(topic_id);
     }
     // A log without its topic id cannot use the checkpoint, but it must have the synced records.
-    let nameless = parsed.as_ref().filter(|_| topic_id.is_zero()).cloned();
+    let nameless = if topic_id.is_zero() { parsed.clone() } else { None };
     let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
     let entry = LogStart::read(&shared.store, partition, topic_id)?;
     let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
@@ -204,7 +204,8 @@ pub(crate) fn load_one(
         None => expected_by_texts(shared, partition, &dir, &listing, start, nameless.as_ref())?,
     };
     let mut rebuild = Rebuild::new(shared, partition, &dir, &config, checkpoint.as_ref());
-    let loss = rebuild.run(&mut listing, &expected)?.filter(|_| &*partition.topic != METADATA_TOPIC);
+    let loss = rebuild.run(&mut listing, &expected)?;
+    let loss = if &*partition.topic == METADATA_TOPIC { None } else { loss };
     let mut report = rebuild.report;
     let quiet_from = rebuild.quiet_from;
     let has_damage = rebuild.has_damage;
@@ -293,7 +294,8 @@ fn expected_by_texts(
     let texts = &shared.texts;
     let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
     // In a dir that Ottla has used last, the text may describe an earlier log of that name.
-    let synced = nameless.map(|known| known.recovery_point).or(flushed.filter(|_| !shared.start.ours()));
+    let by_others = if shared.start.ours() { None } else { flushed };
+    let synced = nameless.map(|known| known.recovery_point).or(by_others);
     let first = listing.segments.first().map_or(0, |&(base, _)| base);
     let (first, normal) = match (listing.newest_kafka_index, shared.start) {
         _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
@@ -332,7 +334,7 @@ fn stored_log_start(
     checkpoint: Option<&Checkpoint>,
 ) -> Offset {
     let stored = entry.map(|entry| entry.offset).or(checkpoint.map(|checkpoint| checkpoint.log_start));
-    let stored = stored.filter(|_| shared.start.ours());
+    let stored = if shared.start.ours() { stored } else { None };
     stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
 }
 
@@ -353,7 +355,7 @@ fn restore_remote(
     }
     // Kafka may have moved both starts since we wrote them, up or down.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
-    let ours = entry.as_ref().filter(|_| shared.start.ours());
+    let ours = if shared.start.ours() { entry.as_ref() } else { None };
     let start = ours.map(|entry| remote_before.map_or(entry.offset, Remote::start));
     let start = start.or_else(|| shared.texts.log_starts.get(&place.partition).copied());
     let mut new =

@@ -95,10 +95,8 @@ fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Cop
                 break;
             }
             block[at..at + batch.len()].copy_from_slice(batch);
-            (at, next) = (
-                at + batch.len(),
-                header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1),
-            );
+            at += batch.len();
+            next = header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1);
         }
         if at == before {
             break;

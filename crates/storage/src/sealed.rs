@@ -170,7 +170,8 @@ impl SealedSegment {
                     return Ok(false);
                 }
                 buffer.copy_within(len..filled, 0);
-                (position, filled) = (position + len as u64, filled - len);
+                position += len as u64;
+                filled -= len;
             } else if got == 0 {
                 return Err(self.damage(position, "the segment ends within a batch").into());
             }

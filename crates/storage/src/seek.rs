@@ -185,11 +185,13 @@ impl LogReader {
             let next = at + header.size_in_bytes() as u64;
             if next > last {
                 if at == found.position && args.at_least_one_batch {
-                    (at, end_offset) = (next, header.next_offset());
+                    at = next;
+                    end_offset = header.next_offset();
                 }
                 break;
             }
-            (at, end_offset) = (next, header.next_offset());
+            at = next;
+            end_offset = header.next_offset();
         }
         Ok((at - found.position, end_offset))
     }

@@ -114,8 +114,8 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
     changes.put(Family::Index, names::DIR_KEY, &Run { marker: None }.to_bytes());
     if !start.ours() {
         // Kafka has changed the files since. Delete the checkpoints, or a start after a kill would use them.
-        changes.delete_range(Family::Index, names::CHECKPOINTS.0, names::CHECKPOINTS.1);
-        changes.delete_range(Family::Index, names::LOSSES.0, names::LOSSES.1);
+        changes.delete_range(Family::Index, names::CHECKPOINTS.start, names::CHECKPOINTS.end);
+        changes.delete_range(Family::Index, names::LOSSES.start, names::LOSSES.end);
     }
     if marker.is_some() {
         // Synced, because a power cut could otherwise restore the record of the clean shutdown.
@@ -127,7 +127,7 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
     }
     // Each clean shutdown writes the recovery points. Without them, nothing shows whether logs are missing.
     let is_proven = start == Start::Clean || dir.join(names::RECOVERY_POINTS).exists();
-    Ok(Beginning { start, broker_epoch: broker_epoch.filter(|_| is_proven) })
+    Ok(Beginning { start, broker_epoch: if is_proven { broker_epoch } else { None } })
 }
 
 /// Writes the clean-shutdown marker, and records that Ottla wrote it.

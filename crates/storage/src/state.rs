@@ -87,8 +87,10 @@ impl Snapshots {
 
     /// Returns the number of bytes that the next checkpoint has to write.
     pub(crate) fn unstored_bytes(&self) -> usize {
-        let changed =
-            [&self.latest, &self.synced].into_iter().filter(|_| self.version != self.stored_version);
+        if self.version == self.stored_version {
+            return 0;
+        }
+        let changed = [&self.latest, &self.synced].into_iter();
         changed.flatten().map(|(_, bytes)| bytes.len()).sum()
     }
 

@@ -164,7 +164,8 @@ impl Log {
         let Err(fault) = checkpoint::write_one(&self.reader, log_start, synced) else { return Ok(old) };
         let mut state = self.reader.state.write();
         if fault.is_disk_full() {
-            (old.truncations, old.cuts) = (state.truncations.wrapping_add(1), state.cuts);
+            old.truncations = state.truncations.wrapping_add(1);
+            old.cuts = state.cuts;
             // The store may have a part of the new state, so the next checkpoint writes everything again.
             old.stored = None;
             old.tail.clear();
@@ -236,7 +237,7 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
     snapshots.truncate(offset);
     State {
         log_start: old.log_start.min(offset),
-        remote_start: old.remote_start.filter(|_| old.log_start <= offset),
+        remote_start: if old.log_start <= offset { old.remote_start } else { None },
         log_end: offset,
         segments,
         index: cut.index,
@@ -268,7 +269,8 @@ impl LogReader {
         let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
         let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });
         index.rewind(entry);
-        (kept.size, kept.max_timestamp) = (entry.position.into(), entry.max_before);
+        kept.size = entry.position.into();
+        kept.max_timestamp = entry.max_before;
         if floor.is_some() && base + i64::from(entry.relative) < offset {
             self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
                 let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);

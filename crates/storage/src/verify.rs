@@ -32,7 +32,8 @@ impl LogReader {
         for next in state.damage.iter().filter(|damage| damage.offsets.end > state.log_start) {
             match joined.last_mut() {
                 Some(last) if last.segment == next.segment && last.bytes.end == next.bytes.start => {
-                    (last.bytes.end, last.offsets.end) = (next.bytes.end, next.offsets.end);
+                    last.bytes.end = next.bytes.end;
+                    last.offsets.end = next.offsets.end;
                 }
                 _ => joined.push(next.clone()),
             }

@@ -124,7 +124,7 @@ pub fn describe_broker_default(layers: &Layers) -> Vec<ConfigEntry> {
     let entries = layers.cluster.keys().map(|name| {
         let mut entry = broker_entry(name, layers);
         // Kafka does not parse these values. It shows them as written.
-        entry.value = Some(layers.cluster[name].to_string()).filter(|_| !entry.is_sensitive);
+        entry.value = (!entry.is_sensitive).then(|| layers.cluster[name].to_string());
         entry.synonyms.retain(|synonym| synonym.source == ConfigSource::DynamicDefaultBroker);
         entry.source = ConfigSource::DynamicDefaultBroker;
         entry
@@ -179,7 +179,7 @@ fn entry(
     }
     ConfigEntry {
         name: key.name.to_owned(),
-        value: value.filter(|_| !is_sensitive).map(|value| value.to_string()),
+        value: if is_sensitive { None } else { value.map(|value| value.to_string()) },
         read_only: false,
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
         is_sensitive,

@@ -25,8 +25,10 @@ fn parts(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
     let mut total = 0_i64;
     for (unit, millis) in units {
         let Some((number, rest)) = text.split_once(*unit) else { continue };
-        let (whole, fraction) =
-            number.split_once(['.', ',']).filter(|_| *unit == 'S').unwrap_or((number, ""));
+        let (whole, fraction) = match number.split_once(['.', ',']) {
+            Some(parts) if *unit == 'S' => parts,
+            _ => (number, ""),
+        };
         if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }

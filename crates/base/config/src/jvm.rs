@@ -122,7 +122,7 @@ impl Jvm {
 
     /// Returns TLS settings that obey the properties: the default trust store, and the check of revocation.
     pub fn apply(&self, tls: TlsConfig) -> TlsConfig {
-        let javas = self.trust_store.clone().filter(|_| !tls.trust_store.is_set());
+        let javas = if tls.trust_store.is_set() { None } else { self.trust_store.clone() };
         let trust_store = javas.unwrap_or(tls.trust_store);
         TlsConfig { trust_store, demands_revocation_lists: self.checks_revocation, ..tls }
     }

@@ -37,7 +37,8 @@ impl KerberosIdentity {
         let is_true = |name: &str| module.option(name).is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
         let text = |name: &str| module.option(name).filter(|text| !text.is_empty()).map(str::to_owned);
         // Java's module ignores the keytab without `useKeyTab`.
-        Self { keytab: text("keyTab").filter(|_| is_true("useKeyTab")), principal: text("principal") }
+        let keytab = if is_true("useKeyTab") { text("keyTab") } else { None };
+        Self { keytab, principal: text("principal") }
     }
 }
 

@@ -110,8 +110,10 @@ impl DecisionBuilder<'_, '_> {
         }
         let most_complete =
             (election == Election::Unclean).then(|| self.best_replica(topic, index)).flatten();
-        let intent =
-            |change: &mut Change<'_>| (change.election, change.most_complete) = (election, most_complete);
+        let intent = |change: &mut Change<'_>| {
+            change.election = election;
+            change.most_complete = most_complete;
+        };
         if self.change(topic, index, intent).is_some() {
             return Ok(());
         }

@@ -91,7 +91,8 @@ impl Rules for Streams {
             let topics = subtopology.source_topics.iter().chain(repartitioned);
             state.readers.extend(topics.map(|topic| (topic.clone(), id.clone())));
         }
-        (state.configured, state.description) = (None, Description::default());
+        state.configured = None;
+        state.description = Description::default();
         mem::replace(&mut state.topology, topology)
     }
 

@@ -15,9 +15,9 @@ use base64::{
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
 use libfuzzer_sys::fuzz_target;
+use ottla_codec::persisted::metadata::DelegationTokenRecord;
 use ottla_config::{FileText, Inputs, PasswordLogin, SaslConfig, SaslMechanism, load};
 use ottla_metadata::{Fact, Image};
-use ottla_codec::persisted::metadata::DelegationTokenRecord;
 use ottla_security_core::{
     sasl::{
         Authentication, Client, KeySet, KeySets, Surroundings,
@@ -28,8 +28,10 @@ use ottla_security_core::{
 use ottla_types::Millis;
 
 const PASSWORD: &str = "secret";
-/// `delegation.token.secret.key`, and the id of a delegation token of `ann`.
-const DELEGATION: (&str, &str) = ("key", "id");
+/// `delegation.token.secret.key`.
+const TOKEN_SECRET: &str = "key";
+/// The id of a delegation token of `ann`.
+const TOKEN_ID: &str = "id";
 /// Wall clock time at the first step, in milliseconds.
 const START: i64 = 1_000_000;
 const KEYS_URL: &str = "file:///keys";
@@ -76,7 +78,7 @@ static SERVER: LazyLock<(SaslConfig, Image)> = LazyLock::new(|| {
         image.apply(&Fact::at_level(record, i16::MAX));
     }
     let delegation = DelegationTokenRecord::default()
-        .with_token_id(DELEGATION.1.into())
+        .with_token_id(TOKEN_ID.into())
         .with_owner("User:ann".into())
         .with_max_timestamp(i64::MAX)
         .with_expiration_timestamp(START + 60_000);
@@ -97,8 +99,8 @@ fn client(login: usize) -> (Client, Vec<u8>) {
     let login = match login {
         0..3 => PasswordLogin::new(mechanism, "ann", PASSWORD),
         3 => {
-            let hmac = BASE64_STANDARD.encode(token::hmac(DELEGATION.0, DELEGATION.1));
-            PasswordLogin { is_token: true, ..PasswordLogin::new(mechanism, DELEGATION.1, &hmac) }
+            let hmac = BASE64_STANDARD.encode(token::hmac(TOKEN_SECRET, TOKEN_ID));
+            PasswordLogin { is_token: true, ..PasswordLogin::new(mechanism, TOKEN_ID, &hmac) }
         }
         _ => return Client::with_token(SIGNED, &BTreeMap::new()),
     };
@@ -108,7 +110,7 @@ fn client(login: usize) -> (Client, Vec<u8>) {
 fn around(keys: &KeySets, now: i64, drawn: u8) -> Surroundings<'_> {
     Surroundings {
         image: &SERVER.1,
-        token_secret: Some(DELEGATION.0),
+        token_secret: Some(TOKEN_SECRET),
         token_credentials: &TOKEN_CREDENTIALS,
         keys,
         kerberos: None,
@@ -160,7 +162,8 @@ fuzz_target!(|data: &[u8]| {
             4 => {
                 // The bytes of the step change the token of our own client.
                 let Some((_, next)) = &own else { continue };
-                (token, is_own) = (next.clone(), true);
+                token = next.clone();
+                is_own = true;
                 for (byte, mask) in token.iter_mut().zip(step) {
                     *byte ^= mask;
                 }

@@ -21,8 +21,10 @@ fuzz_target!(|data: &[u8]| {
         fs::write(&path, rest).expect("a writable directory");
         config.revocation_lists = vec![path.to_str().expect("a text").to_owned()];
         store.format = "PEM".into();
-        store.location =
-            Some(format!("{}/../../security/tls/tests/certificates/cases/good.pem", env!("CARGO_MANIFEST_DIR")));
+        store.location = Some(format!(
+            "{}/../../security/tls/tests/certificates/cases/good.pem",
+            env!("CARGO_MANIFEST_DIR")
+        ));
     } else if kind % 3 == 0 {
         let text = String::from_utf8_lossy(rest).into_owned();
         store.format = "PEM".into();
@@ -31,10 +33,11 @@ fuzz_target!(|data: &[u8]| {
     } else {
         fs::write(&path, rest).expect("a writable directory");
         store.format = if kind % 3 == 1 { "PEM" } else { "JKS" }.into();
-        store.password = secret().filter(|_| kind % 3 == 2);
+        store.password = if kind % 3 == 2 { secret() } else { None };
         store.location = Some(path.to_str().expect("a text").to_owned());
     }
-    (config.key_store, config.trust_store) = (store.clone(), store);
+    config.key_store = store.clone();
+    config.trust_store = store;
     let _ = Tls::new("FUZZ", config, true);
     let _ = fs::remove_file(path);
 });

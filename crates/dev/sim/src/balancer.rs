@@ -151,7 +151,8 @@ impl Balancer {
 
     /// Begins a phase. Returns the id for its requests.
     fn wait(&mut self, env: &mut Env<'_>, phase: Phase) -> u64 {
-        (self.phase, self.deadline) = (phase, env.now.plus(REQUEST_TIMEOUT_MS));
+        self.phase = phase;
+        self.deadline = env.now.plus(REQUEST_TIMEOUT_MS);
         *self.asked.insert(env.id())
     }
 
@@ -165,6 +166,7 @@ impl Balancer {
     }
 
     fn rest(&mut self, env: &Env<'_>) {
-        (self.asked, self.deadline) = (None, env.now.plus(INTERVAL_MS));
+        self.asked = None;
+        self.deadline = env.now.plus(INTERVAL_MS);
     }
 }

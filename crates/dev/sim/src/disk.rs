@@ -68,7 +68,7 @@ impl Disk {
     pub(crate) fn recover(&mut self, env: &Env<'_>) -> Option<i64> {
         let clean = self.clean.take();
         self.logs.values_mut().for_each(|log| log.recover(env, clean.is_none()));
-        clean.filter(|_| self.logs.values().all(|log| log.loss.is_none()))
+        if self.logs.values().all(|log| log.loss.is_none()) { clean } else { None }
     }
 
     /// Stops cleanly: everything is synced, and the broker epoch is written.

@@ -232,10 +232,12 @@ impl Log {
         }
         self.forget(offset..Offset::MAX);
         self.head = self.head.take().filter(|(start, _)| *start <= offset);
-        (self.start, self.end) = (self.start.min(offset), offset);
+        self.start = self.start.min(offset);
+        self.end = offset;
         self.files.retain(|file| file.base < offset);
         if let Some(last) = self.files.last_mut() {
-            (last.end, last.is_torn) = (last.end.min(offset), false);
+            last.end = last.end.min(offset);
+            last.is_torn = false;
         }
         self.recovery_point = self.recovery_point.min(offset);
         self.checkpoint_recovery_point();

@@ -233,7 +233,8 @@ fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
         }
         // The nodes are split into two groups.
         _ => {
-            let half: Vec<NodeId> = nodes.iter().copied().filter(|_| world.rng.permille(500)).collect();
+            let mut half: Vec<NodeId> = nodes.to_vec();
+            half.retain(|_| world.rng.permille(500));
             for one in &half {
                 for other in nodes.iter().filter(|other| !half.contains(other)) {
                     world.network.cut(*one, *other);

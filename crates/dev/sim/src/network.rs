@@ -125,6 +125,9 @@ impl Network {
     /// Ends all network faults.
     pub(crate) fn calm(&mut self) {
         self.mend();
-        (self.loss, self.duplicates, self.stragglers, self.delay) = (0, 0, 0, (200, 2_000));
+        self.loss = 0;
+        self.duplicates = 0;
+        self.stragglers = 0;
+        self.delay = (200, 2_000);
     }
 }

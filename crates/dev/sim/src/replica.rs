@@ -367,7 +367,8 @@ impl Replica {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         if env.has(PlantedFault::IgnoreLeaderEpochs) {
-            (position.current_leader_epoch, position.last_fetched_epoch) = (-1, -1);
+            position.current_leader_epoch = -1;
+            position.last_fetched_epoch = -1;
         }
         let epochs = self.partition.epochs();
         let log_end = self.partition.log_end();

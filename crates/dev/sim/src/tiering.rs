@@ -113,7 +113,8 @@ impl Remote {
     /// Downloads an object. Fails if it is missing, and sometimes without a reason.
     pub(crate) fn get(&self, rng: &mut Rng, id: SegmentId) -> Result<Arc<Object>, ErrorCode> {
         let fails = self.now < self.down_until || (!self.is_calm && rng.permille(20));
-        self.objects.get(&id).filter(|_| !fails).cloned().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
+        let object = if fails { None } else { self.objects.get(&id) };
+        object.cloned().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
     /// Moves to the true time `now`. Returns the requests that have taken effect, in order.

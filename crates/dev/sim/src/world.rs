@@ -246,7 +246,8 @@ impl World {
         }
         node.up = true;
         node.incarnation += 1;
-        (node.paused_until, node.hung_until) = (0, 0);
+        node.paused_until = 0;
+        node.hung_until = 0;
         self.trace_line(id, "starts");
         self.act(id, |actor, env| {
             let Actor::Node(node) = actor else { return };

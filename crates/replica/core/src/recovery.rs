@@ -108,7 +108,8 @@ fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Option<Offset>) 
         if is_gap {
             hole = hole.or(Some(missing));
         }
-        (end, after_torn) = (end.max(segment.end), segment.torn);
+        end = end.max(segment.end);
+        after_torn = segment.torn;
     }
     (segments.len(), hole)
 }

@@ -132,7 +132,8 @@ impl Repair {
             Stage::Found | Stage::Copying(_)
                 if !self.has_resigned && facts.leader == facts.node && facts.can_spare() =>
             {
-                (self.withdraws, self.has_resigned) = (true, true);
+                self.withdraws = true;
+                self.has_resigned = true;
                 self.stage = Stage::Resigning(now.plus(CONTROLLER_MS));
                 Step::Wait(now)
             }
@@ -143,12 +144,10 @@ impl Repair {
             Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
             Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
             // Metadata from before the last return must not count for the next withdrawal.
-            Stage::Unrepairable => {
-                match facts.source(self.failures).filter(|_| self.withdraws || !facts.is_withdrawn) {
-                    Some(source) => Step::ReadSource(source),
-                    None => self.fail(now),
-                }
-            }
+            Stage::Unrepairable => match facts.source(self.failures) {
+                Some(source) if self.withdraws || !facts.is_withdrawn => Step::ReadSource(source),
+                _ => self.fail(now),
+            },
             // This withdrawal is an older one, and the return from it may be on its way.
             Stage::Withdrawing(_) if facts.is_withdrawn => self.fail(now),
             Stage::Withdrawing(source) => {
@@ -216,7 +215,8 @@ impl Repair {
     /// Returns to the in-sync set until the next attempt, because the other records are needed.
     fn fail(&mut self, now: Millis) -> Step {
         let at = self.after_pause(now);
-        (self.stage, self.withdraws) = (Stage::Copying(at), false);
+        self.stage = Stage::Copying(at);
+        self.withdraws = false;
         Step::Wait(at)
     }
 }

@@ -220,7 +220,8 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Ar
         let broker_epoch = strong.registry.broker_epoch();
         let sent = broker_epoch.map(|_| strong.next_request()).unwrap_or_default();
         drop(strong);
-        let Some(broker_epoch) = broker_epoch.filter(|_| !sent.is_empty()) else {
+        let broker_epoch = if sent.is_empty() { None } else { broker_epoch };
+        let Some(broker_epoch) = broker_epoch else {
             signal.notified().await;
             continue;
         };

@@ -213,7 +213,7 @@ impl Cleaner {
             Err(fault) => {
                 if let Some(wait) = report(&replica, &log.place, &fault) {
                     let retry = self.registry.clock.ticks().plus(wait);
-                    let space = space.filter(|_| is_full(&fault));
+                    let space = if is_full(&fault) { space } else { None };
                     self.backlog.lock().failed.insert(replica.id(), Failure { retry, repairs, space });
                 }
             }
@@ -271,7 +271,8 @@ impl Cleaner {
         let mut due: Vec<_> = replicas.filter_map(due).collect();
         due.sort_by(|(a, _), (b, _)| a.total_cmp(b));
         let mut backlog = self.backlog.lock();
-        (backlog.max_ratio, backlog.listed) = (max_ratio, now);
+        backlog.max_ratio = max_ratio;
+        backlog.listed = now;
         due
     }
 }

@@ -274,8 +274,10 @@ impl Hosting {
             dir.fail_on_error(dir.storage.sync_store());
             self.apply_role(&replica, &assigned, &settings);
         }
-        let loaded: Vec<_> =
-            hosted.iter().flat_map(HostedTopic::replicas).filter(|_| self.first).cloned().collect();
+        let mut loaded = Vec::new();
+        if self.first {
+            loaded.extend(hosted.iter().flat_map(HostedTopic::replicas).cloned());
+        }
         self.parts.registry.replace(hosted);
         // The start has found this damage while it read the producers.
         loaded.iter().for_each(|replica| replica.report_damage());

@@ -186,7 +186,8 @@ async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn Con
         let proposals: Proposals =
             broker_epoch.map(|_| strong.take().into_iter().collect()).unwrap_or_default();
         drop(strong);
-        let Some(broker_epoch) = broker_epoch.filter(|_| !proposals.is_empty()) else {
+        let broker_epoch = if proposals.is_empty() { None } else { broker_epoch };
+        let Some(broker_epoch) = broker_epoch else {
             signal.notified().await;
             continue;
         };

@@ -174,7 +174,10 @@ impl Moves {
     /// True if the controller has assigned the new dir, or need not. Otherwise asks the controller to assign
     /// it.
     fn is_assigned(&self, replica: &Replica, future: &FutureLog) -> bool {
-        let Some(dir) = future.dir.id().filter(|_| self.assignments.are_required()) else { return true };
+        let Some(dir) = future.dir.id() else { return true };
+        if !self.assignments.are_required() {
+            return true;
+        }
         if future.assigned.load(Ordering::Acquire) || self.registry.assigned_dir(replica.id()) == Some(dir) {
             return true;
         }

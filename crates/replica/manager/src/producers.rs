@@ -39,7 +39,9 @@ struct Newest {
 impl Owned {
     /// Writes the producers' state into the log, for the next checkpoint.
     pub(crate) fn snapshot_producers(&mut self) {
-        if let Some(log) = self.log.as_mut().filter(|_| !self.lacks_producers) {
+        if let Some(log) = &mut self.log
+            && !self.lacks_producers
+        {
             log.set_producer_snapshot(self.partition.log_end(), load::snapshot_of(&self.partition));
             self.bytes_since_snapshot = 0;
         }
@@ -83,7 +85,8 @@ impl Replica {
     /// Reads the producers again if they lack batches. Returns true if they are complete.
     pub(crate) fn complete_producers(&self) -> bool {
         let (is_complete, wakeup) = self.with(|owned| {
-            let Some(log) = owned.log.as_ref().filter(|_| owned.lacks_producers) else {
+            let log = if owned.lacks_producers { owned.log.as_ref() } else { None };
+            let Some(log) = log else {
                 return (true, Default::default());
             };
             let producers = self.replay(log, &mut owned.lacks_producers);

@@ -89,7 +89,8 @@ impl Replica {
     pub fn tiering(&self) -> Option<TopicTiering> {
         let topic = &*self.name.topic;
         let is_internal = || is_internal_topic(topic) || topic == REMOTE_METADATA_TOPIC;
-        self.settings.load().tiering.filter(|_| !is_internal())
+        let tiering = self.settings.load().tiering?;
+        (!is_internal()).then_some(tiering)
     }
 
     pub(crate) fn remote(&self) -> Option<Arc<dyn RemoteLogs>> {

@@ -99,7 +99,10 @@ impl Repairs {
     }
 
     fn open_unindexed(&mut self, replica: &Replica, fault: &Fault) {
-        let Some(segment) = fault.unreadable_segment().filter(|_| replica.is_in_service()) else { return };
+        let Some(segment) = fault.unreadable_segment() else { return };
+        if !replica.is_in_service() {
+            return;
+        }
         if self.cases.entry(replica.id()).or_default().unindexed.replace(segment).is_none() {
             self.dir.counts.found.add(1);
             tracing::error!(
@@ -231,19 +234,21 @@ impl Repairs {
     /// Names the remedy for damage that an attempt has left, once.
     fn log_hopeless(&self, replica: &Replica, case: &mut Case) {
         let reader = Arc::clone(&replica.place().reader);
-        for damage in reader.damage().into_iter().filter(|_| case.repair.has_failed()) {
-            if !overlaps(&damage, &case.hopeless) {
-                tracing::error!(
-                    "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
+        if case.repair.has_failed() {
+            for damage in reader.damage() {
+                if !overlaps(&damage, &case.hopeless) {
+                    tracing::error!(
+                        "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
                      again. Start the other replicas, or restore the file from a backup. To give up these records, \
                      stop the broker and run `ottla storage check --cut {}`",
-                    replica.name,
-                    damage.offsets.start,
-                    damage.offsets.end - 1,
-                    reader.segment_path(damage.segment).display(),
-                    replica.place().dir.path().display()
-                );
-                case.hopeless.push(damage);
+                        replica.name,
+                        damage.offsets.start,
+                        damage.offsets.end - 1,
+                        reader.segment_path(damage.segment).display(),
+                        replica.place().dir.path().display()
+                    );
+                    case.hopeless.push(damage);
+                }
             }
         }
     }

@@ -46,7 +46,9 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
                 break;
             }
         }
-        if let Some(pass) = pass.filter(|_| !own.is_offline()) {
+        if let Some(pass) = pass
+            && !own.is_offline()
+        {
             pass.save(&own);
         }
     })
@@ -167,7 +169,8 @@ impl Pass {
         });
         let Some(scrubbed) = scrubbed else {
             self.logs.pop();
-            (self.offset, self.end) = (0, None);
+            self.offset = 0;
+            self.end = None;
             return 0;
         };
         self.offset = scrubbed.next;

@@ -11,7 +11,7 @@ use ottla_storage::LogConfig;
 pub(crate) fn log_config(topic: &TopicConfig, partition: i32) -> Arc<LogConfig> {
     let spread = (u64::from(partition.unsigned_abs()) + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 1;
     // Only sealed segments are compacted, so the active one must not outlive the maximum lag (KIP-354).
-    let max_lag_ms = Some(topic.max_compaction_lag_ms).filter(|_| topic.cleanup_compact);
+    let max_lag_ms = topic.cleanup_compact.then_some(topic.max_compaction_lag_ms);
     let segment_ms = max_lag_ms.map_or(topic.segment_ms, |lag| lag.min(topic.segment_ms));
     let jitter = topic.segment_jitter_ms.clamp(0, segment_ms.max(0)).unsigned_abs();
     Arc::new(LogConfig {

@@ -15,7 +15,8 @@ use crate::{
 };
 
 /// Time between two looks at disks that are in use, and at idle ones, in ms.
-const TICK_MS: (i64, i64) = (500, 1_000);
+const BUSY_TICK_MS: i64 = 500;
+const IDLE_TICK_MS: i64 = 1_000;
 
 /// Starts the thread.
 pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
@@ -23,7 +24,7 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
     worker.start("log-watchdog", move || {
         let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
         let mut before = parts.registry.clock.ticks();
-        let mut tick = TICK_MS.0;
+        let mut tick = BUSY_TICK_MS;
         while alarm.sleep(millis(tick)) {
             handle_failed_dirs(&parts);
             let now = parts.registry.clock.ticks();
@@ -36,7 +37,7 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
             if is_busy {
                 parts.replication.wake_a_worker();
             }
-            tick = if is_busy { TICK_MS.0 } else { TICK_MS.1 };
+            tick = if is_busy { BUSY_TICK_MS } else { IDLE_TICK_MS };
         }
     })
 }

@@ -224,7 +224,8 @@ impl Run {
             Step::StartAt(offset) => {
                 self.model.truncate(0);
                 self.old_store = None;
-                (self.model.log_start, self.model.log_end) = (*offset, *offset);
+                self.model.log_start = *offset;
+                self.model.log_end = *offset;
                 self.log().truncate_fully_and_start_at(*offset).expect("empties");
             }
             Step::AdvanceStart(at) => {
@@ -388,7 +389,8 @@ impl Run {
         if self.model.truncate(first) < start {
             // The log is emptied and begins at its start offset.
             self.model.truncate(0);
-            (self.model.log_start, self.model.log_end) = (start, start);
+            self.model.log_start = start;
+            self.model.log_end = start;
         }
         self.model.synced = self.model.batches.len();
     }

@@ -42,7 +42,10 @@ fn keeps_replication_factors_when_input_is_absurd() {
                 6 => partition.leader = id(dice),
                 7 => partition.removing = partition.brokers().collect(),
                 8 => partition.adding = vec![id(dice)],
-                9 | 10 => (partition.bytes, partition.traffic) = (size(dice), size(dice)),
+                9 | 10 => {
+                    partition.bytes = size(dice);
+                    partition.traffic = size(dice);
+                }
                 _ => {}
             }
         }

@@ -93,9 +93,10 @@ impl Script {
                 let dirs = number("dirs", 1)? as usize;
                 for _ in 0..count.parse()? {
                     let mut new = broker(cluster.brokers.len() as NodeId, None, dirs);
-                    new.dirs
-                        .iter_mut()
-                        .for_each(|it| (it.total_bytes, it.free_bytes) = (DISK_BYTES, DISK_BYTES));
+                    new.dirs.iter_mut().for_each(|it| {
+                        it.total_bytes = DISK_BYTES;
+                        it.free_bytes = DISK_BYTES;
+                    });
                     cluster.brokers.push(new);
                 }
             }

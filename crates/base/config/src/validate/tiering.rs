@@ -68,7 +68,7 @@ pub(crate) fn rules_of_defaults(layers: &Layers) -> Vec<Rule> {
         Some(Rule::new(key, problem, "lower it, or write -2 for the same as the total retention"))
     };
     let keys = [("bytes", "log.local.retention.bytes"), ("ms", "log.local.retention.ms")];
-    keys.into_iter().filter(|_| layers.flag(SWITCH)).filter_map(rule).collect()
+    if layers.flag(SWITCH) { keys.into_iter().filter_map(rule).collect() } else { Vec::new() }
 }
 
 /// Checks that local retention does not exceed total retention. The names of the keys begin with `start`.

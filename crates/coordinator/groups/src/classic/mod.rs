@@ -320,7 +320,7 @@ impl ClassicGroup {
             group_id: self.id.clone(),
             state: self.state,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            protocol: self.protocol.clone().filter(|_| stable).unwrap_or_default(),
+            protocol: if stable { self.protocol.clone().unwrap_or_default() } else { Default::default() },
             members: self.members.values().map(member).collect(),
         }
     }

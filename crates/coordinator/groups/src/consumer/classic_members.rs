@@ -66,7 +66,8 @@ impl ConsumerGroup {
         let classic =
             ClassicDetails { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols };
         let resubscribed = self.subscribe(turn, &member, |details| {
-            (details.topics, details.regex) = (subscription.topics.clone(), Arc::default());
+            details.topics = subscription.topics.clone();
+            details.regex = Arc::default();
             details.classic = Some(Arc::new(classic));
         });
         self.assign(turn);

@@ -69,7 +69,9 @@ impl ConsumerGroup {
             beat.member.member_id = TopicId(uuid::Uuid::from_u128(turn.ctx.random_u128())).to_string().into();
         }
         self.admit(turn, &beat.member, beat.owned.as_ref())?;
-        if let Some(regex) = beat.regex.as_ref().filter(|_| beat.has_invalid_regex) {
+        if let Some(regex) = beat.regex.as_ref()
+            && beat.has_invalid_regex
+        {
             let message = format!(
                 "SubscribedTopicRegex `{}` is not a valid regular expression: it is malformed or too costly.",
                 &regex[..regex.floor_char_boundary(1024)]

@@ -94,8 +94,10 @@ pub(crate) fn upgraded(
         member.partitions.retain(|partition| taken.insert(*partition));
     }
     // A rebalance may have cleared the assignments, while cooperative members go on reading.
-    for member in members.iter_mut().filter(|_| !is_stable) {
-        member.partitions.extend(member.claimed.iter().filter(|partition| taken.insert(**partition)));
+    if !is_stable {
+        for member in members.iter_mut() {
+            member.partitions.extend(member.claimed.iter().filter(|partition| taken.insert(**partition)));
+        }
     }
     let mut group = ConsumerGroup::new(classic.id.clone());
     let epoch = classic.generation;

@@ -11,7 +11,8 @@ use crate::{Command, Work, modern::ModernRecord, order::IntoTree, turn::Turn};
 
 /// Shortest and longest pause in milliseconds between two refreshes after changes of topics or ACLs. Between
 /// these, the pause is a millisecond per topic. So a refresh takes a fixed share of the time.
-const PAUSE_MS: (i64, i64) = (1_000, 10_000);
+const MIN_PAUSE_MS: i64 = 1_000;
+const MAX_PAUSE_MS: i64 = 10_000;
 
 /// Bytes of topic names after which a batch of results ends. The other expressions follow with the next
 /// refresh.
@@ -50,7 +51,8 @@ impl ConsumerGroup {
         let image = turn.cluster.image.clone();
         let version = turn.cluster.names_version;
         let now = turn.ctx.now;
-        let pause_ms = i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(PAUSE_MS.0, PAUSE_MS.1);
+        let pause_ms =
+            i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
         let is_due = state.refresh.last.is_none_or(|(at, seen)| {
             now.since(at)
                 >= if seen == version { turn.config.consumer.regex_refresh_interval_ms } else { pause_ms }

@@ -45,9 +45,12 @@ impl Group {
         let Members::Consumer(group) = &mut self.members else { return };
         let stayer = group.profiles.iter().find(|(id, _)| ids.binary_search(id).is_err());
         let classic = stayer.and_then(|(_, profile)| profile.details.classic.as_ref());
-        let protocol = classic
-            .filter(|_| group.may_downgrade_without(turn, ids, 0))
-            .and_then(|classic| group.shared_protocol(&classic.protocols));
+        let protocol = match classic {
+            Some(classic) if group.may_downgrade_without(turn, ids, 0) => {
+                group.shared_protocol(&classic.protocols)
+            }
+            _ => None,
+        };
         let Some(protocol) = protocol else {
             group.own.skips_downgrade = false;
             return group.remove(turn, ids, reason);
@@ -119,8 +122,11 @@ impl Group {
         let protocol = group.shared_protocol(&join.protocols).ok_or_else(inconsistent)?;
         let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.cluster.image);
         let subscription = subscription.ok_or_else(inconsistent)?;
-        let replaced =
-            group.static_member(join.group_instance_id.as_ref()).filter(|_| join.member_id.is_empty());
+        let replaced = if join.member_id.is_empty() {
+            group.static_member(join.group_instance_id.as_ref())
+        } else {
+            None
+        };
         match replaced.cloned() {
             Some(old) if group.may_downgrade_without(turn, std::slice::from_ref(&old), 1) => {
                 let is_settled =
@@ -148,7 +154,7 @@ impl Group {
         let mut left = Vec::with_capacity(all.len());
         for LeavingMember { member_id, group_instance_id } in all {
             let by_instance =
-                group.static_member(group_instance_id.as_ref()).filter(|_| member_id.is_empty());
+                if member_id.is_empty() { group.static_member(group_instance_id.as_ref()) } else { None };
             let id = by_instance.unwrap_or(&member_id);
             let found = group.check_member(id, group_instance_id.as_ref());
             ids.extend(found.is_ok().then(|| id.clone()));

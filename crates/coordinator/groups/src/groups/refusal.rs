@@ -100,10 +100,12 @@ impl Groups {
             turn.timers.set(Timer::Repair(self.journal.group.clone()), turn.after(REPAIR_PAUSE_MS));
             return turn.finish();
         }
-        for (_, answer) in turn.answers.iter_mut().filter(|_| !self.journal.undo.is_empty()) {
-            // A new member id is undone too, so the client must not learn it.
-            if let Answer::Join(join) = answer {
-                join.member_id = Arc::default();
+        if !self.journal.undo.is_empty() {
+            for (_, answer) in &mut turn.answers {
+                // A new member id is undone too, so the client must not learn it.
+                if let Answer::Join(join) = answer {
+                    join.member_id = Arc::default();
+                }
             }
         }
         if let Some(Record::Share(id, _)) = decision.records.last()
@@ -129,11 +131,14 @@ impl Groups {
                 _ => {}
             }
         }
-        for record in decision.records.iter().filter(|_| !changed_type) {
-            if let Record::Group { group, .. } = record
-                && let Some(Members::Classic(group)) = self.groups.get_mut(group).map(|it| &mut it.members)
-            {
-                group.is_not_logged(&mut turn);
+        if !changed_type {
+            for record in &decision.records {
+                if let Record::Group { group, .. } = record
+                    && let Some(Members::Classic(group)) =
+                        self.groups.get_mut(group).map(|it| &mut it.members)
+                {
+                    group.is_not_logged(&mut turn);
+                }
             }
         }
         turn.finish()

@@ -123,7 +123,9 @@ impl Groups {
         for (key, pending) in self.open.by_producer.remove(&producer).unwrap_or_default() {
             self.group_or_new(&key.0).offsets.mark_unstable(&key.1, key.2, false);
             let group = key.0.clone();
-            if let Some(value) = pending.value.filter(|_| committed) {
+            if let Some(value) = pending.value
+                && committed
+            {
                 self.replay_commit(key, pending.at, value);
             }
             self.remove_if_empty(&group);

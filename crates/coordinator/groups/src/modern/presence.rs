@@ -169,7 +169,9 @@ impl<K: Rules> ModernGroup<K> {
         let Some((old, profile)) = old.and_then(|old| self.profiles.get_key_value(old)) else {
             return Ok(());
         };
-        let (old, profile, current) = (old.clone(), profile.clone(), self.current(old));
+        let current = self.current(old);
+        let old = old.clone();
+        let profile = profile.clone();
         let is_released = current.epoch == AWAY_EPOCH || K::classic_session_ms(&profile).is_some();
         if !is_released && admission == Admission::Heartbeat {
             let message = format!(

@@ -102,7 +102,8 @@ impl<K: Rules> Step<'_, K> {
             return None;
         }
         if self.owns_any(&revoking, &next.assigned) {
-            (next.state, next.revoking) = (MemberState::Unrevoked, revoking);
+            next.state = MemberState::Unrevoked;
+            next.revoking = revoking;
         }
         Some(next)
     }

@@ -72,7 +72,8 @@ impl<K: Rules> ModernGroup<K> {
             });
             Assigned { group_id: group_id.clone(), job, epoch, targets: targets.collect() }
         };
-        (self.job, self.is_job_void) = (Some(job), false);
+        self.job = Some(job);
+        self.is_job_void = false;
         if size > SMALL && may_offload {
             turn.work.push(Work::compute(move || K::command(run())));
         } else {

@@ -54,7 +54,8 @@ impl<K: Rules> ModernGroup<K> {
     /// Starts the missing timers of these members. Work in progress may belong to another state of the group,
     /// so it starts again.
     pub(crate) fn resume(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>]) {
-        (self.is_job_void, self.topics_version) = (true, None);
+        self.is_job_void = true;
+        self.topics_version = None;
         K::forget(&mut self.own);
         for id in ids.iter().filter(|id| self.has_member(id)) {
             if turn.timers.get(&self.timer(ModernTimer::Session(id.clone()))).is_none() {

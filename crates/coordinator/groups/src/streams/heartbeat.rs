@@ -87,7 +87,8 @@ impl StreamsGroup {
             let mut answer = self.heartbeat(turn, heartbeat)?;
             if is_new {
                 // As in Kafka, a new group begins with endpoints of epoch 0, and without reports.
-                (self.own.endpoints_epoch, answer.endpoints_epoch) = (0, 0);
+                self.own.endpoints_epoch = 0;
+                answer.endpoints_epoch = 0;
                 self.own.task_offsets.clear();
             }
             return Ok(answer);

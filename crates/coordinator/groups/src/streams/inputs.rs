@@ -55,15 +55,16 @@ impl StreamsGroup {
         if self.topics_version != version || self.own.configured.is_none() {
             hash = turn.cluster.hash(topology.required_topics());
         }
-        let configured = match self.own.configured.clone().filter(|_| hash == self.topics_hash()) {
-            Some(configured) => configured,
-            None => Arc::new(topology.configure(&turn.cluster.image)?),
+        let configured = match &self.own.configured {
+            Some(configured) if hash == self.topics_hash() => configured.clone(),
+            _ => Arc::new(topology.configure(&turn.cluster.image)?),
         };
         let is_ready = configured.problem.is_none();
         if is_ready {
             beat.owned.iter().flatten().try_for_each(|task| check_task(task, &configured))?;
         }
-        (self.topics_version, self.own.configured) = (version, Some(configured.clone()));
+        self.topics_version = version;
+        self.own.configured = Some(configured.clone());
         let metadata = StreamsMetadata {
             validated_topology_epoch: is_ready.then_some(topology.epoch),
             settings: Some(self.settings(turn)),

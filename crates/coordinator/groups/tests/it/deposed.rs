@@ -45,7 +45,7 @@ impl Led {
     }
 
     fn carry_out(&mut self, decision: DecisionOf<Groups>) {
-        let refusal = self.refusal.filter(|_| !decision.records.is_empty());
+        let refusal = if decision.records.is_empty() { None } else { self.refusal };
         if refusal.is_none() {
             self.log.extend(decision.records.iter().cloned());
         }

@@ -228,7 +228,8 @@ impl World {
             Move::Pass(ms) => return self.pass(ms),
             Move::Refuse => return self.refuses = true,
             Move::Restart => {
-                (self.groups, self.work) = (Self::load(&self.cluster, &self.log), Vec::new());
+                self.groups = Self::load(&self.cluster, &self.log);
+                self.work = Vec::new();
                 return drop(self.run(Groups::lead));
             }
         };
@@ -243,7 +244,8 @@ impl World {
             revokes: bool,
         ) -> Option<(MemberHeartbeat, BTreeSet<K::Assignable>)> {
             let it = group.members.get(index).filter(|it| it.current.epoch > 0)?;
-            let owned = it.current.assigned.keys().chain(it.current.revoking.keys().filter(|_| !revokes));
+            let kept = (!revokes).then(|| it.current.revoking.keys());
+            let owned = it.current.assigned.keys().chain(kept.into_iter().flatten());
             Some((member(it.id.clone(), it.current.epoch, None), owned.cloned().collect()))
         }
         if let Ok(it) = ask(&mut self.groups, DescribeStreamsGroup("g".into())) {

@@ -352,7 +352,9 @@ fn batch<C: Simulated>(env: &mut Env<'_>, tp: TopicPartitionId, records: &[C::Re
     let payload = Arc::new(Payload::Records(encoded.collect()));
     let mut facts = unplaced((-1, -1, -1), i32::try_from(records.len()).expect("few"), env.wall);
     if let Some(Transactional { producer_id, producer_epoch, .. }) = C::transaction(&records[0]) {
-        (facts.producer_id, facts.epoch, facts.transactional) = (producer_id, producer_epoch, true);
+        facts.producer_id = producer_id;
+        facts.epoch = producer_epoch;
+        facts.transactional = true;
     }
     (Origin::Coordinator, Batch { facts, tp, leader_epoch: -1, content: env.id(), payload })
 }
@@ -366,8 +368,10 @@ pub(super) fn marker_batch(
 ) -> (Origin, Batch) {
     use ottla_replica_core::Marker::{Abort, Commit};
     let mut facts = unplaced((-1, -1, -1), 1, env.wall);
-    (facts.producer_id, facts.epoch) = (producer_id, epoch);
-    (facts.transactional, facts.control) = (true, true);
+    facts.producer_id = producer_id;
+    facts.epoch = epoch;
+    facts.transactional = true;
+    facts.control = true;
     let end = TransactionEnd { marker: if commit { Commit } else { Abort }, coordinator_epoch };
     let payload = Arc::new(Payload::End(end));
     let origin = Origin::Marker { coordinator_epoch, transaction_version };

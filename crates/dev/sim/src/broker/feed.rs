@@ -103,7 +103,8 @@ impl Feed {
             _ => return None,
         };
         let before = self.end;
-        (self.asked, self.retry) = (None, env.now);
+        self.asked = None;
+        self.retry = env.now;
         match action {
             Action::Append { records, high_watermark } => self.append(records, high_watermark),
             Action::BeginSnapshot(_) => self.unfinished.clear(),
@@ -134,7 +135,8 @@ impl Feed {
             let batches = std::mem::take(&mut self.unfinished);
             self.replay(batches.into(), Some(id.epoch));
         }
-        (self.image.position.offset, self.image.position.epoch) = (id.end_offset - 1, id.epoch);
+        self.image.position.offset = id.end_offset - 1;
+        self.image.position.epoch = id.epoch;
         self.end = LogEnd { offset: id.end_offset, epoch: id.epoch };
     }
 

@@ -153,8 +153,10 @@ impl Broker {
 
     /// Runs all fetchers. They send nothing before the broker is registered.
     pub(super) fn run_fetchers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        for (leader, fetcher) in self.fetchers.iter_mut().filter(|_| self.epoch >= 0) {
-            fetcher.run(env, disk, *leader, self.epoch);
+        if self.epoch >= 0 {
+            for (leader, fetcher) in &mut self.fetchers {
+                fetcher.run(env, disk, *leader, self.epoch);
+            }
         }
     }
 

@@ -89,10 +89,12 @@ impl Simulated for Groups {
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        for (_, answer) in decision.answers.iter_mut().filter(|_| env.has(PlantedFault::AcceptZombieCommit)) {
-            if let Answer::OffsetCommit(commit) = answer {
-                commit.error = ErrorCode::NONE;
-                commit.topics.clear();
+        if env.has(PlantedFault::AcceptZombieCommit) {
+            for (_, answer) in &mut decision.answers {
+                if let Answer::OffsetCommit(commit) = answer {
+                    commit.error = ErrorCode::NONE;
+                    commit.topics.clear();
+                }
             }
         }
     }

@@ -46,9 +46,11 @@ impl Broker {
         let first = before.position.offset < 0;
         let delta = TopicsDelta::between(&before, image);
         let stay = env.has(PlantedFault::ServeDeletedTopics);
-        for topic in delta.deleted.iter().filter(|_| !stay) {
-            for (number, _) in topic.iter() {
-                self.drop_replica(env, disk, TopicPartitionId { topic: topic.id, partition: number });
+        if !stay {
+            for topic in &delta.deleted {
+                for (number, _) in topic.iter() {
+                    self.drop_replica(env, disk, TopicPartitionId { topic: topic.id, partition: number });
+                }
             }
         }
         let mut topics: Vec<&Arc<Topic>> =

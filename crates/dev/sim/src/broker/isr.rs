@@ -123,9 +123,9 @@ impl Broker {
 
     /// Passes the controller's answers to the leaders.
     pub(super) fn take_answers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let Some(Altering { answer: Some(_), .. }) = self.altering.as_ref().filter(|_| !env.hangs) else {
+        if env.hangs || !matches!(self.altering, Some(Altering { answer: Some(_), .. })) {
             return;
-        };
+        }
         let Some(Altering { asked, answer: Some(reported), .. }) = self.altering.take() else { return };
         for (tp, reported) in reported {
             let Some(asked) = asked.get(&tp).cloned() else { continue };

@@ -72,9 +72,9 @@ impl Broker {
         if env.has(PlantedFault::ElectLastLeader) {
             return heartbeat;
         }
-        let reports = self.replicas.iter().filter(|_| !env.variant.single);
+        let reports = self.replicas.iter();
         let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report(&it.history)?)));
-        let reports: Vec<_> = reports.collect();
+        let reports: Vec<_> = if env.variant.single { Vec::new() } else { reports.collect() };
         for (tp, report) in &reports {
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
         }

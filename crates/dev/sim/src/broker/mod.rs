@@ -248,7 +248,8 @@ impl Broker {
     /// Runs everything that is due.
     pub(crate) fn on_time(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         self.watch_disk(env, disk);
-        let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().filter(|_| !env.hangs).collect();
+        let tps: Vec<TopicPartitionId> =
+            if env.hangs { Vec::new() } else { self.replicas.keys().copied().collect() };
         for tp in tps {
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on_time(env, log, done));
         }
@@ -376,7 +377,7 @@ impl Broker {
         let own = [heartbeat, feed, alter, self.state_store.deadline(), Some(self.next_checkpoint)]
             .into_iter()
             .flatten();
-        let on_disk = fetchers.chain(replicas).filter(|_| self.hang.is_none());
+        let on_disk = if self.hang.is_none() { fetchers.chain(replicas).min() } else { None };
         let all = asked.chain(own).chain(on_disk).chain(parked).chain(shards);
         all.min().expect("the next checkpoint is always planned")
     }

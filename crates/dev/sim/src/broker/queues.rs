@@ -70,7 +70,8 @@ impl Broker {
         request: ShareRequest,
     ) {
         let ShareRequest { member, tp, action } = request;
-        let leader = self.replicas.get(&tp).filter(|_| !env.hangs).and_then(|it| Some((it, it.leads()?)));
+        let leader =
+            if env.hangs { None } else { self.replicas.get(&tp).and_then(|it| Some((it, it.leads()?))) };
         let (Some((replica, epoch)), Some(log)) = (leader, disk.logs.get(&tp)) else {
             return answer(env, client, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         };
@@ -163,7 +164,9 @@ impl Queue {
     }
 
     fn load(&mut self, env: &mut Env<'_>, mut stored: StoredState, log_start: Offset) {
-        if let Some(last) = stored.batches.last().filter(|_| env.has(PlantedFault::SkipHoles)) {
+        if let Some(last) = stored.batches.last()
+            && env.has(PlantedFault::SkipHoles)
+        {
             let offsets = stored.start..last.offsets.end;
             stored
                 .batches

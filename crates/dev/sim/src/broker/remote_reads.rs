@@ -30,7 +30,10 @@ impl Broker {
         let tp = response.tp;
         let partition = &self.replicas[&response.tp].partition;
         let is_due = from < partition.local_start() && env.rng.permille(600);
-        let Some(segments) = self.tiers.segments(tp).filter(|_| is_due) else { return Ok(()) };
+        let Some(segments) = self.tiers.segments(tp) else { return Ok(()) };
+        if !is_due {
+            return Ok(());
+        }
         let lineage = partition.lineage();
         let mut bound = partition.high_watermark();
         if reader == Reader::Committed {

@@ -63,7 +63,10 @@ impl Deleter {
             // There may be new topics and partitions.
             self.cluster.refresh();
         }
-        let Some(tp) = env.rng.pick(&tps).filter(|_| !known.draining) else { return };
+        let Some(tp) = env.rng.pick(&tps) else { return };
+        if known.draining {
+            return;
+        }
         let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
         let deleted = self.low_watermarks.get(&tp).copied().unwrap_or(0);
         let before = if env.rng.permille(200) { -1 } else { deleted + env.rng.between(1, 20) };

@@ -124,7 +124,8 @@ impl ModernMember {
     }
 
     fn failed(&mut self, env: &mut Env<'_>, error: ErrorCode) {
-        (self.confirmed, self.next) = (None, env.now.plus(RETRY_MS));
+        self.confirmed = None;
+        self.next = env.now.plus(RETRY_MS);
         match error {
             ErrorCode::REQUEST_TIMED_OUT
             | ErrorCode::NOT_COORDINATOR
@@ -210,7 +211,8 @@ impl ModernMember {
     fn subscribe(&mut self, env: &mut Env<'_>) {
         self.subscription = env.rng.pick(self.settings.subscriptions).expect("some");
         self.assignor = env.rng.pick(&[None, Some("uniform"), Some("range")]).flatten();
-        (self.holding.topics, self.confirmed) = (self.subscription.topics, None);
+        self.holding.topics = self.subscription.topics;
+        self.confirmed = None;
         self.note_holding(env);
     }
 
@@ -222,7 +224,8 @@ impl ModernMember {
             5 => {
                 env.trace_line(|| "stalls".into());
                 self.next = env.now.plus(env.rng.between(500, 2_500));
-                (self.revoke_at, self.next_upset) = (self.next, self.next.plus(500));
+                self.revoke_at = self.next;
+                self.next_upset = self.next.plus(500);
             }
             _ => self.subscribe(env),
         }

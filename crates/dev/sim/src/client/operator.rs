@@ -109,7 +109,7 @@ impl Operator {
                     if (code == 0 || code == ErrorCode::TOPIC_ALREADY_EXISTS.0)
                         && let Some(wanted) = self.plan.pop_front()
                     {
-                        let id = topic.map(|topic| topic.topic_id).filter(|_| code == 0);
+                        let id = if code == 0 { topic.map(|topic| topic.topic_id) } else { None };
                         let name = wanted.name.clone();
                         let partitions = wanted.partitions;
                         self.topics.push(Known { name, partitions, wanted, id });
@@ -282,7 +282,7 @@ impl Operator {
     fn delete(&mut self, env: &mut Env<'_>, at: usize) -> Command {
         let Known { name, wanted, id, .. } = self.topics.swap_remove(at);
         self.plan.push_back(wanted);
-        let by_id = id.filter(|_| env.rng.permille(500));
+        let by_id = if id.is_some() && env.rng.permille(500) { id } else { None };
         let topic = match by_id {
             Some(id) => DeleteTopicState::default().with_name(None).with_topic_id(id),
             None => DeleteTopicState::default().with_name(Some(TopicName(text(&name)))),

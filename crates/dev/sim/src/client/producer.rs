@@ -106,7 +106,8 @@ impl Producer {
         match result {
             Ok(base_offset) => {
                 let done = queue.pending.remove(at).expect("the index is valid");
-                (queue.gaps, queue.known) = (0, true);
+                queue.gaps = 0;
+                queue.known = true;
                 let count = done.batch.facts.last_offset + 1;
                 env.note(Note::Acked { tp: *tp, base_offset, content: done.batch.content, count, from });
             }
@@ -246,7 +247,8 @@ impl Queue {
     /// Takes a new producer id and numbers all batches again, as a client does after its records were lost.
     fn start_over(&mut self, env: &mut Env<'_>) {
         self.producer_id = i64::try_from(env.id()).expect("few");
-        (self.gaps, self.known) = (0, false);
+        self.gaps = 0;
+        self.known = false;
         self.next_sequence = 0;
         for it in &mut self.pending {
             let count = i32::try_from(it.batch.facts.last_offset + 1).expect("few");

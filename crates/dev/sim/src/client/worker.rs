@@ -155,7 +155,8 @@ impl Worker {
         let id = env.id();
         let request = ShareRequest { member: self.member_id.clone(), tp, action };
         env.send(leader, Message::Share { id, request });
-        (self.asked, self.next) = (Some((id, tp)), env.now.plus(PATIENCE_MS));
+        self.asked = Some((id, tp));
+        self.next = env.now.plus(PATIENCE_MS);
     }
 
     /// Sends a heartbeat. After a missing response, the worker joins again to learn its assignment.
@@ -190,7 +191,8 @@ impl Worker {
     fn heartbeat_answered(&mut self, env: &Env<'_>, answer: Result<Answer, ErrorCode>) {
         self.heartbeat = None;
         let Ok(Answer::ShareHeartbeat(Ok(answer))) = answer else {
-            (self.epoch, self.next_heartbeat) = (JOIN_EPOCH, env.now.plus(2 * RETRY_MS));
+            self.epoch = JOIN_EPOCH;
+            self.next_heartbeat = env.now.plus(2 * RETRY_MS);
             return self.cluster.refresh();
         };
         self.epoch = answer.member_epoch;

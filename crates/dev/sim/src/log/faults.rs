@@ -83,6 +83,7 @@ impl Log {
     /// Removes the batches of a file from `end` on.
     fn shorten(&mut self, at: usize, end: Offset, is_torn: bool) {
         self.forget(end.max(self.start)..self.files[at].end);
-        (self.files[at].end, self.files[at].is_torn) = (end, is_torn);
+        self.files[at].end = end;
+        self.files[at].is_torn = is_torn;
     }
 }

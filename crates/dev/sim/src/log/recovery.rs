@@ -30,8 +30,9 @@ impl Log {
         }
         self.forget(end..Offset::MAX);
         self.files.iter_mut().for_each(|file| file.is_torn = false);
-        (self.end, self.recovery_point) = (end, synced.clamp(self.start, end));
-        let loss = judgement.loss.filter(|_| !env.has(PlantedFault::HideLoss));
+        self.end = end;
+        self.recovery_point = synced.clamp(self.start, end);
+        let loss = if env.has(PlantedFault::HideLoss) { None } else { judgement.loss };
         self.loss = Loss::merge(self.loss, loss, end);
         if self.checkpoint.is_some() || loss.is_some() {
             self.accept_gaps();
@@ -48,7 +49,8 @@ impl Log {
     fn accept_gaps(&mut self) {
         let mut end = self.end;
         for file in self.files.iter_mut().rev() {
-            (file.end, end) = (end, file.base);
+            file.end = end;
+            end = file.base;
         }
         if let Some(first) = self.files.first_mut() {
             first.base = first.base.min(self.start);

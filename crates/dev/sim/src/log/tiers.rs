@@ -41,7 +41,8 @@ impl Log {
 
     /// Deletes the files before `offset`. The log start and the epochs stay. The change is synced.
     pub(crate) fn offload(&mut self, offset: Offset) {
-        (self.remote_start, self.start) = (Some(self.start()), offset);
+        self.remote_start = Some(self.start());
+        self.start = offset;
         self.files.retain(|file| file.end > offset);
         self.checkpoint_recovery_point();
     }
@@ -49,7 +50,8 @@ impl Log {
     /// Removes all local records, and continues after the remote ones of `head`. The change is synced.
     pub(crate) fn start_from(&mut self, head: &RemoteHead) {
         self.start_over_at(head.local_start);
-        (self.remote_start, self.epochs) = (Some(head.log_start), head.epochs.clone());
+        self.remote_start = Some(head.log_start);
+        self.epochs = head.epochs.clone();
         self.head = Some((head.local_start, head.producers.clone()));
     }
 

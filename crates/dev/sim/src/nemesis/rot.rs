@@ -10,7 +10,10 @@ pub(super) fn rot(world: &mut World, node: NodeId) {
     let tps: Vec<_> = world.nodes[&node].disk.logs.keys().copied().collect();
     for tp in tps {
         let partition = world.oracle.image.partition_by_id(tp.topic, tp.partition).cloned();
-        let Some(partition) = partition.filter(|_| world.rng.permille(400)) else { continue };
+        let Some(partition) = partition else { continue };
+        if !world.rng.permille(400) {
+            continue;
+        }
         for victim in &partition.replicas {
             for _ in 0..world.rng.below(3) {
                 damage(world, tp, *victim, &partition);

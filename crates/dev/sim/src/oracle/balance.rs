@@ -107,19 +107,21 @@ impl Oracle {
 
     /// Checks the partitions whose replicas a batch of metadata has changed.
     pub(super) fn check_moves(&self, before: &Image, tps: &[TopicPartitionId]) -> Result<(), Violation> {
-        for tp in tps.iter().filter(|_| self.variant.balances) {
-            let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
-            let (Some(old), Some(after), Some(topic)) = (old, after, before.topic_by_id(tp.topic)) else {
-                continue;
-            };
-            let minimum = before.configs.topic_value(&topic.name, "min.insync.replicas");
-            let minimum = minimum.and_then(|value| value.parse().ok()).unwrap_or(1);
-            let text = || format!("{}-{}: from {old:?} to {after:?}", topic.name, tp.partition);
-            if after.isr.len() < minimum && old.isr.iter().any(|member| !after.is_replica(*member)) {
-                return wrong("moves-keep-minimum", format!("the minimum is {minimum}; {}", text()));
-            }
-            if factor(after) != factor(old) {
-                return wrong("moves-keep-factor", text());
+        if self.variant.balances {
+            for tp in tps.iter() {
+                let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
+                let (Some(old), Some(after), Some(topic)) = (old, after, before.topic_by_id(tp.topic)) else {
+                    continue;
+                };
+                let minimum = before.configs.topic_value(&topic.name, "min.insync.replicas");
+                let minimum = minimum.and_then(|value| value.parse().ok()).unwrap_or(1);
+                let text = || format!("{}-{}: from {old:?} to {after:?}", topic.name, tp.partition);
+                if after.isr.len() < minimum && old.isr.iter().any(|member| !after.is_replica(*member)) {
+                    return wrong("moves-keep-minimum", format!("the minimum is {minimum}; {}", text()));
+                }
+                if factor(after) != factor(old) {
+                    return wrong("moves-keep-factor", text());
+                }
             }
         }
         Ok(())

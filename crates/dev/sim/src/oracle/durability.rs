@@ -61,9 +61,10 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let history = self.partitions.entry(tp).or_default();
-        let Some(log) = disks.log(node, tp).filter(|_| !history.unclean.is_past(epoch)) else {
+        let Some(log) = disks.log(node, tp) else { return Ok(()) };
+        if history.unclean.is_past(epoch) {
             return Ok(());
-        };
+        }
         let durability = &mut history.durability;
         durability.acknowledged = durability.acknowledged.max(end);
         let last = log.batch_at(end - 1).map(|batch| (batch.facts.base_offset, batch.leader_epoch));

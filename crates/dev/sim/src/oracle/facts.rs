@@ -90,7 +90,9 @@ impl Oracle {
                 return wrong("leader-is-active", from());
             }
             let joined = after.isr.iter().find(|member| !old.is_in_sync(**member) && unfit(member));
-            if let Some(joined) = joined.filter(|_| !is_reverted_uncleanly(old, after)) {
+            if let Some(joined) = joined
+                && !is_reverted_uncleanly(old, after)
+            {
                 return wrong("in-sync-are-active", format!("{joined} is fenced or leaving; {}", from()));
             }
         }

@@ -95,7 +95,8 @@ impl History {
             let committed = self.committed.get(at(*offset));
             *offset >= self.deleted && committed.is_some_and(|(it, since)| it == entry && *since <= epoch)
         };
-        match removed.iter().find(is_committed).filter(|_| !self.unclean.is_past(epoch)) {
+        match removed.iter().find(is_committed) {
+            _ if self.unclean.is_past(epoch) => Ok(()),
             Some((offset, _)) => {
                 let what = format!("{tp:?}: node {node} truncates the committed record at {offset}");
                 wrong("truncated-committed", what)
@@ -192,7 +193,8 @@ impl History {
             );
             return wrong("producer-batches-in-order", what);
         }
-        (*end, *next) = (facts.last_offset + 1, facts.last_sequence + 1);
+        *end = facts.last_offset + 1;
+        *next = facts.last_sequence + 1;
         Ok(())
     }
 

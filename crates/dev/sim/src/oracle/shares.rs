@@ -99,7 +99,10 @@ impl Oracle {
 
     /// Returns a partition in which the share group has not finished all records.
     pub(super) fn unfinished_shares(&self) -> Option<String> {
-        let topic = self.image.topic(crate::sharing::JOBS).filter(|_| !self.shares.tainted)?;
+        if self.shares.tainted {
+            return None;
+        }
+        let topic = self.image.topic(crate::sharing::JOBS)?;
         self.shares.queues.iter().find_map(|(partition, queue)| {
             let deleted = self.deleted_before(TopicPartitionId { topic: topic.id, partition: *partition });
             let (offset, _) = queue.keys.range(queue.stored_start.max(deleted)..).next()?;
@@ -169,7 +172,7 @@ impl Queue {
             }
             leader.counts.expired += 1;
         }
-        let confirmed = self.confirmed.get(&offset).filter(|_| offset >= self.deleted);
+        let confirmed = if offset >= self.deleted { self.confirmed.get(&offset) } else { None };
         if let Some(epoch) = confirmed.filter(|epoch| **epoch <= leader.epoch) {
             let what = format!("offset {offset} returns; its outcome was confirmed in epoch {epoch}");
             return wrong("share-confirmed-stays", what);

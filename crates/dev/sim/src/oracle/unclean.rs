@@ -100,7 +100,8 @@ impl History {
 
     /// Lets the log of the leader that was `elected` in this epoch define what is committed.
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
-        (self.unclean.epoch, self.unclean.damaged_before) = (Some(elected), log.end());
+        self.unclean.epoch = Some(elected);
+        self.unclean.damaged_before = log.end();
         let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
         for (offset, (entry, _)) in (fork..).zip(self.committed.split_off(kept)) {

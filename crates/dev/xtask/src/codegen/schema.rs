@@ -198,7 +198,10 @@ impl Schemas {
         let mut found = BTreeMap::new();
         for message in self.0.values().filter(|m| m.kind == kind && !m.versions.is_empty()) {
             let remote = message.name.starts_with("RemoteLog") || message.name.starts_with("RemotePartition");
-            let Some(key) = message.api_key.filter(|_| !remote) else { continue };
+            let Some(key) = message.api_key else { continue };
+            if remote {
+                continue;
+            }
             if let Some(other) = found.insert(key, message) {
                 bail!("{} and {} have the same key", other.name, message.name);
             }

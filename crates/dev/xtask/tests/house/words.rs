@@ -35,7 +35,8 @@ fn comments_begin_with_a_noun_or_a_verb() {
         let mut continued = false;
         for (line, number) in text.lines().zip(1..) {
             let comment = comment(&path, line);
-            if let Some(text) = comment.filter(|_| !continued)
+            if !continued
+                && let Some(text) = comment
                 && VAGUE.contains(&text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default())
             {
                 wrong.push(format!("{path}:{number}: {text}"));

@@ -249,7 +249,10 @@ fn process(
                 }
             }
             Ok(ConnectionState::PeerClosed) => decrypted.ended = true,
-            Ok(ConnectionState::Closed) => (decrypted.ended, ends) = (true, true),
+            Ok(ConnectionState::Closed) => {
+                decrypted.ended = true;
+                ends = true;
+            }
             Ok(_) => ends = true,
         }
         used += discard;

@@ -75,10 +75,10 @@ pub enum DecompressError {
 
 /// Decompresses one payload in chunks.
 #[derive(Debug)]
-pub struct Decoder<'a>(Stream<'a>);
+pub struct Decoder<'a>(CodecReader<'a>);
 
 #[derive(Debug)]
-enum Stream<'a> {
+enum CodecReader<'a> {
     None(&'a [u8]),
     Gzip(gzip::Decoder<'a>),
     Snappy(snappy::Decoder<'a>),
@@ -96,25 +96,25 @@ impl<'a> Decoder<'a> {
     /// before they get the memory. The caller must still limit the sum of the chunks.
     pub(crate) fn with_limit(codec: Codec, input: &'a [u8], limit: usize) -> Self {
         Self(match codec {
-            Codec::None => Stream::None(input),
-            Codec::Gzip => Stream::Gzip(gzip::Decoder::new(input)),
-            Codec::Snappy => Stream::Snappy(snappy::Decoder::new(input, limit)),
-            Codec::Lz4 => Stream::Lz4(lz4::Decoder::new(input)),
-            Codec::Zstd => Stream::Zstd(zstd::Decoder::new(input, limit)),
+            Codec::None => CodecReader::None(input),
+            Codec::Gzip => CodecReader::Gzip(gzip::Decoder::new(input)),
+            Codec::Snappy => CodecReader::Snappy(snappy::Decoder::new(input, limit)),
+            Codec::Lz4 => CodecReader::Lz4(lz4::Decoder::new(input)),
+            Codec::Zstd => CodecReader::Zstd(zstd::Decoder::new(input, limit)),
         })
     }
 
     /// Appends the next chunk to `out`, at least one byte. Returns false at the end of the payload.
     pub(crate) fn fill(&mut self, out: &mut Buffer) -> Result<bool, DecompressError> {
         match &mut self.0 {
-            Stream::None(input) => {
+            CodecReader::None(input) => {
                 out.push(input);
                 Ok(!std::mem::take(input).is_empty())
             }
-            Stream::Gzip(d) => d.fill(out),
-            Stream::Snappy(d) => d.fill(out),
-            Stream::Lz4(d) => d.fill(out),
-            Stream::Zstd(d) => d.fill(out),
+            CodecReader::Gzip(d) => d.fill(out),
+            CodecReader::Snappy(d) => d.fill(out),
+            CodecReader::Lz4(d) => d.fill(out),
+            CodecReader::Zstd(d) => d.fill(out),
         }
     }
 }

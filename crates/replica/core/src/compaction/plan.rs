@@ -190,8 +190,14 @@ mod tests {
     fn begins_at_log_start_when_checkpoint_is_invalid() {
         for (cleaned_to, log_start, first) in [(Some(900), 0, 0), (Some(50), 120, 120), (Some(150), 120, 150)]
         {
-            let found =
-                assessed(|log| (log.cleaned_to, log.log_start) = (cleaned_to, log_start), LIMITS, 9000);
+            let found = assessed(
+                |log| {
+                    log.cleaned_to = cleaned_to;
+                    log.log_start = log_start;
+                },
+                LIMITS,
+                9000,
+            );
             assert_eq!(found.map(|d| d.first_dirty), Some(first));
         }
     }

@@ -146,8 +146,8 @@ impl Cleaning {
             let map = &mut self.map;
             let first = self.first_dirty;
             let note = |record: &RecordView<'_>| {
-                let key = record.key.filter(|_| record.offset >= first)?;
-                Some((hasher.hash(key), record.offset))
+                let key = record.key?;
+                (record.offset >= first).then(|| (hasher.hash(key), record.offset))
             };
             let indexed = self.filter.choose(header, payload, self.facts.record_limit, note, |keys| {
                 map.prefetch(keys.iter().flatten().map(|(key, _)| *key));
@@ -267,7 +267,8 @@ impl Cleaning {
     /// Removes a batch of which no record stays. Keeps its header if the batch is the producer's last one, or
     /// ends at the high watermark.
     fn without_records(&self, header: &BatchHeader, out: &mut Vec<u8>) -> BatchOutcome {
-        let last = self.facts.last_records.get(&header.producer_id).filter(|_| header.has_producer_id());
+        let last =
+            if header.has_producer_id() { self.facts.last_records.get(&header.producer_id) } else { None };
         let is_last = last.is_some_and(|last| match last.offset {
             Some(offset) => header.last_offset() == offset,
             None => header.is_control() && header.producer_epoch == last.epoch,

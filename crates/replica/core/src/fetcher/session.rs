@@ -97,7 +97,8 @@ impl Session {
             ErrorCode::NONE if session_id == 0 => {
                 // The leader has no session for this follower. The partitions in the response are still
                 // valid.
-                (self.id, self.epoch) = (0, 0);
+                self.id = 0;
+                self.epoch = 0;
                 true
             }
             ErrorCode::NONE => {
@@ -106,7 +107,8 @@ impl Session {
                 true
             }
             ErrorCode::FETCH_SESSION_ID_NOT_FOUND => {
-                (self.id, self.epoch) = (0, 0);
+                self.id = 0;
+                self.epoch = 0;
                 false
             }
             _ => {

@@ -50,7 +50,8 @@ impl Partition {
 
     pub(super) fn started_from(&mut self, head: RemoteHead, out: &mut Effects) {
         self.started_over(head.local_start, out);
-        (self.log_start, self.epochs) = (head.log_start, head.epochs);
+        self.log_start = head.log_start;
+        self.epochs = head.epochs;
         self.set_producers(head.producers);
     }
 }

@@ -89,7 +89,9 @@ impl Partition {
         if self.leader().is_none() {
             let loss = Loss { synced: self.high_watermark, hole: None };
             self.loss = Loss::merge(self.loss(), Some(loss), self.log_end).map(Box::new);
-            (out.store_loss, out.start_over_at, out.moved) = (true, Some(self.position().log_start), true);
+            out.store_loss = true;
+            out.start_over_at = Some(self.position().log_start);
+            out.moved = true;
         }
     }
 

@@ -239,7 +239,9 @@ impl Run<'_> {
         let last = self.copy(group, &mut new, cleaning, buffer)?;
         // The new segment must contain `must_reach`. If necessary, an empty batch extends it.
         let is_short = new.must_reach().is_some_and(|reach| new.next_offset() <= reach);
-        if let Some(last) = last.filter(|_| is_short) {
+        if let Some(last) = last
+            && is_short
+        {
             new.add(self, |out| Ok(Some(write_empty(&last, out))))?;
         }
         let size = new.size();

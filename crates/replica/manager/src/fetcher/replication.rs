@@ -134,7 +134,10 @@ impl Replication {
 
     /// Moves replicas to the fetchers of their new leaders.
     pub(crate) fn follow(&self, changes: Vec<(Arc<Replica>, Following)>) {
-        let Some(parts) = self.parts.get().filter(|_| !changes.is_empty()) else { return };
+        let Some(parts) = self.parts.get() else { return };
+        if changes.is_empty() {
+            return;
+        }
         let mut fetchers = self.fetchers.lock();
         let fetchers = &mut *fetchers;
         if fetchers.stopped {

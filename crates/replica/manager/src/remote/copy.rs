@@ -103,7 +103,9 @@ impl Replica {
     pub fn roll_for_copy(&self, epoch: LeaderEpoch, base: Offset) {
         self.with(|owned| {
             let is_due = leads(owned, epoch) && self.place().reader.sealed_end() == base;
-            if let Some(log) = owned.log.as_mut().filter(|_| is_due) {
+            if let Some(log) = &mut owned.log
+                && is_due
+            {
                 let _ = self.on_disk(|| log.roll());
             }
         });

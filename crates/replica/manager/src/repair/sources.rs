@@ -68,7 +68,8 @@ impl<'a> Sources<'a> {
                 // The broker still waits for remote storage.
                 return false;
             }
-            (next, end) = (Offset::MAX, end.min(high_watermark));
+            next = Offset::MAX;
+            end = end.min(high_watermark);
             for batch in batches_lenient(records) {
                 let last = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
                 let Some(last) = last.ok().filter(|last| *last >= from) else { return false };

@@ -76,7 +76,10 @@ impl Replica {
             owned.snapshot_producers();
             owned.future.take()
         });
-        let log = self.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER).filter(|_| !offline);
+        let mut log = self.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        if offline {
+            log = None;
+        }
         if let Some(log) = &log {
             log.set_high_watermark(high_watermark);
         }

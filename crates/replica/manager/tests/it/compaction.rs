@@ -241,7 +241,8 @@ fn cleaning_goes_on_when_its_rate_is_raised() {
     let node = Node::new();
     let manager = node.start_with(|options| {
         let cleaner = &mut Arc::make_mut(&mut options.config).cleaner;
-        (cleaner.enable, cleaner.io_max_bytes_per_second) = (false, 1.0);
+        cleaner.enable = false;
+        cleaner.io_max_bytes_per_second = 1.0;
     });
     let replica = create(&node, &manager, "a", &[]);
     for number in 0..50u8 {

@@ -209,7 +209,8 @@ async fn truncates_followers_after_an_unclean_election() {
     cluster.kill(1).await;
     cluster.boot(2);
     let mut after = cluster.partition(0);
-    (after.leader, after.isr) = (2, vec![2]);
+    after.leader = 2;
+    after.isr = vec![2];
     after.leader_epoch += 1;
     after.leader_recovery_state = ottla_metadata::LeaderRecoveryState::Recovering;
     cluster.replace(0, after);

@@ -18,7 +18,8 @@ const ONE: AppendOptions<'static> =
 fn start(node: &Node) -> Arc<ReplicaManager> {
     node.start_with(|options| {
         let config = Arc::make_mut(&mut options.config);
-        (config.cleaner.enable, config.dirs.log_initial_task_delay_ms) = (false, 86_400_000);
+        config.cleaner.enable = false;
+        config.dirs.log_initial_task_delay_ms = 86_400_000;
     })
 }
 

@@ -74,7 +74,8 @@ fn brokers(request: &Request, reports: &Answers<Report>, loads: &BTreeMap<NodeId
     ];
     let rows = html! {
         @for node in &reports.nodes {
-            @let (id, load) = (node.id.to_string(), loads.get(&node.id).copied().unwrap_or_default());
+            @let id = node.id.to_string();
+            @let load = loads.get(&node.id).copied().unwrap_or_default();
             @let answers = reports.by_node.contains_key(&node.id);
             tr {
                 td.tight {

@@ -106,7 +106,8 @@ async fn all_hanging(request: &Request, undecided: Vec<TopicPartition>) -> Marku
     html! {
         @if let Err(error) = &producers { p.hint { "The search for hanging transactions has failed. " (PageError::from(error.clone()).text) } }
         @for (at, producer) in found {
-            @let (index, start) = (at.partition.to_string(), producer.current_txn_start_offset);
+            @let index = at.partition.to_string();
+            @let start = producer.current_txn_start_offset;
             (html::alert(Tone::Bad, &html! {
                 strong { "A transaction hangs in " (at) "." } " Consumers with read_committed wait at "
                 a href=(html::record_url(&at.topic, at.partition, start)) { "offset " (start) } ". "

@@ -352,7 +352,9 @@ impl Conversation {
 
     fn carry_out(&mut self, decision: Decision<Record, Answer>) -> String {
         let mut decision = decision;
-        if let Some(error) = self.refuse.filter(|_| !decision.records.is_empty()) {
+        if let Some(error) = self.refuse
+            && !decision.records.is_empty()
+        {
             self.refuse = None;
             decision = self.with_ctx(|groups, ctx| groups.refused(ctx, decision, error));
         }
@@ -368,12 +370,8 @@ impl Conversation {
         self.core().accept(&decision.records);
         let work = self.core().take_work();
         self.work.extend(work);
-        let mut out: String = decision
-            .records
-            .iter()
-            .filter(|_| !self.is_quiet)
-            .map(|record| show::record(record, self))
-            .collect();
+        let shown = if self.is_quiet { &[][..] } else { &decision.records[..] };
+        let mut out: String = shown.iter().map(|record| show::record(record, self)).collect();
         for (token, answer) in &decision.answers {
             if *token == UNASKED {
                 continue;

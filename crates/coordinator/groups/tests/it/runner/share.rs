@@ -73,7 +73,9 @@ impl Conversation {
                     let mut errors = BTreeMap::new();
                     for (index, (unit, change)) in work.changes.iter().enumerate() {
                         let name = Share::unit(unit, &self.cluster.image);
-                        if let Some(code) = failure.filter(|_| only.is_none_or(|only| only == name)) {
+                        if let Some(code) = failure
+                            && only.is_none_or(|only| only == name)
+                        {
                             errors.insert(*unit, ApiError::from(code));
                         }
                         match change {

@@ -56,7 +56,10 @@ impl Queue {
     /// Sends the pending dead letters as one record, with acks=all.
     pub(super) fn write_letters(&mut self, env: &mut Env<'_>, image: &Image) {
         self.letters.take_if(|sent| sent.deadline <= env.now);
-        let Some(core) = self.core.as_mut().filter(|_| self.letters.is_none()) else { return };
+        let Some(core) = self.core.as_mut() else { return };
+        if self.letters.is_some() {
+            return;
+        }
         let letters = core.dead_letters();
         if letters.is_empty() {
             return;

@@ -98,7 +98,8 @@ impl ModernMember {
         self.next = env.now.plus(HEARTBEAT_MS);
         match answer {
             Answer::Join(join) if join.error == ErrorCode::MEMBER_ID_REQUIRED => {
-                (self.member_id, self.next) = (join.member_id, env.now);
+                self.member_id = join.member_id;
+                self.next = env.now;
             }
             // A generation means nothing to another coordinator.
             Answer::Join(_) if Some(request.from) != self.coordinator() => {

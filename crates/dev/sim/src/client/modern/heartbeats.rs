@@ -93,7 +93,7 @@ impl ModernMember {
                 member,
                 topology: joins.then(|| Arc::new(topology(names))),
                 owned: owned.map(|units| units.into_iter().filter_map(as_task).collect()),
-                process_id: self.settings.process.filter(|_| is_full).map(Arc::from),
+                process_id: if is_full { self.settings.process.map(Arc::from) } else { None },
                 ..StreamsHeartbeat::default()
             };
             return heartbeat.command();
@@ -102,7 +102,7 @@ impl ModernMember {
             member,
             topics: is_full.then(|| Arc::new(names.iter().copied().map(Arc::from).collect())),
             regex: is_full.then(|| self.subscription.regex.into()),
-            assignor: self.assignor.filter(|_| is_full).map(Arc::from),
+            assignor: if is_full { self.assignor.map(Arc::from) } else { None },
             owned: owned.map(|units| units.into_iter().filter_map(as_partition).collect()),
             ..ConsumerHeartbeat::default()
         };

@@ -155,7 +155,8 @@ fn changes_both_keys_when_the_client_asks() {
 fn changes_an_aes_key_after_256_gib() {
     let mut pair = Pair::new(SUITES[0]);
     let mut kernel = pair.hand_over();
-    let renewals: Vec<u64> = (1..=600).filter(|_| pair.answer(&mut kernel, 1 << 30)).collect();
+    let mut renewals: Vec<u64> = (1..=600).collect();
+    renewals.retain(|_| pair.answer(&mut kernel, 1 << 30));
     assert_eq!(renewals, [256, 511]);
 }
 

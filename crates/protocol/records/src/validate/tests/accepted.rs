@@ -56,12 +56,18 @@ fn accepts_odd_batches_as_kafka() {
         }
     };
     odd(&|r| r.attributes = 0xff);
-    odd(&|r| (r.key, r.value) = (None, None));
+    odd(&|r| {
+        r.key = None;
+        r.value = None;
+    });
     odd(&|r| r.headers = vec![(Some(b"a"), None), (Some(b"a"), Some(b"x")), (Some(b"\xff\xfe"), Some(b""))]);
     accepted(&raw(&[record(0)]).with(|h| h.partition_leader_epoch = 77).build(), &rules());
     for (id, epoch, sequence) in [(501, -1, 0), (-1, 0, 5), (-2, 0, -1)] {
-        let batch = raw(&[record(0)])
-            .with(|h| (h.producer_id, h.producer_epoch, h.base_sequence) = (id, epoch, sequence));
+        let batch = raw(&[record(0)]).with(|h| {
+            h.producer_id = id;
+            h.producer_epoch = epoch;
+            h.base_sequence = sequence;
+        });
         unchanged(&batch.build(), &rules());
     }
     // Unused attribute bits and a delete horizon stay, if the header needs no other change.
@@ -109,19 +115,39 @@ fn corrects_maximum_timestamp() {
         assert_eq!((validated.offset_of_max_timestamp, validated.log_append_time), (1, NO_TIMESTAMP));
     }
     // Correcting the maximum timestamp also clears unused attribute bits. The delete horizon stays.
-    let odd = raw(&records).with(|h| (h.max_timestamp, h.attributes) = (5, 0x7fc0)).build();
+    let odd = raw(&records)
+        .with(|h| {
+            h.max_timestamp = 5;
+            h.attributes = 0x7fc0;
+        })
+        .build();
     assert_eq!(accepted(&odd, &rules()).header().attributes, 0x40);
 }
 
 #[test]
 fn accepts_records_without_timestamps() {
     let limited = ProduceRules { timestamp_before_max_ms: 1000, timestamp_after_max_ms: 1000, ..rules() };
-    let none = raw(&[record(0)]).with(|h| (h.base_timestamp, h.max_timestamp) = (-1, -1)).build();
+    let none = raw(&[record(0)])
+        .with(|h| {
+            h.base_timestamp = -1;
+            h.max_timestamp = -1;
+        })
+        .build();
     unchanged(&none, &limited);
     assert_eq!(accepted(&none, &limited).max_timestamp, NO_TIMESTAMP);
-    let claimed = raw(&[record(0)]).with(|h| (h.base_timestamp, h.max_timestamp) = (-1, 5)).build();
+    let claimed = raw(&[record(0)])
+        .with(|h| {
+            h.base_timestamp = -1;
+            h.max_timestamp = 5;
+        })
+        .build();
     assert_eq!(accepted(&claimed, &limited).header().max_timestamp, NO_TIMESTAMP);
-    let before_1970 = raw(&[record(0)]).with(|h| (h.base_timestamp, h.max_timestamp) = (-5, -5)).build();
+    let before_1970 = raw(&[record(0)])
+        .with(|h| {
+            h.base_timestamp = -5;
+            h.max_timestamp = -5;
+        })
+        .build();
     assert_eq!(accepted(&before_1970, &rules()).max_timestamp, NO_TIMESTAMP);
 }
 
@@ -146,7 +172,12 @@ fn sets_append_time_when_topic_wants_it() {
 #[test]
 fn clears_append_time_on_create_time_topics() {
     let records = [record(0), RawRecord { timestamp: 7, ..record(1) }];
-    let claim = raw(&records).with(|h| (h.attributes, h.max_timestamp) = (0x08, NOW + 1000)).build();
+    let claim = raw(&records)
+        .with(|h| {
+            h.attributes = 0x08;
+            h.max_timestamp = NOW + 1000;
+        })
+        .build();
     let validated = accepted(&claim, &rules());
     assert_eq!(validated.header().timestamp_type(), TimestampType::CreateTime);
     assert_eq!((validated.max_timestamp, validated.offset_of_max_timestamp), (NOW + 1000, 0));
@@ -155,5 +186,13 @@ fn clears_append_time_on_create_time_topics() {
 #[test]
 fn accepts_control_batches_from_coordinators() {
     let rules = ProduceRules { origin: Origin::Coordinator, ..rules() };
-    unchanged(&raw(&[record(0)]).with(|h| (h.attributes, h.producer_id) = (0x30, 5)).build(), &rules);
+    unchanged(
+        &raw(&[record(0)])
+            .with(|h| {
+                h.attributes = 0x30;
+                h.producer_id = 5;
+            })
+            .build(),
+        &rules,
+    );
 }

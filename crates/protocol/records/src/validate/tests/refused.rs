@@ -135,20 +135,48 @@ fn refuses_unknown_codecs() {
     for codec in [5, 6, 7] {
         refused(SERVER_ERROR, &two().with(|h| h.attributes = codec).build());
     }
-    refused(SERVER_ERROR, &two().with(|h| (h.attributes, h.last_offset_delta) = (5, 7)).build());
+    refused(
+        SERVER_ERROR,
+        &two()
+            .with(|h| {
+                h.attributes = 5;
+                h.last_offset_delta = 7;
+            })
+            .build(),
+    );
     refused(SERVER_ERROR, &two().with(|h| h.attributes = 0x25).build());
     refused(CORRUPT, &two().with(|h| h.attributes = 5).bad_crc());
-    refused(INVALID, &two().with(|h| (h.attributes, h.base_offset) = (5, 5)).build());
+    refused(
+        INVALID,
+        &two()
+            .with(|h| {
+                h.attributes = 5;
+                h.base_offset = 5;
+            })
+            .build(),
+    );
 }
 
 #[test]
 fn refuses_wrong_counts_control_bit_and_sequence() {
     for (count, last) in [(0, 0), (0, -1), (-1, 1), (3, 1), (2, 5), (2, -5), (-4, -5), (i32::MIN, i32::MAX)] {
-        refused_both(INVALID, &two().with(|h| (h.records_count, h.last_offset_delta) = (count, last)));
+        refused_both(
+            INVALID,
+            &two().with(|h| {
+                h.records_count = count;
+                h.last_offset_delta = last;
+            }),
+        );
     }
     refused_both(INVALID, &two().with(|h| h.attributes = 0x20));
     for sequence in [-1, -7] {
-        refused_both(INVALID, &two().with(|h| (h.producer_id, h.base_sequence) = (500, sequence)));
+        refused_both(
+            INVALID,
+            &two().with(|h| {
+                h.producer_id = 500;
+                h.base_sequence = sequence;
+            }),
+        );
     }
 }
 
@@ -169,8 +197,20 @@ fn refuses_malformed_records() {
     // do.
     refused_both(INVALID, &broken(&|r| r.size_error = 1));
     refused_both(INVALID, &broken(&|r| r.size_error = -1));
-    refused_both(INVALID, &two().with(|h| (h.records_count, h.last_offset_delta) = (3, 2)));
-    refused_both(INVALID, &two().with(|h| (h.records_count, h.last_offset_delta) = (1, 0)));
+    refused_both(
+        INVALID,
+        &two().with(|h| {
+            h.records_count = 3;
+            h.last_offset_delta = 2;
+        }),
+    );
+    refused_both(
+        INVALID,
+        &two().with(|h| {
+            h.records_count = 1;
+            h.last_offset_delta = 0;
+        }),
+    );
     let payload = [&record(0).bytes()[..], &[0]].concat();
     refused_both(INVALID, &raw(&[record(0)]).payload(payload));
     refused_both(INVALID, &raw(&[record(0)]).payload(vec![0, 1, 2]));
@@ -297,7 +337,10 @@ fn refuses_append_time_from_producers() {
     assert_eq!(refusal.code, ErrorCode::INVALID_TIMESTAMP);
     assert_eq!(refusal.record_errors.len(), 2);
     // CreateTime topics refuse LogAppendTime, too, if the records have no timestamps.
-    let claim = |h: &mut crate::BatchHeader| (h.attributes, h.max_timestamp) = (0x08, -1);
+    let claim = |h: &mut crate::BatchHeader| {
+        h.attributes = 0x08;
+        h.max_timestamp = -1;
+    };
     refused_by(TIMESTAMP, &two().with(claim).build(), &crate::testing::rules());
 }
 

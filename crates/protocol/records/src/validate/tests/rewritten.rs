@@ -83,14 +83,20 @@ fn renumbers_offsets() {
 
 #[test]
 fn sets_timestamps() {
-    let without = |h: &mut crate::BatchHeader| (h.base_timestamp, h.max_timestamp) = (-1, -1);
+    let without = |h: &mut crate::BatchHeader| {
+        h.base_timestamp = -1;
+        h.max_timestamp = -1;
+    };
     let batch = rewritten(&raw(&[record(0), record(1)]).with(without).build(), &to(Codec::Zstd));
     assert_eq!((batch.header.base_timestamp, batch.header.max_timestamp), (NO_TIMESTAMP, NO_TIMESTAMP));
     let some = [record(0), RawRecord { timestamp: NOW + 1, ..record(1) }];
     let batch = rewritten(&raw(&some).with(without).build(), &to(Codec::Zstd));
     assert_eq!((batch.header.base_timestamp, batch.header.max_timestamp), (NO_TIMESTAMP, NOW));
     // On CreateTime topics, each record gets the append time that the producer set as its timestamp.
-    let claim = |h: &mut crate::BatchHeader| (h.attributes, h.max_timestamp) = (0x08, NOW - 5);
+    let claim = |h: &mut crate::BatchHeader| {
+        h.attributes = 0x08;
+        h.max_timestamp = NOW - 5;
+    };
     let batch = rewritten(
         &raw(&[record(0), RawRecord { timestamp: 9, ..record(1) }]).with(claim).build(),
         &to(Codec::Zstd),

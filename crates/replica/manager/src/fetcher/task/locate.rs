@@ -107,7 +107,9 @@ async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Ve
         let [start, end, local, uncopied] =
             [&starts, &ends, &locals, &uncopied].map(|response| message::offset_of(response, &one.name));
         let mut range = start.zip(end).map(|((start, _), (end, _))| Range { start, end, remote_end: None });
-        if let Some(known) = range.as_mut().filter(|_| one.is_tiered) {
+        if let Some(known) = &mut range
+            && one.is_tiered
+        {
             match local.max(uncopied) {
                 Some((offset, _)) if offset <= known.start => {}
                 Some((offset, epoch)) => match epoch_before(link, node, one, offset, epoch).await? {

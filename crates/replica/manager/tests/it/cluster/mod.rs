@@ -195,7 +195,8 @@ impl Cluster {
         config.replica_lag_time_max_ms = self.lag_ms;
         config.replica_fetch.wait_max_ms = self.wait_max_ms;
         // Records in tests have old timestamps, so the retention thread would delete them in a slow run.
-        (config.cleaner.enable, config.dirs.log_initial_task_delay_ms) = (false, 86_400_000);
+        config.cleaner.enable = false;
+        config.dirs.log_initial_task_delay_ms = 86_400_000;
         let manager = ReplicaManager::open(options, vec![dir], self.clock.clone()).expect("opens");
         apply(&manager, &Arc::new(self.image.lock().clone()));
         manager.start_replication(ReplicationParts {
@@ -480,7 +481,7 @@ impl Link {
                 // Sometimes the previous response arrives again.
                 let again = cluster.chance(1000) < cluster.loss.load(Ordering::Relaxed);
                 let before = self.last.lock().replace(response.clone());
-                return Ok(before.filter(|_| again).unwrap_or(response));
+                return Ok(if again { before.unwrap_or(response) } else { response });
             }
             if still {
                 let shortened = async {

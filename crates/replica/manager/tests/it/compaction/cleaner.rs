@@ -193,7 +193,8 @@ fn keeps_all_records_when_policy_changes_before_a_cleaning() {
 fn start_threads(node: &Node, threads: i32) -> Arc<ReplicaManager> {
     node.start_with(|options| {
         let cleaner = &mut Arc::make_mut(&mut options.config).cleaner;
-        (cleaner.threads, cleaner.backoff_ms) = (threads, 1);
+        cleaner.threads = threads;
+        cleaner.backoff_ms = 1;
     })
 }
 

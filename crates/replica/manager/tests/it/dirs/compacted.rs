@@ -26,7 +26,8 @@ fn start(node: &Node, move_rate: i64) -> Arc<ReplicaManager> {
     node.clock.set(10_000);
     node.start_with(&["a", "b"], |options| {
         let config = Arc::make_mut(&mut options.config);
-        (config.dirs.move_rate, config.cleaner.enable) = (move_rate, false);
+        config.dirs.move_rate = move_rate;
+        config.cleaner.enable = false;
     })
 }
 

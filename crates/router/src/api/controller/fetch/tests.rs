@@ -162,7 +162,11 @@ async fn ends_the_wait_when_leadership_or_time_is_over() {
     let Reply::Later { answer: waiting, .. } = node.handle(&context(api::FETCH, 18), patient) else {
         panic!("the request does not wait")
     };
-    quorum.status.send_modify(|status| (status.is_active, status.leader, status.epoch) = (false, Some(2), 2));
+    quorum.status.send_modify(|status| {
+        status.is_active = false;
+        status.leader = Some(2);
+        status.epoch = 2;
+    });
     let reply = tokio::time::timeout(Duration::from_secs(10), waiting).await.expect("woken");
     let partition = &reply.topics[0].partitions[0];
     assert_eq!(
