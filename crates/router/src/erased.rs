@@ -1,7 +1,7 @@
 //! Handlers and responses without their types.
 //!
-//! The compiler repeats generic code for each of over 100 handlers. So only decoding and encoding are generic.
-//! Quotas, metrics and Envelopes use the traits of this module (ADR 0038).
+//! The compiler repeats generic code for each of over 100 handlers. So only decoding and encoding are
+//! generic. Quotas, metrics and Envelopes use the traits of this module (ADR 0038).
 
 use std::any::Any;
 

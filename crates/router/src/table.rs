@@ -159,8 +159,8 @@ impl Entry {
         })
     }
 
-    /// Serves a request in an Envelope. The metrics count only the Envelope. The response is `None` if this node
-    /// is not the active controller.
+    /// Serves a request in an Envelope. The metrics count only the Envelope. The response is `None` if this
+    /// node is not the active controller.
     pub(crate) fn serve_inner(
         &self,
         ctx: &RequestContext,

@@ -1,6 +1,7 @@
 //! Types that every crate shares: ids, offsets, epochs, error codes, time.
 //!
-//! Also has the backoff of retries and the limit for repeated warnings. The rules of a subject belong elsewhere.
+//! Also has the backoff of retries and the limit for repeated warnings. The rules of a subject belong
+//! elsewhere.
 
 mod backoff;
 mod clock;

@@ -23,7 +23,8 @@ use crate::{
     },
 };
 
-/// A request or event for the groups of one partition. [`Ask`](ottla_state_machine::Ask) makes it from a question.
+/// A request or event for the groups of one partition. [`Ask`](ottla_state_machine::Ask) makes it from a
+/// question.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// A request of the classic protocol.

@@ -53,8 +53,8 @@ pub(crate) struct WaitingPartitions {
     pub(crate) until: Millis,
 }
 
-/// The transactional ids of one partition of `__transaction_state`. A [`Shard`](ottla_state_machine::Shard) runs
-/// them.
+/// The transactional ids of one partition of `__transaction_state`. A [`Shard`](ottla_state_machine::Shard)
+/// runs them.
 #[derive(Debug)]
 pub struct Transactions {
     pub(crate) config: TransactionsConfig,

@@ -1,7 +1,7 @@
 //! One replica on one broker: the real partition core over a simulated log.
 //!
-//! `ottla-replica-manager` runs the same core with locks, files and threads. The core has the rules for appends,
-//! fetches and acknowledgements.
+//! `ottla-replica-manager` runs the same core with locks, files and threads. The core has the rules for
+//! appends, fetches and acknowledgements.
 
 use ottla_replica_core::{
     Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition,
@@ -98,7 +98,8 @@ impl Replica {
         }
     }
 
-    /// Passes an event to the core and carries out the effects, like `Replica::on` of `ottla-replica-manager`.
+    /// Passes an event to the core and carries out the effects, like `Replica::on` of
+    /// `ottla-replica-manager`.
     pub(crate) fn on(
         &mut self,
         env: &mut Env<'_>,
@@ -175,7 +176,8 @@ impl Replica {
         self.acknowledge(env, log, done);
     }
 
-    /// Stops the replica and fails all requests that wait for it, like `Replica::retire` of `ottla-replica-manager`.
+    /// Stops the replica and fails all requests that wait for it, like `Replica::retire` of
+    /// `ottla-replica-manager`.
     pub(crate) fn retire(&mut self, env: &mut Env<'_>, log: &mut Log, done: &mut Vec<Done>) {
         let leader_epoch = self.epoch();
         self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch }, done);
@@ -296,7 +298,8 @@ impl Replica {
         effects.propose_isr
     }
 
-    /// Serves one partition of a Fetch, like the Fetch handler and `Replica::read` of `ottla-replica-manager`.
+    /// Serves one partition of a Fetch, like the Fetch handler and `Replica::read` of
+    /// `ottla-replica-manager`.
     pub(crate) fn read(
         &mut self,
         env: &mut Env<'_>,

@@ -1,7 +1,8 @@
 //! Rules for one replica of a partition: producers, leader epochs, watermarks and in-sync replicas.
 //!
-//! This crate has no files, no clock and no tasks. The driver (`ottla-replica-manager`) owns the log. It reports
-//! events and performs the resulting [`Effects`]. The rules are the same for every replication factor.
+//! This crate has no files, no clock and no tasks. The driver (`ottla-replica-manager`) owns the log. It
+//! reports events and performs the resulting [`Effects`]. The rules are the same for every replication
+//! factor.
 
 mod acks;
 pub mod compaction;

@@ -1,8 +1,8 @@
 //! Compacts logs (`cleanup.policy=compact`), on threads of its own.
 //!
 //! Each thread takes the log with the largest share of dirty bytes, and cleans it. If no log is due, it waits
-//! for `log.cleaner.backoff.ms`. The rules are in `ottla_replica_core::compaction`. Leaders and followers clean
-//! their own logs.
+//! for `log.cleaner.backoff.ms`. The rules are in `ottla_replica_core::compaction`. Leaders and followers
+//! clean their own logs.
 //!
 //! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other
 //! logs.

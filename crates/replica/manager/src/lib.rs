@@ -1,9 +1,9 @@
 //! The replicas of this broker: appends, reads, replication and log dirs.
 //!
-//! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-replica-core` to a log of
-//! `ottla-storage`. An append locks the partition, decides, writes once and publishes a [`View`]. A read uses
-//! the view and needs no lock that writers hold while they write. Requests with acks=all and long polls wait
-//! on shared objects. So no partition needs a task, a timer or a thread of its own.
+//! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-replica-core` to a log
+//! of `ottla-storage`. An append locks the partition, decides, writes once and publishes a [`View`]. A read
+//! uses the view and needs no lock that writers hold while they write. Requests with acks=all and long polls
+//! wait on shared objects. So no partition needs a task, a timer or a thread of its own.
 //!
 //! Each part has its own state, and `parts` connects them:
 //!

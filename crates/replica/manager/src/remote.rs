@@ -1,4 +1,5 @@
-//! The records of a tiered partition before its local log (KIP-405). `ottla-tiered-manager` reads and copies them.
+//! The records of a tiered partition before its local log (KIP-405). `ottla-tiered-manager` reads and copies
+//! them.
 //!
 //! No call waits for the bucket. A call that needs a download starts it, and returns [`Poll::Pending`]. The
 //! end of the download wakes the replica's long polls, and the caller asks again.

@@ -94,8 +94,8 @@ pub(crate) struct SessionRequest {
     /// sessions. Its request reads only partitions that may have news. Other clients need a check for each
     /// partition.
     pub(crate) follower: bool,
-    /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation). When the generation
-    /// changes, every partition is read.
+    /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation). When the
+    /// generation changes, every partition is read.
     pub(crate) generation: u64,
 }
 

@@ -1,8 +1,8 @@
 //! The share coordinator: stores the state of share partitions in `__share_group_state`.
 //!
 //! [`ShareStates`] holds the share partitions of one partition of that topic. A
-//! [`Shard`](ottla_state_machine::Shard) runs it. The state of a share partition is its newest snapshot, and the
-//! updates after that snapshot. A tombstone deletes the state.
+//! [`Shard`](ottla_state_machine::Shard) runs it. The state of a share partition is its newest snapshot, and
+//! the updates after that snapshot. A tombstone deletes the state.
 //!
 //! The topic is not compacted. The coordinator deletes the log before the oldest snapshot that it needs. Idle
 //! share partitions get new snapshots, so that they do not hold the log back.

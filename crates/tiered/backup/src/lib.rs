@@ -3,8 +3,9 @@
 //! Tiered segments alone make no cluster. So a backup adds the metadata, the committed offsets and the log
 //! starts. [`restore`] reads all of this, and prepares the first node of a new cluster.
 //!
-//! Each *incarnation* of a cluster has its own backup. Its id is the topic id of `__remote_log_metadata`, which is
-//! new after each format and each restore. So an empty cluster never overwrites the backup of a lost one.
+//! Each *incarnation* of a cluster has its own backup. Its id is the topic id of `__remote_log_metadata`,
+//! which is new after each format and each restore. So an empty cluster never overwrites the backup of a lost
+//! one.
 
 mod contents;
 mod counts;

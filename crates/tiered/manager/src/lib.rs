@@ -1,6 +1,7 @@
 //! Tiered storage (KIP-405): copies segments to a bucket, reads them, and deletes them.
 //!
-//! The rules and formats are in `ottla-tiered-core`. This crate waits for the bucket, the disks and other brokers.
+//! The rules and formats are in `ottla-tiered-core`. This crate waits for the bucket, the disks and other
+//! brokers.
 //!
 //! | Part | Task |
 //! |---|---|

@@ -1,6 +1,7 @@
 //! A broker: the real cores of replicas and coordinators, and its communication with other nodes.
 //!
-//! Simulates `ottla-replica-manager`, `ottla-coordinator-manager` and the broker's life cycle without threads and sockets.
+//! Simulates `ottla-replica-manager`, `ottla-coordinator-manager` and the broker's life cycle without threads
+//! and sockets.
 
 mod coordinator;
 mod deletion;

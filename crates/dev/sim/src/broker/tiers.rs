@@ -1,7 +1,7 @@
 //! Tiered storage with the real rules: leaders copy, expire and sweep, and all replicas offload.
 //!
-//! Simulates the driver of `ottla-tiered-manager`, and the local retention of `ottla-replica-manager`. The work has no
-//! timers: it advances after each event. A job goes on after its broker has lost the leadership.
+//! Simulates the driver of `ottla-tiered-manager`, and the local retention of `ottla-replica-manager`. The
+//! work has no timers: it advances after each event. A job goes on after its broker has lost the leadership.
 
 use std::{
     collections::{BTreeMap, VecDeque},

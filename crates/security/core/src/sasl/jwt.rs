@@ -15,9 +15,9 @@ use super::exchange::Identity;
 
 /// Maximum number of characters of a client's text in the log.
 const SHOWN: usize = 100;
-/// Maximum remaining lifetime of a token in milliseconds, about 292 years. A token that lives longer is refused.
-/// Kafka counts a session's nanoseconds in 64 bits. So it refuses an `exp` in milliseconds, which would never
-/// expire.
+/// Maximum remaining lifetime of a token in milliseconds, about 292 years. A token that lives longer is
+/// refused. Kafka counts a session's nanoseconds in 64 bits. So it refuses an `exp` in milliseconds, which
+/// would never expire.
 const MAX_LIFETIME_MS: i64 = i64::MAX / 1_000_000;
 
 /// Reason why a token is refused.
