@@ -98,21 +98,17 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
         line(|s| {
             let log = s.metadata_log.clone();
             let cluster_id = s.cluster_id.clone();
-            let quorum = s.quorum.clone();
-            let image = s.image.clone();
-            controller::fetch::Fetch::new(quorum, image, log, cluster_id, s.clock.clone())
+            controller::fetch::Fetch::new(s.quorum.clone(), s.image.clone(), log, cluster_id, s.clock.clone())
         }),
         line(|s| {
             let log = s.metadata_log.clone();
-            let cluster_id = s.cluster_id.clone();
-            fetch_snapshot::FetchSnapshot::new(s.quorum.clone(), s.image.clone(), log, cluster_id)
+            fetch_snapshot::FetchSnapshot::new(s.quorum.clone(), s.image.clone(), log, s.cluster_id.clone())
         }),
         line(|s| {
             let served = controller_served();
             let status = s.quorum.status();
             let kraft_version = Arc::new(move || status.borrow().kraft_version);
-            let image = s.image.clone();
-            api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
+            api_versions::ApiVersions::new(&served, s.image.clone(), &s.cluster_id, s.node_id, kraft_version)
                 .of_controller(supported_features())
         }),
         line(|s| {
@@ -158,8 +154,7 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
         line(|s| create_partitions::CreatePartitions::new(s.quorum.clone())),
         line(|s| {
             let image = s.image.clone();
-            let settings = s.settings.clone();
-            describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
+            describe_configs::DescribeConfigs::new(image, s.settings.clone(), s.node_id, s.loggers.clone())
         }),
         line(|s| alter_configs::AlterConfigs::new(s.quorum.clone())),
         line(|s| {

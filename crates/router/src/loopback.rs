@@ -57,8 +57,7 @@ impl LoopbackListeners {
                 ),
             };
             let name = endpoint.name.clone();
-            let told = address(endpoint);
-            Arc::new(Listener { name, told, remedy, clients: Mutex::default() })
+            Arc::new(Listener { name, told: address(endpoint), remedy, clients: Mutex::default() })
         };
         Self(advertised.iter().filter(is_loopback).map(listener).collect())
     }

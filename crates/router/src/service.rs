@@ -170,8 +170,7 @@ impl Router {
                     logged.into_iter().for_each(|logged| logged.answered(local, remote));
                     sendable(encoded, name)
                 });
-                let answer = answer.boxed();
-                Outcome::Later { answer, holds, next }
+                Outcome::Later { answer: answer.boxed(), holds, next }
             }
             Reply::None => Outcome::Silent,
             Reply::Close => Outcome::Close,

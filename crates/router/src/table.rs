@@ -412,8 +412,7 @@ fn lines() -> Vec<Line<Services>> {
         }),
         line(|s| {
             let image = s.image.clone();
-            let settings = s.settings.clone();
-            describe_configs::DescribeConfigs::new(image, settings, s.node_id, s.loggers.clone())
+            describe_configs::DescribeConfigs::new(image, s.settings.clone(), s.node_id, s.loggers.clone())
         }),
         line(|s| alter_replica_log_dirs::AlterReplicaLogDirs { replicas: s.replicas.clone() }),
         line(|s| describe_log_dirs::DescribeLogDirs::new(s.replicas.clone(), &s.config.dirs.log_dirs)),

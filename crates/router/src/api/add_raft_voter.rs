@@ -30,8 +30,7 @@ impl AddRaftVoter {
         };
         self.0.check_endpoints("Add", &voter)?;
         let wait = request.ack_when_committed;
-        let timeout_ms = request.timeout_ms.into();
-        Ok(VoterChange::Add { voter, wait, timeout_ms })
+        Ok(VoterChange::Add { voter, wait, timeout_ms: request.timeout_ms.into() })
     }
 }
 

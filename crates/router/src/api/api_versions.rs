@@ -41,8 +41,7 @@ impl ApiVersions {
         kraft_version: KRaftVersion,
     ) -> Self {
         let advertised = served.iter().map(|api| entry(api.key, &api.advertised)).collect();
-        let cluster_id = wire(cluster_id);
-        Self { advertised, image, cluster_id, node_id, kraft_version, features: None }
+        Self { advertised, image, cluster_id: wire(cluster_id), node_id, kraft_version, features: None }
     }
 
     /// Returns the handler for the listener of a controller that supports `features`.

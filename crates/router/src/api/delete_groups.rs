@@ -29,8 +29,7 @@ impl Handler for DeleteGroups {
     const VERSIONS: RangeInclusive<i16> = 0..=3;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        let groups = &mut request.groups_names;
-        let denied = ctx.take_denied(Operation::Delete, groups, |id| Resource::group(id));
+        let denied = ctx.take_denied(Operation::Delete, &mut request.groups_names, |id| Resource::group(id));
         Authorization::without(denied, |response: &mut DeleteGroupsResponse, denied| {
             let refused = distinct(&denied).into_iter().map(|id| {
                 DeletableGroupResult::default()

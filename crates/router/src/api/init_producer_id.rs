@@ -70,9 +70,8 @@ impl Handler for InitProducerId {
             // The coordinator would refuse an empty id, too, but it may not be available.
             return Reply::Now(refused(ErrorCode::INVALID_REQUEST));
         }
-        let transactional_id = shared(&id);
         let timeout_ms = request.transaction_timeout_ms;
-        let init = transactions::InitProducerId { transactional_id, timeout_ms, expected };
+        let init = transactions::InitProducerId { transactional_id: shared(&id), timeout_ms, expected };
         let coordinators = self.coordinators.clone();
         let submit = move || coordinators.submit(&init.transactional_id.clone(), init);
         let version = ctx.api_version;

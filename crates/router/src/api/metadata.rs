@@ -70,8 +70,7 @@ impl Metadata {
         cluster_id: &str,
         auto_create: bool,
     ) -> Self {
-        let cluster_id = wire(cluster_id);
-        Self { image, controllers, losses, deleted_topics, cluster_id, auto_create }
+        Self { image, controllers, losses, deleted_topics, cluster_id: wire(cluster_id), auto_create }
     }
 }
 

@@ -181,9 +181,8 @@ impl Wanted {
     fn single(request: &OffsetFetchRequest) -> Self {
         let topics = request.topics.as_ref().map(|topics| {
             let by_name = topics.iter().map(|topic| {
-                let name = shared(&topic.name);
                 let partitions = topic.partition_indexes.clone();
-                (FetchTopic { name, topic_id: TopicId::ZERO, partitions }, true)
+                (FetchTopic { name: shared(&topic.name), topic_id: TopicId::ZERO, partitions }, true)
             });
             merged(by_name)
         });
@@ -216,8 +215,7 @@ impl Wanted {
                 };
                 let known = name.is_some();
                 let name = name.unwrap_or_default();
-                let partitions = topic.partition_indexes.clone();
-                (FetchTopic { name, topic_id, partitions }, known)
+                (FetchTopic { name, topic_id, partitions: topic.partition_indexes.clone() }, known)
             });
             each.collect()
         });
