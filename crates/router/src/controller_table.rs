@@ -15,9 +15,11 @@ use crate::{
     BrokerConnections, Handler, Loggers, MetadataLogView, Quorum, Served, Table,
     api::{incremental_alter_configs::IncrementalAlterConfigs, *},
     controller_request::OnController,
+    quorum::quorum_leader::QuorumLeader,
     quorum::voters::Voters,
     quotas::Meter,
     table::{Line, all_served},
+    text::wire,
     tokens::TokensOnController,
 };
 
@@ -77,7 +79,10 @@ fn line<H: Handler>(handler: impl Fn(&ControllerServices) -> H + 'static) -> Lin
 
 /// Returns the line of Envelope. `inner` has the APIs that brokers forward.
 fn envelope(inner: Arc<Table>) -> Line<ControllerServices> {
-    line(move |s| envelope::Envelope::new(inner.clone(), Meter::new(s.quotas.clone(), s.clock.clone())))
+    line(move |s| envelope::Envelope {
+        inner: inner.clone(),
+        meter: Meter::new(s.quotas.clone(), s.clock.clone()),
+    })
 }
 
 fn voters(s: &ControllerServices) -> Voters {
@@ -100,9 +105,10 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
             let cluster_id = s.cluster_id.clone();
             controller::fetch::Fetch::new(s.quorum.clone(), s.image.clone(), log, cluster_id, s.clock.clone())
         }),
-        line(|s| {
-            let log = s.metadata_log.clone();
-            fetch_snapshot::FetchSnapshot::new(s.quorum.clone(), s.image.clone(), log, s.cluster_id.clone())
+        line(|s| fetch_snapshot::FetchSnapshot {
+            leader: QuorumLeader { quorum: s.quorum.clone(), image: s.image.clone() },
+            log: s.metadata_log.clone(),
+            cluster_id: s.cluster_id.clone(),
         }),
         line(|s| {
             let served = controller_served();
@@ -111,9 +117,10 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
             api_versions::ApiVersions::new(&served, s.image.clone(), &s.cluster_id, s.node_id, kraft_version)
                 .of_controller(supported_features())
         }),
-        line(|s| {
-            let image = s.image.clone();
-            controller::describe_cluster::DescribeCluster::new(image, s.quorum.clone(), &s.cluster_id)
+        line(|s| controller::describe_cluster::DescribeCluster {
+            image: s.image.clone(),
+            quorum: s.quorum.clone(),
+            cluster_id: wire(&s.cluster_id),
         }),
         line(|s| describe_quorum::DescribeQuorum { quorum: s.quorum.clone(), image: s.image.clone() }),
         line(|s| add_raft_voter::AddRaftVoter(voters(s))),
@@ -128,10 +135,10 @@ fn from_brokers() -> Vec<Line<ControllerServices>> {
     vec![
         line(|_| sasl_handshake::SaslHandshake),
         line(|_| sasl_authenticate::SaslAuthenticate),
-        line(|s| {
-            let connections = s.broker_connections.clone();
-            let image = s.image.clone();
-            broker_registration::BrokerRegistration { quorum: s.quorum.clone(), connections, image }
+        line(|s| broker_registration::BrokerRegistration {
+            quorum: s.quorum.clone(),
+            connections: s.broker_connections.clone(),
+            image: s.image.clone(),
         }),
         line(|s| broker_heartbeat::BrokerHeartbeat::new(s.quorum.clone(), s.broker_connections.clone())),
         line(|s| alter_partition::AlterPartition::new(s.quorum.clone())),
@@ -152,9 +159,11 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
             delete_topics::DeleteTopics::new(s.quorum.clone(), enabled, s.image.clone())
         }),
         line(|s| create_partitions::CreatePartitions::new(s.quorum.clone())),
-        line(|s| {
-            let image = s.image.clone();
-            describe_configs::DescribeConfigs::new(image, s.settings.clone(), s.node_id, s.loggers.clone())
+        line(|s| describe_configs::DescribeConfigs {
+            image: s.image.clone(),
+            started_with: s.settings.clone(),
+            node_id: s.node_id,
+            loggers: s.loggers.clone(),
         }),
         line(|s| alter_configs::AlterConfigs::new(s.quorum.clone())),
         line(|s| {

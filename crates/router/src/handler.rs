@@ -85,7 +85,7 @@ impl<R: 'static> Reply<R> {
     }
 }
 
-/// One API. The handler's constructor gets everything that the handler needs.
+/// One API. The table gives the handler everything that it needs.
 pub trait Handler: Send + Sync + 'static {
     /// The request. One type covers all versions.
     type Request: Request;

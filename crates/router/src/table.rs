@@ -11,7 +11,7 @@ use ottla_codec::{
 };
 use ottla_config::{BrokerConfig, Settings};
 use ottla_coordinator_manager::{
-    Coordinators, StateStore,
+    Coordinators, MarkerWriter, StateStore,
     transactions::{ProducerIds, Transactions},
 };
 use ottla_metadata::ImageCell;
@@ -27,7 +27,7 @@ use crate::{
     api::{fetch::FetchOptions, incremental_alter_configs::IncrementalAlterConfigs, *},
     configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
-    controllers::Forwarded,
+    controllers::{Forwarded, StreamsTopics},
     coordinators::{
         modern::ModernGroups,
         producer_ids::ProducerIdBlocks,
@@ -36,6 +36,7 @@ use crate::{
     erased::{AnyHandler, AnyResponse, Encoded},
     quorum::voters::Voters,
     share::ShareParts,
+    text::wire,
     tokens::{TokenRequest, TokensOnBroker, TokensOnController},
     topics::log_ends::LogEnds,
 };
@@ -296,7 +297,12 @@ fn share_state<A: StateApi>(s: &Services) -> OnShareCoordinator<A> {
 }
 
 fn own_config(s: &Services) -> OwnConfig {
-    OwnConfig::new(s.image.clone(), s.settings.clone(), s.node_id, s.check_files.clone())
+    OwnConfig {
+        image: s.image.clone(),
+        started_with: s.settings.clone(),
+        node_id: s.node_id,
+        check_files: s.check_files.clone(),
+    }
 }
 
 /// One line per API. Each line creates a handler, which declares request type and versions.
@@ -305,15 +311,13 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| produce::Produce::new(s.replicas.clone(), s.transactions.clone())),
         line(|s| fetch::Fetch::new(s.replicas.clone(), &fetch_options(s))),
         line(|s| list_offsets::ListOffsets { replicas: s.replicas.clone(), image: s.image.clone() }),
-        line(|s| {
-            metadata::Metadata::new(
-                s.image.clone(),
-                s.controllers.clone(),
-                s.losses.clone(),
-                s.deleted_topics.clone(),
-                &s.cluster_id,
-                s.config.new_topics.auto_create_topics_enable,
-            )
+        line(|s| metadata::Metadata {
+            image: s.image.clone(),
+            controllers: s.controllers.clone(),
+            losses: s.losses.clone(),
+            deleted_topics: s.deleted_topics.clone(),
+            cluster_id: wire(&s.cluster_id),
+            auto_create: s.config.new_topics.auto_create_topics_enable,
         }),
         line(|s| offset_commit::OffsetCommit {
             image: s.image.clone(),
@@ -338,11 +342,9 @@ fn lines() -> Vec<Line<Services>> {
         }),
         line(|s| consumer_group_heartbeat::ConsumerGroupHeartbeat(ModernGroups::consumer(s))),
         line(|s| consumer_group_describe::ConsumerGroupDescribe(ModernGroups::consumer(s))),
-        line(|s| {
-            streams_group_heartbeat::StreamsGroupHeartbeat::new(
-                ModernGroups::streams(s),
-                s.controllers.clone(),
-            )
+        line(|s| streams_group_heartbeat::StreamsGroupHeartbeat {
+            groups: ModernGroups::streams(s),
+            topics: Arc::new(StreamsTopics::new(s.controllers.clone())),
         }),
         line(|s| streams_group_describe::StreamsGroupDescribe(ModernGroups::streams(s))),
         line(|s| streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate {
@@ -396,23 +398,26 @@ fn lines() -> Vec<Line<Services>> {
             coordinators: s.transactions.clone(),
         }),
         line(|s| end_txn::EndTxn { coordinators: s.transactions.clone() }),
-        line(|s| write_txn_markers::WriteTxnMarkers::new(s.replicas.clone(), s.coordinators.clone())),
-        line(|s| {
-            let groups = s.coordinators.clone();
-            let transactions = s.transactions.clone();
-            txn_offset_commit::TxnOffsetCommit { replicas: s.replicas.clone(), groups, transactions }
+        line(|s| write_txn_markers::WriteTxnMarkers {
+            writer: MarkerWriter::new(s.replicas.clone(), s.coordinators.clone()),
+        }),
+        line(|s| txn_offset_commit::TxnOffsetCommit {
+            replicas: s.replicas.clone(),
+            groups: s.coordinators.clone(),
+            transactions: s.transactions.clone(),
         }),
         line(|s| describe_transactions::DescribeTransactions { coordinators: s.transactions.clone() }),
         line(|s| list_transactions::ListTransactions { coordinators: s.transactions.clone() }),
-        line(|s| {
-            let ids = s.producer_ids.clone();
-            let controller = s.controllers.active.clone();
-            let blocks = ProducerIdBlocks::new(ids.clone(), controller, s.image.clone(), s.node_id);
-            init_producer_id::InitProducerId { coordinators: s.transactions.clone(), ids, blocks }
+        line(|s| init_producer_id::InitProducerId {
+            coordinators: s.transactions.clone(),
+            ids: s.producer_ids.clone(),
+            blocks: ProducerIdBlocks::new(s),
         }),
-        line(|s| {
-            let image = s.image.clone();
-            describe_configs::DescribeConfigs::new(image, s.settings.clone(), s.node_id, s.loggers.clone())
+        line(|s| describe_configs::DescribeConfigs {
+            image: s.image.clone(),
+            started_with: s.settings.clone(),
+            node_id: s.node_id,
+            loggers: s.loggers.clone(),
         }),
         line(|s| alter_replica_log_dirs::AlterReplicaLogDirs { replicas: s.replicas.clone() }),
         line(|s| describe_log_dirs::DescribeLogDirs::new(s.replicas.clone(), &s.config.dirs.log_dirs)),
@@ -462,7 +467,10 @@ fn lines() -> Vec<Line<Services>> {
         }),
         line(|s| forwarded(s, unregister_controller::UnregisterController::new)),
         line(|s| describe_producers::DescribeProducers { replicas: s.replicas.clone() }),
-        line(|s| describe_cluster::DescribeCluster::new(s.image.clone(), &s.cluster_id)),
+        line(|s| describe_cluster::DescribeCluster {
+            image: s.image.clone(),
+            cluster_id: wire(&s.cluster_id),
+        }),
         line(|s| {
             let limit = s.config.max_request_partition_size_limit;
             describe_topic_partitions::DescribeTopicPartitions { image: s.image.clone(), limit }

@@ -82,7 +82,7 @@ mod tests {
             counter.fetch_add(1, Ordering::Relaxed);
             Err("no such file".to_owned())
         });
-        let own = OwnConfig::new(image(), Arc::default(), 1, check);
+        let own = OwnConfig { image: image(), started_with: Arc::default(), node_id: 1, check_files: check };
         let replacing =
             AlterConfigsOnBroker { own: own.clone(), controller: OnController::new(FakeQuorum::new(true)) };
         let changing = IncrementalAlterConfigs::on_broker(

@@ -25,14 +25,8 @@ pub(crate) const BROKERS: i8 = 1;
 pub(crate) const CONTROLLERS: i8 = 2;
 
 pub(crate) struct DescribeCluster {
-    image: Arc<ImageCell>,
-    cluster_id: StrBytes,
-}
-
-impl DescribeCluster {
-    pub(crate) fn new(image: Arc<ImageCell>, cluster_id: &str) -> Self {
-        Self { image, cluster_id: wire(cluster_id) }
-    }
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) cluster_id: StrBytes,
 }
 
 impl Handler for DescribeCluster {

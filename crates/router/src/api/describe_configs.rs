@@ -49,23 +49,14 @@ const DESCRIBED: [ResourceType; 5] = [
 type Described<'a> = (ResourceType, bool, &'a ConfigValues);
 
 pub(crate) struct DescribeConfigs {
-    image: Arc<ImageCell>,
-    started_with: Arc<Settings>,
-    node_id: NodeId,
-    loggers: Loggers,
+    pub(crate) image: Arc<ImageCell>,
+    /// The values at start, from file, environment and arguments.
+    pub(crate) started_with: Arc<Settings>,
+    pub(crate) node_id: NodeId,
+    pub(crate) loggers: Loggers,
 }
 
 impl DescribeConfigs {
-    /// `started_with` are the values at start, from file, environment and arguments.
-    pub(crate) fn new(
-        image: Arc<ImageCell>,
-        started_with: Arc<Settings>,
-        node_id: NodeId,
-        loggers: Loggers,
-    ) -> Self {
-        Self { image, started_with, node_id, loggers }
-    }
-
     /// Checks that this node can describe a resource.
     fn check(&self, image: &Image, kind: ResourceType, name: &str) -> Result<(), ApiError> {
         let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));

@@ -57,15 +57,11 @@ pub(crate) fn is_forwarded(key: i16) -> bool {
 
 pub(crate) struct Envelope {
     /// Handlers of the forwardable APIs.
-    inner: Arc<Table>,
-    meter: Arc<Meter>,
+    pub(crate) inner: Arc<Table>,
+    pub(crate) meter: Arc<Meter>,
 }
 
 impl Envelope {
-    pub(crate) fn new(inner: Arc<Table>, meter: Arc<Meter>) -> Self {
-        Self { inner, meter }
-    }
-
     fn open(
         &self,
         ctx: &RequestContext,
@@ -215,7 +211,10 @@ mod tests {
         quorum.answers.lock().push_back(answer);
         let lines = vec![Line::<Services>::new(|s| CreateTopics::new(s.0.clone()))];
         (
-            Envelope::new(Arc::new(Table::of(lines, &Services(quorum.clone()))), meter(Quotas::default())),
+            Envelope {
+                inner: Arc::new(Table::of(lines, &Services(quorum.clone()))),
+                meter: meter(Quotas::default()),
+            },
             quorum,
         )
     }
@@ -245,7 +244,7 @@ mod tests {
     async fn serves_the_inner_request_for_its_sender() {
         let senders = Arc::new(Senders::default());
         let lines = vec![Line::<Arc<Senders>>::new(Clone::clone)];
-        let node = Envelope::new(Arc::new(Table::of(lines, &senders)), meter(Quotas::default()));
+        let node = Envelope { inner: Arc::new(Table::of(lines, &senders)), meter: meter(Quotas::default()) };
         assert_eq!(testing::ask(&node, 0, envelope(create_topics())).await.error_code, 0);
         let sender = (Principal::user("alice"), IpAddr::from([10, 0, 0, 1]), 7);
         assert_eq!(*senders.0.lock(), [sender]);
@@ -334,7 +333,7 @@ mod tests {
         let inner = Table::of(vec![Line::<Arc<Senders>>::new(Clone::clone)], &senders);
         let quotas = testing::quota_of_all_users(QuotaType::Request, 1.0);
         let meter = Meter::new(Arc::new(quotas), Arc::<Advancing>::default());
-        let node = Envelope::new(Arc::new(inner), meter);
+        let node = Envelope { inner: Arc::new(inner), meter };
         let mut throttled = Vec::new();
         for _ in 0..2 {
             let answer = testing::ask(&node, 0, envelope(create_topics())).await;

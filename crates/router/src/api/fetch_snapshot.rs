@@ -12,13 +12,12 @@ use ottla_codec::messages::{
         LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId as WireId, TopicSnapshot,
     },
 };
-use ottla_metadata::ImageCell;
 use ottla_raft::SnapshotId;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, METADATA_TOPIC};
 use tracing::error;
 
-use crate::{Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext};
+use crate::{Authorization, Handler, MetadataLogView, Reply, RequestContext};
 use crate::{
     quorum::quorum_leader::{QuorumLeader, check_leader},
     text::wire,
@@ -28,21 +27,12 @@ use crate::{
 const MAX_PIECE: usize = 8 << 20;
 
 pub(crate) struct FetchSnapshot {
-    leader: QuorumLeader,
-    log: Arc<dyn MetadataLogView>,
-    cluster_id: Arc<str>,
+    pub(crate) leader: QuorumLeader,
+    pub(crate) log: Arc<dyn MetadataLogView>,
+    pub(crate) cluster_id: Arc<str>,
 }
 
 impl FetchSnapshot {
-    pub(crate) fn new(
-        quorum: Arc<dyn Quorum>,
-        image: Arc<ImageCell>,
-        log: Arc<dyn MetadataLogView>,
-        cluster_id: Arc<str>,
-    ) -> Self {
-        Self { leader: QuorumLeader { quorum, image }, log, cluster_id }
-    }
-
     fn answer(
         &self,
         asked: &fetch_snapshot_request::PartitionSnapshot,
@@ -139,7 +129,11 @@ mod tests {
     fn node(is_active: bool) -> FetchSnapshot {
         let snapshots = vec![(ID, Bytes::from_static(b"a snapshot"))];
         let log = FakeLog { snapshots, ..FakeLog::new(10, &[4]) };
-        FetchSnapshot::new(FakeQuorum::new(is_active), image(), Arc::new(log), "c".into())
+        FetchSnapshot {
+            leader: QuorumLeader { quorum: FakeQuorum::new(is_active), image: image() },
+            log: Arc::new(log),
+            cluster_id: "c".into(),
+        }
     }
 
     fn request(id: SnapshotId, position: i64, epoch: i32) -> FetchSnapshotRequest {

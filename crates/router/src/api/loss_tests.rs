@@ -89,14 +89,14 @@ fn broker() -> Broker {
     let controllers =
         Arc::new(Controllers::new(ActiveController::new(access), &Default::default(), Vec::new()));
     Broker {
-        metadata: Metadata::new(
-            image.clone(),
-            controllers.clone(),
-            losses.clone(),
-            Arc::default(),
-            "cluster",
-            false,
-        ),
+        metadata: Metadata {
+            image: image.clone(),
+            controllers: controllers.clone(),
+            losses: losses.clone(),
+            deleted_topics: Arc::default(),
+            cluster_id: "cluster".into(),
+            auto_create: false,
+        },
         coordinator: FindCoordinator { image: image.clone(), controllers, losses: losses.clone() },
         image,
         losses,

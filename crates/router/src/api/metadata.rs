@@ -52,26 +52,13 @@ const FEW_PARTITIONS: usize = 2048;
 const LOST_DIR: u128 = 2;
 
 pub(crate) struct Metadata {
-    image: Arc<ImageCell>,
-    controllers: Arc<Controllers>,
-    losses: Arc<Losses>,
-    deleted_topics: Arc<DeletedTopics>,
-    cluster_id: StrBytes,
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) losses: Arc<Losses>,
+    pub(crate) deleted_topics: Arc<DeletedTopics>,
+    pub(crate) cluster_id: StrBytes,
     /// `auto.create.topics.enable`.
-    auto_create: bool,
-}
-
-impl Metadata {
-    pub(crate) fn new(
-        image: Arc<ImageCell>,
-        controllers: Arc<Controllers>,
-        losses: Arc<Losses>,
-        deleted_topics: Arc<DeletedTopics>,
-        cluster_id: &str,
-        auto_create: bool,
-    ) -> Self {
-        Self { image, controllers, losses, deleted_topics, cluster_id: wire(cluster_id), auto_create }
-    }
+    pub(crate) auto_create: bool,
 }
 
 impl Handler for Metadata {

@@ -19,7 +19,7 @@ use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{
-    Authorization, Controllers, Handler, Reply, RequestContext,
+    Authorization, Handler, Reply, RequestContext,
     controllers::StreamsTopics,
     coordinators::{
         groups::ask,
@@ -29,14 +29,8 @@ use crate::{
 };
 
 pub(crate) struct StreamsGroupHeartbeat {
-    groups: ModernGroups,
-    topics: Arc<StreamsTopics>,
-}
-
-impl StreamsGroupHeartbeat {
-    pub(crate) fn new(groups: ModernGroups, controllers: Arc<Controllers>) -> Self {
-        Self { groups, topics: Arc::new(StreamsTopics::new(controllers)) }
-    }
+    pub(crate) groups: ModernGroups,
+    pub(crate) topics: Arc<StreamsTopics>,
 }
 
 impl Handler for StreamsGroupHeartbeat {

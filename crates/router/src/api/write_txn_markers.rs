@@ -6,24 +6,17 @@
 //! Versions: 2 has the `transaction.version` of the transaction, so that late markers can be recognized
 //! (KIP-1228).
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::{collections::HashSet, ops::RangeInclusive};
 
 use ottla_codec::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use ottla_coordinator_manager::{Coordinators, MarkerWriter};
-use ottla_replica_manager::ReplicaManager;
+use ottla_coordinator_manager::MarkerWriter;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_key::TopicKey};
 
 pub(crate) struct WriteTxnMarkers {
-    writer: MarkerWriter,
-}
-
-impl WriteTxnMarkers {
-    pub(crate) fn new(replicas: Arc<ReplicaManager>, groups: Arc<Coordinators>) -> Self {
-        Self { writer: MarkerWriter::new(replicas, groups) }
-    }
+    pub(crate) writer: MarkerWriter,
 }
 
 impl Handler for WriteTxnMarkers {

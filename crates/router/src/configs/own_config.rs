@@ -25,23 +25,14 @@ pub type CheckFiles = Arc<dyn Fn(&Layers) -> Result<(), String> + Send + Sync>;
 /// All layers of this broker's configuration.
 #[derive(Clone)]
 pub(crate) struct OwnConfig {
-    image: Arc<ImageCell>,
-    started_with: Arc<Settings>,
+    pub(crate) image: Arc<ImageCell>,
+    /// The values at start, from file, environment and arguments.
+    pub(crate) started_with: Arc<Settings>,
     pub(crate) node_id: NodeId,
-    check_files: CheckFiles,
+    pub(crate) check_files: CheckFiles,
 }
 
 impl OwnConfig {
-    /// `started_with` are the values at start, from file, environment and arguments.
-    pub(crate) fn new(
-        image: Arc<ImageCell>,
-        started_with: Arc<Settings>,
-        node_id: NodeId,
-        check_files: CheckFiles,
-    ) -> Self {
-        Self { image, started_with, node_id, check_files }
-    }
-
     /// Checks changes of a broker resource. Accepts malformed requests, because the controller refuses them.
     pub(crate) fn check_changes(&self, changes: &Changes) -> Result<(), ApiError> {
         if is_malformed(changes.configs.iter().map(|config| (&*config.name, needs_value(config)))) {

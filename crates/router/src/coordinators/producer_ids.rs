@@ -9,6 +9,8 @@ use ottla_metadata::ImageCell;
 use ottla_service::spawn_job_on;
 use ottla_types::{ErrorCode, NodeId, ProducerId};
 
+use crate::Services;
+
 /// Requests a new block of producer ids whenever the last one is used up.
 pub(crate) struct ProducerIdBlocks {
     ids: Arc<ProducerIds>,
@@ -20,14 +22,14 @@ pub(crate) struct ProducerIdBlocks {
 }
 
 impl ProducerIdBlocks {
-    pub(crate) fn new(
-        ids: Arc<ProducerIds>,
-        controller: ActiveController,
-        image: Arc<ImageCell>,
-        node_id: NodeId,
-    ) -> Arc<Self> {
-        let allocation = tokio::sync::Mutex::default();
-        let blocks = Arc::new(Self { ids, controller, image, node_id, allocation });
+    pub(crate) fn new(services: &Services) -> Arc<Self> {
+        let blocks = Arc::new(Self {
+            ids: services.producer_ids.clone(),
+            controller: services.controllers.active.clone(),
+            image: services.image.clone(),
+            node_id: services.node_id,
+            allocation: tokio::sync::Mutex::default(),
+        });
         let runtime = tokio::runtime::Handle::current();
         let weak = Arc::downgrade(&blocks);
         blocks.ids.on_empty(move || {

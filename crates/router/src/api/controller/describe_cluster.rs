@@ -25,15 +25,9 @@ use crate::{
 };
 
 pub(crate) struct DescribeCluster {
-    image: Arc<ImageCell>,
-    quorum: Arc<dyn Quorum>,
-    cluster_id: StrBytes,
-}
-
-impl DescribeCluster {
-    pub(crate) fn new(image: Arc<ImageCell>, quorum: Arc<dyn Quorum>, cluster_id: &str) -> Self {
-        Self { image, quorum, cluster_id: wire(cluster_id) }
-    }
+    pub(crate) image: Arc<ImageCell>,
+    pub(crate) quorum: Arc<dyn Quorum>,
+    pub(crate) cluster_id: StrBytes,
 }
 
 impl Handler for DescribeCluster {
@@ -94,7 +88,11 @@ mod tests {
     };
 
     async fn describe(version: i16, request: DescribeClusterRequest) -> String {
-        let node = DescribeCluster::new(image(), FakeQuorum::new(true), "FDKordlvRwas5H1N1sN4Kw");
+        let node = DescribeCluster {
+            image: image(),
+            quorum: FakeQuorum::new(true),
+            cluster_id: "FDKordlvRwas5H1N1sN4Kw".into(),
+        };
         body(api::DESCRIBE_CLUSTER, version, ask(&node, version, request).await)
     }
 

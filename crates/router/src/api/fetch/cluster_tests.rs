@@ -22,8 +22,8 @@ use ottla_codec::{
     persisted::metadata::{ConfigRecord, PartitionChangeRecord, PartitionRecord, TopicRecord},
 };
 use ottla_coordinator_manager::{
-    ClusterBrokers, Coordinators, GroupParts, MarkerSender, ReplicasLog, StateParts, StateStore,
-    TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
+    ClusterBrokers, Coordinators, GroupParts, MarkerSender, MarkerWriter, ReplicasLog, StateParts,
+    StateStore, TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
 };
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
 use ottla_net::{Part, peer::PeerOptions};
@@ -234,7 +234,7 @@ async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersRespo
     };
     let marker = WritableTxnMarker::default().with_topics(topics.iter().map(topic).collect());
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker.clone(), marker]);
-    let handler = WriteTxnMarkers::new(leader.replicas.clone(), groups);
+    let handler = WriteTxnMarkers { writer: MarkerWriter::new(leader.replicas.clone(), groups) };
     tokio::time::timeout(Duration::from_secs(60), ask(&handler, 2, request)).await.expect("in time")
 }
 
