@@ -22,6 +22,9 @@ pub enum RaftError {
     /// The Kafka-format log could not be read or written.
     #[error("metadata log: {0}")]
     Log(String),
+    /// The callback of a read has ended the read early. Nothing has failed.
+    #[error("the read of the metadata log was stopped")]
+    ReadStopped,
     /// A file beside the log could not be read or written.
     #[error("{path}: {source}", path = .path.display())]
     File {

@@ -176,7 +176,7 @@ impl Store {
         }
         let read = log.read(before, &mut |batch| {
             if batch.header.next_offset() > high_watermark {
-                return Err(RaftError::Log(AT_HIGH_WATERMARK.into()));
+                return Err(RaftError::ReadStopped);
             }
             *since_snapshot += batch.header.size_in_bytes() as u64;
             applied
@@ -184,7 +184,7 @@ impl Store {
                 .map_err(|why| RaftError::InvalidRecords { offset: batch.header.base_offset, why })
         });
         match read {
-            Err(RaftError::Log(why)) if why == AT_HIGH_WATERMARK => {}
+            Err(RaftError::ReadStopped) => {}
             read => read?,
         }
         if self.since_snapshot > self.snapshot_bytes && self.applied.image.open_transaction.is_none() {
@@ -300,9 +300,6 @@ impl Store {
         Ok(self.log.sync()?)
     }
 }
-
-/// Text of the error that stops a reader at the high watermark. This error is not a failure.
-const AT_HIGH_WATERMARK: &str = "the high watermark";
 
 impl Applied {
     /// Returns the state in a snapshot.
