@@ -68,9 +68,13 @@ listener.name.open.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security
 const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "SCRAM-SHA-256", "OAUTHBEARER"];
 
 /// The rules of the listeners, and the credentials of `ann`.
-static SERVER: LazyLock<(SaslConfig, Image)> = LazyLock::new(|| {
+static CONFIG: LazyLock<SaslConfig> = LazyLock::new(|| {
     let file = FileText { path: "server.properties", text: SETTINGS };
     let loaded = load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings");
+    loaded.broker.sasl.clone()
+});
+
+static IMAGE: LazyLock<Image> = LazyLock::new(|| {
     let mut image = Image::new();
     for hash in [Hash::Sha256, Hash::Sha512] {
         let salted = hash.salted_password(PASSWORD, b"salt", MIN_ITERATIONS);
@@ -83,7 +87,7 @@ static SERVER: LazyLock<(SaslConfig, Image)> = LazyLock::new(|| {
         .with_max_timestamp(i64::MAX)
         .with_expiration_timestamp(START + 60_000);
     image.apply(&Fact::at_level(delegation, i16::MAX));
-    (loaded.broker.sasl.clone(), image)
+    image
 });
 
 static KEY_SETS: LazyLock<KeySets> = LazyLock::new(|| key_sets(KEYS.as_bytes()).expect("valid keys"));
@@ -109,7 +113,7 @@ fn client(login: usize) -> (Client, Vec<u8>) {
 
 fn around(keys: &KeySets, now: i64, drawn: u8) -> Surroundings<'_> {
     Surroundings {
-        image: &SERVER.1,
+        image: &IMAGE,
         token_secret: Some(TOKEN_SECRET),
         token_credentials: &TOKEN_CREDENTIALS,
         keys,
@@ -127,7 +131,7 @@ fuzz_target!(|data: &[u8]| {
     if let [0xfe, parts @ ..] = data {
         return forge(parts);
     }
-    let rules = &SERVER.0.listeners["CLIENTS"];
+    let rules = &CONFIG.listeners["CLIENTS"];
     let mut server = Authentication::default();
     let mut now = 0;
     let mut drawn = 0_u8;
@@ -199,7 +203,7 @@ fn forge(parts: &[u8]) {
     let mut parts = parts.split(|byte| *byte == 0);
     let [header, claims] = [(); 2].map(|()| BASE64_URL_SAFE_NO_PAD.encode(parts.next().unwrap_or_default()));
     let user = |listener: &str, signature: &str, keys: &KeySets| {
-        let rules = &SERVER.0.listeners[listener];
+        let rules = &CONFIG.listeners[listener];
         let mut server = Authentication::default();
         server.handshake(rules, "OAUTHBEARER", 1).expect("enabled");
         let (_, message) = Client::with_token(&format!("{header}.{claims}.{signature}"), &BTreeMap::new());

@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn accepts_fewer_appends_as_the_disk_fills() {
         use Accepts::{All, Needed, Nothing};
-        let (reserve, decide) =
-            (16, |all, reserved, free, reserve| decide(all, reserved, free, reserve, false));
+        let reserve = 16;
+        let decide = |all, reserved, free, reserve| decide(all, reserved, free, reserve, false);
         // With the reserve filled.
         assert_eq!([99, 4, 3, 0].map(|free| decide(true, true, free, reserve)), [All, All, Needed, Needed]);
         assert_eq!(decide(false, true, 99, reserve), Needed, "a write has failed");
