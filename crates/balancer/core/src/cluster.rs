@@ -113,7 +113,7 @@ pub struct Partition {
 /// A replica of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// Its broker.
+    /// The broker of the log dir.
     pub broker: NodeId,
     /// True if it is in the in-sync set.
     pub in_sync: bool,

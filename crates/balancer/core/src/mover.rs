@@ -92,7 +92,7 @@ impl Mover {
         self.end = self.end.max(end);
     }
 
-    /// Reports that a request of the last step has failed. It may have taken effect nevertheless.
+    /// Reports that a request of the last step has failed. The request may have taken effect nevertheless.
     pub fn failed(&mut self) {
         self.rates.clear();
         let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::NodeId;
 
-/// The entries of a list after this one are the balancer's. No topic has such a partition.
+/// In a throttle list, the entries after this mark are the balancer's. No topic has such a partition.
 const LIST_MARK: &str = "2147483647:0";
 /// The last three digits of the balancer's rates.
 const RATE_MARK: u64 = 357;

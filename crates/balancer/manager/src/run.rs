@@ -114,7 +114,7 @@ pub struct Run<'a, O> {
 }
 
 impl<'a, O: Operator> Run<'a, O> {
-    /// Prepares a run. It sends nothing yet.
+    /// Prepares a run without sending a request.
     pub fn new(watch: Watch<'a>, goals: Goals, limits: Limits, operator: &'a mut O) -> Self {
         Self {
             watch,
@@ -192,7 +192,7 @@ impl<'a, O: Operator> Run<'a, O> {
         self.goals.leaving.iter().filter_map(|id| cluster.broker(*id)).filter(accepts).map(|broker| broker.id)
     }
 
-    /// Cordons the leaving brokers. One that is down gets its cordon when it returns.
+    /// Cordons the leaving brokers. A broker that is down gets its cordon when it returns.
     async fn cordon(&self, cluster: &Cluster) -> Result<(), Error> {
         for id in self.uncordoned(cluster) {
             let cordon = [("cordoned.log.dirs".to_owned(), Some("*".to_owned()))];

@@ -247,7 +247,7 @@ pub struct DescribedMember {
     pub client_host: Arc<str>,
     /// The subscription; empty unless the group is stable.
     pub metadata: Bytes,
-    /// The assignment; empty while the member has none. During a rebalance, the previous one.
+    /// The assignment, or empty bytes. During a rebalance, this is the previous assignment.
     pub assignment: Bytes,
 }
 

@@ -45,7 +45,7 @@ pub struct Groups {
     groups: HashMap<Arc<str>, Group>,
     shared: GroupsContext,
     open: OpenTransactions,
-    /// Tombstones that the log lacks, by group. Their keys belong to an earlier type.
+    /// Tombstones that the log lacks, by group. Their keys belong to an earlier type of the group.
     missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
     journal: Journal,
 }

@@ -45,7 +45,7 @@ pub struct SessionFetch<'a> {
 /// The partitions of one fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// All partitions of the session. Each fetch begins with another one, so that none starves.
+    /// All partitions of the session. Each fetch begins with a different partition, so that none starves.
     pub partitions: Vec<TopicPartitionId>,
     /// True if the request has opened the only session of its group.
     pub is_first: bool,

@@ -37,7 +37,7 @@ pub struct DeliverySettings {
     pub max_lock_ms: i32,
 }
 
-/// The start offset of a share partition that has none.
+/// The rule that chooses the first start offset of a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
     /// The end of the log.

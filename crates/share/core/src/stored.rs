@@ -28,7 +28,7 @@ impl fmt::Display for ShareKey {
 pub enum RecordState {
     /// The record may be delivered.
     Available = 0,
-    /// A consumer holds the record. Leaders never write this state. It is read as `Available`.
+    /// A consumer holds the record. Leaders never write this state, and read it as `Available`.
     Acquired = 1,
     /// A consumer has accepted the record.
     Acknowledged = 2,

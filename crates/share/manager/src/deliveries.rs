@@ -25,7 +25,7 @@ const LOADS: usize = 64;
 
 /// The parts of the broker that deliveries need.
 pub struct DeliveryParts {
-    /// The logs. They also have the newest image and configuration.
+    /// This broker's replica manager, which also has the newest image and configuration.
     pub replicas: Arc<ReplicaManager>,
     /// The way to the share coordinators.
     pub state_store: Arc<StateStore>,

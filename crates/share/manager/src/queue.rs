@@ -47,7 +47,7 @@ pub(crate) struct Queue {
 
 struct State {
     core: SharePartition,
-    /// The partition's leader epoch. It grows while this broker stays the leader.
+    /// The partition's leader epoch. The epoch can grow while this broker stays the leader.
     epoch: LeaderEpoch,
     /// Acknowledgements that wait for the next write.
     unwritten: Vec<Confirmation>,
@@ -103,7 +103,7 @@ impl Queue {
         Arc::new(Self { deliveries, key, replica, state: Mutex::new(Some(state)) })
     }
 
-    /// Changes the state, and starts what follows from that. Returns `None` if the queue is closed.
+    /// Changes the state, and starts the tasks that become due. Returns `None` if the queue is closed.
     fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut guard = lock(&self.state);
         let state = guard.as_mut()?;

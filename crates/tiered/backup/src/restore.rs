@@ -22,7 +22,7 @@ use ottla_types::{LeaderEpoch, Millis, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, To
 pub use self::node::{BROKER_EPOCH, Target};
 use self::{backup::Backup, chain::Chain};
 
-/// Number of objects that are read at a time. Others wait.
+/// Number of objects that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 32;
 
 /// Names and sizes of the objects below the bucket's prefix.

@@ -42,7 +42,7 @@ pub struct BackupParts {
     pub bucket: Arc<Bucket>,
     /// The cluster's id.
     pub cluster_id: Arc<str>,
-    /// This broker's replicas. They also have the metadata and the configuration.
+    /// This broker's replica manager, which also has the metadata and the configuration.
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,

@@ -11,7 +11,7 @@ use object_store::{ObjectStore, local::LocalFileSystem, prefix::PrefixStore};
 
 use crate::error::Cause;
 
-/// Returns the store. Its writes create missing directories, so call [`check_root`] before each.
+/// Returns the store. Its writes create missing directories, so call [`check_root`] before each write.
 pub(crate) fn open(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
     let root = object_store::path::Path::from_absolute_path(root).map_err(|_| Cause::Name)?;
     Ok(Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), root)))

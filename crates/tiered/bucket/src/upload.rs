@@ -31,7 +31,7 @@ pub struct Upload {
     store: Arc<Store>,
     name: Arc<str>,
     buffers: Arc<Buffers>,
-    /// The next part. It has no memory until it gets bytes.
+    /// The buffer of the next part, which is allocated when the first bytes arrive.
     part: BytesMut,
     /// Number of bytes in earlier parts.
     sent: u64,

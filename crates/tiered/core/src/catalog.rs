@@ -18,7 +18,7 @@ pub struct Catalog {
     none: Segments,
 }
 
-/// The remote segments of one partition. Those of different leaders may overlap.
+/// The remote segments of one partition. Segments of different leaders may overlap.
 #[derive(Clone, Debug, Default)]
 pub struct Segments {
     /// Segments whose copy is finished, by their end offsets.

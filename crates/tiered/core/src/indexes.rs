@@ -62,7 +62,7 @@ impl Layout {
     }
 }
 
-/// The parsed indexes of a remote segment. Offsets and times keep only what [`Chunk`]s need.
+/// The parsed indexes of a remote segment. Only the offsets and times that [`Chunk`]s need are kept.
 #[derive(Clone, Debug)]
 pub struct Indexes {
     /// All chunks in order, without gaps. Each has about `chunk_bytes`, or one larger batch. An empty segment

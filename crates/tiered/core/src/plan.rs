@@ -16,9 +16,9 @@ use crate::{RemoteSegment, SegmentState, Segments};
 /// The leader's log.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalLog<'a> {
-    /// Its offsets and epochs.
+    /// The log's offsets and epochs.
     pub lineage: &'a Lineage,
-    /// Its segments on disk, in ascending order. The last one is active.
+    /// The log's segments on disk, in ascending order. The last one is active.
     pub segments: &'a [StoredSegment],
     /// Only records before this offset are copied.
     pub last_stable_offset: Offset,

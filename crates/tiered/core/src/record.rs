@@ -66,7 +66,7 @@ impl Record {
         }
     }
 
-    /// Returns the value of the record. It has no key.
+    /// Returns the value of the record. The record has no key.
     pub fn encode(&self) -> Bytes {
         match self {
             Self::Added(segment) => frame(ADDED, &write_added(segment)),

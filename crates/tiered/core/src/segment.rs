@@ -14,11 +14,11 @@ pub struct SegmentId(pub Uuid);
 /// State of a remote segment, with Kafka's numbers. It only moves on to later states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SegmentState {
-    /// Some of its objects may exist.
+    /// Some of the segment's objects may exist.
     CopyStarted = 0,
     /// All its objects exist. Only this state is readable.
     CopyFinished = 1,
-    /// Some of its objects may be gone.
+    /// Some of the segment's objects may be gone.
     DeleteStarted = 2,
     /// All its objects are gone.
     DeleteFinished = 3,
@@ -39,11 +39,11 @@ pub struct RemoteSegment {
     pub max_timestamp: i64,
     /// Size of its batches in bytes.
     pub size: u32,
-    /// The leader epochs of its records, each with its first offset in the segment. Both ascend.
+    /// The segment's leader epochs, each with its first offset in the segment. Epochs and offsets ascend.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// True if it is known to have no marker of an aborted transaction.
     pub has_no_aborts: bool,
-    /// Bytes of the plug-in that has copied the segment. They can hold other names for its objects.
+    /// Custom metadata of the plug-in that has copied the segment. It can rename the segment's objects.
     pub custom: Option<Bytes>,
     /// The broker that has copied it.
     pub broker: NodeId,

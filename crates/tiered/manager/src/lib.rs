@@ -46,7 +46,7 @@ use self::{metadata::MetadataLog, probe::Probe, quota::Quota, reader::Reader, sh
 
 /// Parts of the broker that tiered storage needs.
 pub struct TieringParts {
-    /// This broker's replicas. They must not have an image yet.
+    /// This broker's replica manager, which must not have an image yet.
     pub replicas: Arc<ReplicaManager>,
     /// The metadata that the replicas have applied.
     pub image: Arc<ImageCell>,

@@ -51,7 +51,7 @@ pub(crate) struct MetadataLog {
     followed: RwLock<Arc<Followed>>,
     /// Changes with the catalogs.
     applied: watch::Sender<()>,
-    /// Number of times that facts were dropped.
+    /// Number of resets of the catalog.
     resets: AtomicU64,
     wants_topic: Notify,
     skipped: WarnEachMinute,

@@ -40,7 +40,7 @@ use self::{
 };
 use crate::{counts::Counts, metadata::MetadataLog, quota::Quota};
 
-/// Size of a download in bytes, roughly. It ends with a whole batch.
+/// Approximate size of a download in bytes. A download ends with a whole batch.
 const CHUNK_BYTES: u64 = 2 << 20;
 
 /// Number of parallel downloads for each of `remote.log.reader.threads`. Further ones are queued. Kafka's

@@ -102,7 +102,7 @@ async fn sweep(shared: &JobContext, memory: &mut Memory) -> Result<(), String> {
 /// Waits until the image has all changes from before this call. False if no controller confirms that.
 async fn confirm_image(shared: &JobContext) -> bool {
     let config = shared.replicas.config();
-    // A replaced controller may give the first answer. It resigns within this time.
+    // A replaced controller may give the first answer. That controller resigns within this time.
     let resigned_ms = 2 * i64::from(config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms));
     for pause_ms in [0, resigned_ms] {
         sleep(millis(pause_ms)).await;

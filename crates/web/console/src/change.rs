@@ -30,7 +30,7 @@ pub(crate) struct Change {
     pub fields: Markup,
     /// Effects of the current values. The script renews them after each input.
     pub preview: Markup,
-    /// The command that does the same. It has no secrets.
+    /// The shell command that makes the same change, without secrets.
     pub command: String,
     /// The name that the user must type, because the change destroys something.
     pub confirm: Option<String>,
@@ -38,7 +38,7 @@ pub(crate) struct Change {
     pub done: String,
     /// The page for a user who cancels.
     pub back: String,
-    /// The page after the change, if it is another one.
+    /// The page after the change, if it differs from `back`.
     pub next: Option<String>,
 }
 

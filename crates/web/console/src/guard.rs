@@ -37,7 +37,7 @@ pub(crate) fn check(
     }
     let origin = header("origin").map(|origin| origin.split_once("://").map_or("", |(_, rest)| rest));
     let has_own_origin = origin.map_or(!is_post, |origin| origin.eq_ignore_ascii_case(host));
-    // Links from other pages are welcome. Their images and scripts could start searches.
+    // Links from other sites are allowed. Their images and scripts are not: they could start searches.
     let is_link = !is_post && header("sec-fetch-dest") == Some("document");
     let has_own_site = matches!(header("sec-fetch-site"), None | Some("same-origin" | "none"));
     if !has_own_origin || !(has_own_site || is_link) {

@@ -104,7 +104,7 @@ pub(crate) fn heading(title: &str, actions: &Markup) -> Markup {
     html! { div.heading { h1 { (title) } div.actions { (actions) } } }
 }
 
-/// Returns a button that leads to the form of a change. A read-only console has none.
+/// Returns a button that leads to the form of a change. A read-only console has no button.
 pub(crate) fn action(request: &Request, name: &str, url: &str) -> Markup {
     html! { @if request.may_change() { a.button href=(url) { (name) } } }
 }
@@ -182,7 +182,7 @@ pub(crate) fn pages(request: &Request, total: usize) -> (Range<usize>, Markup) {
     (rows, links)
 }
 
-/// Returns a form that filters a list by the parameter `q`. It keeps the parameters in `kept`.
+/// Returns a form that filters a list by the parameter `q`. The form keeps the parameters in `kept`.
 pub(crate) fn filter(request: &Request, label: &str, kept: &[&str], more: &Markup) -> Markup {
     html! {
         form.filter role="search" action=(request.path) {

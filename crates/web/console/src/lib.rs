@@ -83,7 +83,7 @@ pub struct Console {
 /// The state that all requests share.
 struct ConsoleState {
     parts: ConsoleParts,
-    /// Name of the session's cookie. It has the port, because browsers share cookies among ports.
+    /// Name of the session's cookie. The name includes the port, because browsers share cookies among ports.
     cookie: String,
     /// The secret key of the forms' tokens.
     tokens: RandomState,

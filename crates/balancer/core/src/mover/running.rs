@@ -244,7 +244,8 @@ impl Running {
         if partition.adding.len() != partition.removing.len() {
             return false;
         }
-        // A silent broker may be down or slow. Its new replica counts as lost, its old one not at all.
+        // A silent broker may be down or slow. Its new replica counts as lost, and its old replica is not
+        // counted.
         let in_sync = || partition.replicas.iter().filter(|it| it.in_sync);
         let stay = in_sync().filter(|it| cluster.runs(it.broker) && !partition.adding.contains(&it.broker));
         let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();

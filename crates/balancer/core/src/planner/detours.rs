@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{disks::Fill, model::Model};
 use crate::Reason;
 
-/// Number of copies on a broker that are tried for another broker. Others are not looked at.
+/// Maximum number of a broker's copies that are tried on another broker. Further copies are ignored.
 const TRIED: usize = 64;
 /// Number of edges that all searches together may look at. Beyond it, detours stay.
 const MAX_WORK: usize = 30_000_000;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::Reason;
 
-/// Number of partitions that are compared for one change of leader. Others are not looked at.
+/// Maximum number of partitions that are compared for one change of leader. Further ones are ignored.
 const COMPARED: usize = 32;
 
 struct Leaders<'m, 'a> {

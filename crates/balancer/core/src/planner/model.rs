@@ -46,9 +46,9 @@ pub(super) struct Node {
     /// Bins of its log dirs.
     pub(super) dirs: Range<usize>,
     pub(super) leaders: usize,
-    /// Number of its partitions without another replica. It must lead them.
+    /// Number of the broker's partitions that have no other replica. The broker must lead them.
     pub(super) singles: usize,
-    /// Its movable slots, each after a hash of the partition. So neighbours belong to different topics.
+    /// The movable slots, sorted by a hash of the partition. So neighbours belong to different topics.
     pub(super) movable: BTreeSet<(u32, usize)>,
     /// For each rack, the number of movable slots that must not go there. Empty unless the broker runs.
     pub(super) barred: Vec<usize>,

@@ -95,7 +95,7 @@ impl<'a> Model<'a> {
             && self.is_free(self.slots[slot].part)
     }
 
-    /// True if racks forbid every move between two bins. It takes constant time.
+    /// True if racks forbid every move between two bins. The check takes constant time.
     pub(super) fn is_barred(&self, from: usize, to: usize) -> bool {
         let from = &self.nodes[self.bins[from].node];
         let to = &self.nodes[self.bins[to].node];

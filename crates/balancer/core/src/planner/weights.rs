@@ -14,7 +14,7 @@ const FLOOR: [f64; 2] = [32.0 * 1024.0 * 1024.0, 1e6];
 const MIN_GAIN: f64 = 0.02;
 /// Share by which sizes and traffic may drift. The first copy must gain more than such a drift can cause.
 const DRIFT: f64 = 0.04;
-/// Number of bins that one bin tries to trade with in a round. Those that differ less must wait.
+/// Number of bins that one bin tries to trade with in a round. Bins that differ less must wait.
 const PARTNERS: usize = 8;
 /// Number of light replicas that a heavy one is compared with. Heavier ones must wait.
 const COMPARED: usize = 32;
@@ -164,7 +164,7 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
     model.steps != steps
 }
 
-/// Returns the slots that may move. Those that narrow the gap most, or widen it least, are first.
+/// Returns the slots that may move. Slots that narrow the gap most, or widen it least, are first.
 fn offers(model: &Model<'_>, scale: &Scale, from: usize, to: usize) -> Vec<Offer> {
     let gap = scale.gap(model, from, to);
     let slots = model.candidates(from, to).filter(|&slot| !model.part(slot).pinned);

@@ -22,7 +22,7 @@ type Partitions = BTreeSet<TopicPartitionId>;
 struct Reader<'a> {
     /// The member's topics. Equal subscriptions have the same order.
     topics: Vec<TopicId>,
-    /// The last target. It may have partitions that are gone, or not subscribed.
+    /// The last target assignment. Its partitions may be deleted, or no longer subscribed.
     previous: &'a Partitions,
 }
 

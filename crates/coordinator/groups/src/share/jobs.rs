@@ -239,7 +239,8 @@ impl ShareGroup {
             self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
-            // A deleted group of this id has left state behind. Its epoch is unknown, so this one doubles.
+            // A deleted group of this id has left state behind. Double our epoch until it exceeds the stored
+            // one.
             self.raise_epoch(turn, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
         } else if has_more {
             self.raise_epoch(turn, 1);

@@ -28,7 +28,7 @@ use crate::Coordinators;
 
 /// Maximum number of questions that wait for a lane, per API and broker. Further ones fail, and are repeated.
 const MAX_QUEUED: usize = 100_000;
-/// Maximum number of questions that a lane sends together. Each can have a megabyte, and a request 100.
+/// Maximum number of entries in one request. An entry can have 1 MB, and a request is limited to 100 MB.
 const MAX_TOGETHER: usize = 64;
 
 /// The answers of a response, by partition.

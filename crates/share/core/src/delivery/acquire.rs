@@ -31,7 +31,7 @@ pub enum AcquireMode {
 pub struct Acquired {
     /// The offsets. Some may have no record, or a transaction marker.
     pub offsets: Range<Offset>,
-    /// Number of deliveries, with this one.
+    /// Number of deliveries, including the current delivery.
     pub delivery_count: i16,
 }
 
@@ -140,7 +140,7 @@ impl SharePartition {
             self.skip(wanted.from..first_record);
         }
         if batch.is_hidden {
-            // Its records may be held, but they block no key.
+            // The batch's records may be held, but they block no key.
             self.learn_keys(wanted.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
             return false;
         }

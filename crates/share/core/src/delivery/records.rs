@@ -47,7 +47,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// A record that is finished for good. All of them are equal, so that their ranges merge.
+    /// A record that is finished for good. All such records are equal, so that their ranges merge.
     pub(super) const FINISHED: Self = Self::stored(State::Finished(RecordState::Archived), 0);
 
     pub(super) const fn stored(state: State, count: i16) -> Self {

@@ -64,7 +64,7 @@ impl Batches {
 
     /// True if [`merge`](Self::merge) keeps within [`MAX_BATCHES`].
     pub(super) fn has_room(&self, changes: &Self, start: Offset) -> bool {
-        // A state that Kafka wrote may be larger. It must be able to shrink.
+        // A state that Kafka wrote may exceed the limit. Such a state must be able to shrink.
         let limit = MAX_BATCHES.max(self.len());
         // A change adds at most one batch more than it overlaps. Only a state near the limit is copied.
         let added: usize = changes.0.iter().map(|(offsets, _)| self.0.overlapping(offsets).count() + 1).sum();

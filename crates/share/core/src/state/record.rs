@@ -57,7 +57,7 @@ pub struct Update {
     pub batches: Vec<StateBatch>,
 }
 
-/// Builds a key of Kafka. Both types have the same fields.
+/// Builds the key of a Kafka record. The keys of snapshots and updates have the same fields.
 macro_rules! to_key {
     ($type:ident, $key:expr) => {
         $type::default()

@@ -53,7 +53,7 @@ pub(super) struct Built {
     pub(super) bytes: Bytes,
     /// Number of dead letters. It is 0 if all offsets were transaction markers.
     pub(super) letters: i32,
-    /// The batch has all dead letters for the offsets below this one.
+    /// The batch has all dead letters for the records before this offset.
     pub(super) end: Offset,
 }
 

@@ -84,7 +84,7 @@ impl Queue {
         }
     }
 
-    /// Writes dead letters until there are none. Their records stay open as long as that fails.
+    /// Writes dead letters until none is left. Their records stay open as long as the writes fail.
     async fn write_letters(self: Arc<Self>) {
         let next = |state: &mut State| {
             let letters = state.core.dead_letters();

@@ -59,7 +59,7 @@ struct Placed<'a> {
     old: TopicPartitionId,
     /// The topic's id in the new cluster.
     topic_id: TopicId,
-    /// Number among all partitions. It spreads them over log dirs and brokers.
+    /// The position among all partitions, which spreads the partitions over log dirs and brokers.
     number: usize,
     leader_epoch: LeaderEpoch,
 }

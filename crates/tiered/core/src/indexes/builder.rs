@@ -30,7 +30,7 @@ pub struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    /// Begins the indexes of the segment with this base offset. They get an entry per 64 KiB.
+    /// Begins the indexes of the segment with this base offset. The indexes get an entry per 64 KiB.
     pub fn new(base: Offset) -> Self {
         Self {
             base,

@@ -12,11 +12,11 @@ use crate::{FormatError, RemoteSegment, require};
 /// A range of whole batches of a segment. It is the unit of downloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// Its bytes in the segment.
+    /// The chunk's bytes in the segment.
     pub bytes: Range<u64>,
     /// Offset in the index entry at its start. All earlier chunks end below it. `None` for the first chunk.
     pub(super) indexed: Option<Offset>,
-    /// Bounds of its offsets. Those of neighbours overlap, because entries have no base offsets.
+    /// Bounds of the chunk's offsets. Neighbouring chunks overlap, because index entries lack base offsets.
     offsets: Range<Offset>,
     /// Digests of the segment's headers before its start and before its end. Only our segments have them.
     digests: Option<(u32, u32)>,

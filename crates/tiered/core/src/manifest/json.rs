@@ -103,7 +103,7 @@ impl SegmentIndexes {
         }
     }
 
-    /// Returns the sizes of the parts. They must follow each other without gaps.
+    /// Returns the sizes of the parts. The parts must follow each other without gaps.
     pub(super) fn layout(&self, seal: Option<Seal>) -> Result<Layout, FormatError> {
         let mut end = 0;
         let places = [self.offset, self.timestamp, self.producer_snapshot, self.leader_epoch];

@@ -88,7 +88,7 @@ pub(super) struct Tracked {
     pub(super) next_look: Millis,
     /// By [`JobKind`].
     pub(super) jobs: [Job; 2],
-    /// Time since which a copy has been due without a break. It may wait for a transaction.
+    /// Time since which a copy has been due without a break. The copy may wait for a transaction.
     pub(super) behind_since: Option<Millis>,
     /// `None` while this broker does not lead.
     shape: Option<Shape>,

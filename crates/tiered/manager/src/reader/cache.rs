@@ -81,7 +81,7 @@ enum State<V> {
 
 struct Entry<V> {
     state: State<V>,
-    /// Its share of the cache's bytes. It is 0 in the queue and after a failure.
+    /// The bytes that this entry takes in the cache: 0 while it is queued, and after a failure.
     bytes: u64,
     used: Millis,
     waiter: Option<TopicPartitionId>,

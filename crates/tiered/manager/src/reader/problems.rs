@@ -23,7 +23,7 @@ const HEAD_PATIENCE_MS: i64 = 10_000;
 pub(super) enum Subject {
     Store,
     Segment(SegmentId),
-    /// Offsets before this one that no segment has.
+    /// No segment has the records just before this offset.
     Gap(TopicPartitionId, Offset),
     /// A follower lacks the segment after which its log must start.
     Head(TopicPartitionId),

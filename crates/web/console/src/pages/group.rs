@@ -82,7 +82,7 @@ impl Position {
         (self.lag > Some(0)).then_some(self.next?.max(self.offsets.as_ref()?.start))
     }
 
-    /// Returns the link to that record. Its page offers to skip it, which a share group cannot.
+    /// Returns the link to the record's page. That page offers to skip the record, which share groups cannot.
     fn record_url(&self, facts: &Facts) -> Option<String> {
         let group = if facts.is_queue() {
             String::new()

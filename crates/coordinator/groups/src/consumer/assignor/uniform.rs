@@ -57,7 +57,7 @@ pub(super) fn assign(
 
 /// Returns the pools, with each partition at its last owner.
 fn make_pools(members: &[Subscriber<'_>], partitions: &BTreeMap<TopicId, i32>) -> Vec<Pool> {
-    // Members with equal subscriptions form a class. Its topics are visited only once.
+    // Members with equal subscriptions form a class. The topics of a class are visited only once.
     let mut classes: BTreeMap<&[TopicId], Vec<usize>> = BTreeMap::new();
     for (member, subscriber) in members.iter().enumerate() {
         classes.entry(subscriber.topics).or_default().push(member);

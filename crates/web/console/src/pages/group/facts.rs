@@ -35,7 +35,7 @@ pub(crate) struct Facts {
     pub listed: GroupLag,
     pub reports: Answers<Report>,
     pub members: Vec<Member>,
-    /// Those with the most lag first.
+    /// The group's positions, with the largest lag first.
     pub positions: Vec<Position>,
 }
 
