@@ -113,7 +113,7 @@ pub struct Partition {
 /// A replica of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// The broker of the log dir.
+    /// The broker that has the replica.
     pub broker: NodeId,
     /// True if it is in the in-sync set.
     pub in_sync: bool,

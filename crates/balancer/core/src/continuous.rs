@@ -93,7 +93,7 @@ impl Continuous {
             self.mover.begin(Vec::new());
         }
         if progress.end.is_none() {
-            // The moves may be adopted ones.
+            // The running moves may have been adopted from an earlier balancer.
             self.rest_ms.get_or_insert(policy.interval_ms);
         } else if let Some(rest_ms) = self.rest_ms.take() {
             ended = progress.end;

@@ -113,7 +113,7 @@ pub enum Problem {
     },
     /// A disk stays above its limit.
     DiskAboveLimit {
-        /// Its broker.
+        /// The disk's broker.
         broker: NodeId,
         /// Path of the log dir.
         path: String,

@@ -48,7 +48,7 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Plan {
         required::relieve_disks(&mut model);
         counts::even_brokers(&mut model);
         if round == 0 {
-            // Later, this would undo the swaps of the passes below.
+            // Detours are removed first, because their removal would undo the swaps of the passes below.
             detours::remove(&mut model);
         }
         counts::even_topics(&mut model);

@@ -174,8 +174,8 @@ impl Rules for Consumer {
         profile.details.classic.as_ref().map(|classic| classic.session_timeout_ms)
     }
 
-    fn wants(state: &Subscriptions, image: &Image, profile: &Profile<Self>, unit: &TopicPartitionId) -> bool {
-        image.topic_by_id(unit.topic).is_some_and(|topic| {
+    fn wants(state: &Subscriptions, image: &Image, profile: &Profile<Self>, item: &TopicPartitionId) -> bool {
+        image.topic_by_id(item.topic).is_some_and(|topic| {
             profile.details.topics.contains(&topic.name)
                 || state
                     .resolved
@@ -184,8 +184,8 @@ impl Rules for Consumer {
         })
     }
 
-    fn must_wait(group: &ConsumerGroup, member_id: &str, unit: &TopicPartitionId) -> bool {
-        group.other_holders(member_id, unit).next().is_some()
+    fn must_wait(group: &ConsumerGroup, member_id: &str, item: &TopicPartitionId) -> bool {
+        group.other_holders(member_id, item).next().is_some()
     }
 
     fn reader(_: &Subscriptions, topic: &CommitTopic, partition: i32) -> Option<TopicPartitionId> {

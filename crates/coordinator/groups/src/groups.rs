@@ -258,7 +258,7 @@ impl Core for Groups {
                         group.is_logged();
                     }
                 }
-                // The decision has applied these already.
+                // The decision has applied these records already.
                 Record::GroupTombstone { .. }
                 | Record::Consumer(..)
                 | Record::Streams(..)
@@ -295,7 +295,7 @@ impl Coordinator for Groups {
         previous.is_inseparable_from(next)
     }
 
-    /// A step of a member takes as long as the member has units.
+    /// A step of a member takes as long as the member has partitions.
     fn is_long(&self, command: &Command) -> bool {
         let (group, member_id, instance_id) = match command {
             Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
@@ -311,9 +311,9 @@ impl Coordinator for Groups {
             _ => return false,
         };
         match self.groups.get(group).map(|group| &group.members) {
-            Some(Members::Consumer(group)) => group.has_many_units(member_id, instance_id),
-            Some(Members::Streams(group)) => group.has_many_units(member_id, instance_id),
-            Some(Members::Share(group)) => group.has_many_units(member_id, instance_id),
+            Some(Members::Consumer(group)) => group.is_large_member(member_id, instance_id),
+            Some(Members::Streams(group)) => group.is_large_member(member_id, instance_id),
+            Some(Members::Share(group)) => group.is_large_member(member_id, instance_id),
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! Rules that all groups with assignments by the coordinator share. Kafka calls these groups modern.
 //!
 //! ```text
-//!   members or topics change     an assignor runs          each member gives up units, then gets free ones
+//!   members or topics change     an assignor runs          members give up partitions, then get free ones
 //!   ───► group epoch + 1 ──────► target assignment ──────► current assignment, member epoch
 //!             (Assigning)             (Reconciling)              (Stable)
 //! ```
@@ -84,15 +84,15 @@ pub(crate) trait Rules: GroupKind {
         None
     }
 
-    /// False if the member does not subscribe to the unit any more.
+    /// False if the member does not subscribe to the partition any more.
     fn wants(_: &Self::State, _: &Image, _: &Profile<Self>, _: &Self::Assignable) -> bool {
         true
     }
 
-    /// True if another member must give up something before this member gets the unit.
-    fn must_wait(group: &ModernGroup<Self>, member_id: &str, unit: &Self::Assignable) -> bool;
+    /// True if another member must give up something before this member gets the partition.
+    fn must_wait(group: &ModernGroup<Self>, member_id: &str, item: &Self::Assignable) -> bool;
 
-    /// True if at most one member may have the unit. Other units are standby copies, or shared.
+    /// True if at most one member may have the partition. Other partitions are standby copies, or shared.
     fn is_exclusive(_: &Self::Assignable) -> bool {
         true
     }
@@ -102,7 +102,7 @@ pub(crate) trait Rules: GroupKind {
         std::iter::empty()
     }
 
-    /// Returns the unit whose owner commits the offsets of a partition.
+    /// Returns the partition whose owner commits the offsets of a partition.
     fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Assignable>;
 
     /// True if a short heartbeat interval would harm the members.
@@ -110,8 +110,8 @@ pub(crate) trait Rules: GroupKind {
         false
     }
 
-    /// True if members will soon get further units, although the group has no new epoch yet.
-    fn expects_units(_: &Self::State) -> bool {
+    /// True if members will soon get further partitions, although the group has no new epoch yet.
+    fn expects_more(_: &Self::State) -> bool {
         false
     }
 
@@ -133,13 +133,13 @@ pub(crate) struct ModernGroup<K: Rules> {
     pub(crate) own: K::State,
     /// Instance id to member id (KIP-345).
     statics: HashMap<Arc<str>, Arc<str>>,
-    /// The members that have each unit, or must give it up.
+    /// The members that have each partition, or must give it up.
     holders: HashMap<K::Assignable, SmallVec<[Arc<str>; 1]>>,
     /// The assignment that is being computed. The next one starts after its result has come.
     job: Option<u64>,
     /// True if the result of `job` does not fit the group any more.
     is_job_void: bool,
-    /// End of the time in which members get no further units.
+    /// End of the time in which members get no further partitions.
     paused_until: Option<Millis>,
     /// The version of the topics that the group's hash was last compared with.
     pub(crate) topics_version: Option<u64>,
@@ -199,8 +199,8 @@ impl<K: Rules> ModernGroup<K> {
             }
             ModernRecord::Current(id, current) => {
                 let former = replace(&mut self.currents, &id, current.clone());
-                former.iter().for_each(|former| self.index_units(&id, former, false));
-                current.iter().for_each(|current| self.index_units(&id, current, true));
+                former.iter().for_each(|former| self.index_owners(&id, former, false));
+                current.iter().for_each(|current| self.index_owners(&id, current, true));
                 ModernRecord::Current(id, former)
             }
             ModernRecord::Own(own) => ModernRecord::Own(K::apply(&mut self.own, own)),
@@ -216,14 +216,14 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    fn index_units(&mut self, id: &Arc<str>, current: &Current<K>, comes: bool) {
-        for unit in current.assigned.keys().chain(current.revoking.keys()) {
-            let holders = self.holders.entry(unit.clone()).or_default();
+    fn index_owners(&mut self, id: &Arc<str>, current: &Current<K>, comes: bool) {
+        for item in current.assigned.keys().chain(current.revoking.keys()) {
+            let holders = self.holders.entry(item.clone()).or_default();
             holders.retain(|holder| holder != id);
             if comes {
                 holders.push(id.clone());
             } else if holders.is_empty() {
-                self.holders.remove(unit);
+                self.holders.remove(item);
             }
         }
     }
@@ -294,13 +294,13 @@ impl<K: Rules> ModernGroup<K> {
         self.currents.get(member_id).cloned().unwrap_or_default()
     }
 
-    /// Returns the members other than `member_id` that have the unit, or must give it up.
+    /// Returns the members other than `member_id` that have the partition, or must give it up.
     pub(crate) fn other_holders(
         &self,
         member_id: &str,
-        unit: &K::Assignable,
+        item: &K::Assignable,
     ) -> impl Iterator<Item = &Arc<str>> {
-        self.holders.get(unit).into_iter().flatten().filter(move |holder| ***holder != *member_id)
+        self.holders.get(item).into_iter().flatten().filter(move |holder| ***holder != *member_id)
     }
 
     /// True if the member has its target of the newest target assignment.

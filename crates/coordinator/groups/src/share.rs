@@ -124,8 +124,8 @@ impl Rules for Share {
         }
     }
 
-    fn wants(_: &Sharing, image: &Image, profile: &Profile<Self>, unit: &TopicPartitionId) -> bool {
-        image.topic_by_id(unit.topic).is_some_and(|topic| profile.details.contains(&topic.name))
+    fn wants(_: &Sharing, image: &Image, profile: &Profile<Self>, item: &TopicPartitionId) -> bool {
+        image.topic_by_id(item.topic).is_some_and(|topic| profile.details.contains(&topic.name))
     }
 
     fn must_wait(_: &ShareGroup, _: &str, _: &TopicPartitionId) -> bool {
@@ -140,7 +140,7 @@ impl Rules for Share {
         None
     }
 
-    fn expects_units(state: &Sharing) -> bool {
+    fn expects_more(state: &Sharing) -> bool {
         state.job.is_some()
     }
 }

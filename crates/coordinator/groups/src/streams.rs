@@ -45,7 +45,7 @@ impl StreamsGroup {
     /// Prepares a loaded group.
     pub(crate) fn start_leading(&mut self, turn: &mut Turn<'_, '_>) {
         self.expel_second_owners(turn);
-        // Members have an epoch of the last coordinator. With an equal one, they would keep old endpoints.
+        // Members know an epoch from the last coordinator. If ours were equal, they would keep old endpoints.
         self.own.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
     }
 

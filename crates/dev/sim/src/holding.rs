@@ -19,7 +19,7 @@ pub(crate) struct Assignable {
     pub(crate) is_standby: bool,
 }
 
-/// The origin of a unit's records.
+/// The origin of a partition's records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
     Topic(TopicId),
@@ -51,12 +51,12 @@ pub(crate) struct Holding {
     pub(crate) epoch: i32,
     /// The last assignment that the member got.
     pub(crate) assigned: BTreeSet<Assignable>,
-    /// Units of earlier assignments that the member still uses.
+    /// Partitions of earlier assignments that the member still uses.
     pub(crate) revoking: BTreeSet<Assignable>,
 }
 
 impl Holding {
-    /// Returns all units that the member uses.
+    /// Returns all partitions that the member uses.
     pub(crate) fn used(&self) -> BTreeSet<Assignable> {
         &self.assigned | &self.revoking
     }
@@ -69,6 +69,6 @@ pub(crate) struct Confirmation {
     pub(crate) from: Addr,
     /// The time at which the member sent the request.
     pub(crate) sent: Millis,
-    /// The units that the member used at that time.
+    /// The partitions that the member used at that time.
     pub(crate) used: BTreeSet<Assignable>,
 }

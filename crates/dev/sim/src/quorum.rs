@@ -8,7 +8,7 @@ use ottla_controller_core::{Answer, Command, Settings, State, bootstrap_features
 use ottla_metadata::{Fact, records};
 use ottla_raft::{
     Change, Codec, Core, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog, Options, Output, Pair,
-    PeerInfo, RaftError, SubmitError, Visit, Voter, VoterEndpoint, node_of, raft_id,
+    PeerInfo, RaftError, SubmitError, Visitor, Voter, VoterEndpoint, node_of, raft_id,
 };
 use ottla_state_machine::Token;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
@@ -114,7 +114,7 @@ impl Keys for Unsynced {
         self.0.last(from, to)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), RaftError> {
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), RaftError> {
         self.0.scan(from, to, visit)
     }
 

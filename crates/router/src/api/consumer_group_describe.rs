@@ -106,8 +106,8 @@ impl Viewer<'_> {
     }
 
     /// Returns the partitions by topic, without those of deleted topics.
-    fn assignment<'u>(&self, units: impl Iterator<Item = &'u TopicPartitionId>) -> Assignment {
-        let topics = grouped(units.map(|unit| (unit.topic, unit.partition))).into_iter();
+    fn assignment<'u>(&self, tps: impl Iterator<Item = &'u TopicPartitionId>) -> Assignment {
+        let topics = grouped(tps.map(|tp| (tp.topic, tp.partition))).into_iter();
         let topics = topics.filter_map(|(id, partitions)| {
             let name = TopicName(wire(&self.image.topic_by_id(id)?.name));
             Some(
@@ -140,17 +140,17 @@ mod tests {
 
     /// Describes a group whose member has partitions of topic `t` and of a deleted topic.
     fn describe(ctx: &RequestContext) -> DescribedGroup {
-        let unit = |topic, partition| TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition };
+        let tp = |topic, partition| TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition };
         let current = Current::<Consumer> {
-            assigned: [(unit(5, 1), 2), (unit(6, 0), 2)].into(),
-            revoking: [(unit(5, 0), 2)].into(),
+            assigned: [(tp(5, 1), 2), (tp(6, 0), 2)].into(),
+            revoking: [(tp(5, 0), 2)].into(),
             ..Current::default()
         };
         let member = MemberView {
             id: "m".into(),
             profile: Arc::default(),
             current: Arc::new(current),
-            target: Arc::new([unit(5, 1)].into()),
+            target: Arc::new([tp(5, 1)].into()),
         };
         let group =
             Described { state: GroupState::Reconciling, epoch: 3, target_epoch: 3, members: vec![member] };

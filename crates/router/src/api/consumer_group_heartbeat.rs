@@ -115,7 +115,7 @@ fn response(answer: ConsumerAnswer) -> Response {
 }
 
 fn assignment(current: &Current<Consumer>) -> Assignment {
-    let topics = grouped(current.assigned.keys().map(|unit| (unit.topic, unit.partition))).into_iter();
+    let topics = grouped(current.assigned.keys().map(|tp| (tp.topic, tp.partition))).into_iter();
     let topics =
         topics.map(|(id, list)| TopicPartitions::default().with_topic_id(id.0).with_partitions(list));
     Assignment::default().with_topic_partitions(topics.collect())
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use crate::testing::{allowing, context};
 
-    fn unit(topic: u128, partition: i32) -> TopicPartitionId {
+    fn tp(topic: u128, partition: i32) -> TopicPartitionId {
         TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition }
     }
 
@@ -156,7 +156,7 @@ mod tests {
         let topic = Owned::default().with_topic_id(Uuid::from_u128(5)).with_partitions(vec![2, 0, 2]);
         let join = Request::default().with_topic_partitions(Some(vec![topic]));
         assert_eq!(owned(&join), None);
-        assert_eq!(owned(&join.with_member_epoch(1)), Some([unit(5, 0), unit(5, 2)].into()));
+        assert_eq!(owned(&join.with_member_epoch(1)), Some([tp(5, 0), tp(5, 2)].into()));
         assert_eq!(owned(&Request::default().with_topic_partitions(Some(Vec::new()))), Some(BTreeSet::new()));
     }
 
@@ -170,8 +170,8 @@ mod tests {
     #[test]
     fn omits_partitions_when_member_must_give_them_up() {
         let current = Current::<Consumer> {
-            assigned: [(unit(5, 1), 2), (unit(6, 0), 2), (unit(5, 0), 3)].into(),
-            revoking: [(unit(5, 2), 2)].into(),
+            assigned: [(tp(5, 1), 2), (tp(6, 0), 2), (tp(5, 0), 3)].into(),
+            revoking: [(tp(5, 2), 2)].into(),
             ..Current::default()
         };
         let topics = assignment(&current).topic_partitions.into_iter();

@@ -202,10 +202,10 @@ fn fill(group: &mut Group, summaries: &Summaries, ends: &Ends) {
     let id = shared(&group.group_id);
     for topic in &mut group.topics {
         for partition in &mut topic.partitions {
-            let unit =
+            let tp =
                 TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
-            if let Some(summary) = summaries.get(&ShareKey { group: id.clone(), partition: unit }) {
-                let end = if has_lag(summary) { ends.get(&unit).copied() } else { None };
+            if let Some(summary) = summaries.get(&ShareKey { group: id.clone(), partition: tp }) {
+                let end = if has_lag(summary) { ends.get(&tp).copied() } else { None };
                 fill_partition(partition, summary, end);
             }
         }

@@ -90,7 +90,7 @@ impl Viewer<'_> {
     /// Describes a member, without the partitions of deleted topics.
     fn member(&self, member: &MemberView<Share>) -> Member {
         let MemberView { id, profile, current, .. } = member;
-        let topics = grouped(current.assigned.keys().map(|unit| (unit.topic, unit.partition))).into_iter();
+        let topics = grouped(current.assigned.keys().map(|tp| (tp.topic, tp.partition))).into_iter();
         let topics = topics.filter_map(|(id, partitions)| {
             let name = TopicName(wire(&self.image.topic_by_id(id)?.name));
             let topic = TopicPartitions::default().with_topic_id(id.0).with_topic_name(name);

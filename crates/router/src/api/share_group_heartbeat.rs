@@ -97,7 +97,7 @@ fn response(answer: ShareAnswer) -> Response {
 }
 
 fn assignment(current: &Current<Share>) -> Assignment {
-    let topics = grouped(current.assigned.keys().map(|unit| (unit.topic, unit.partition))).into_iter();
+    let topics = grouped(current.assigned.keys().map(|tp| (tp.topic, tp.partition))).into_iter();
     let topics =
         topics.map(|(id, list)| TopicPartitions::default().with_topic_id(id.0).with_partitions(list));
     Assignment::default().with_topic_partitions(topics.collect())

@@ -112,7 +112,7 @@ pub(crate) fn serves_share_groups(image: &Image) -> bool {
     image.feature_level(feature::SHARE_VERSION) >= 1
 }
 
-/// True if a member of a share group may have this id. Kafka allows 1 to 36 UTF-16 code units.
+/// True if a member of a share group may have this id. Kafka allows 1 to 36 UTF-16 code partitions.
 pub(crate) fn is_share_member_id(id: &str) -> bool {
     !id.is_empty() && id.encode_utf16().nth(36).is_none()
 }

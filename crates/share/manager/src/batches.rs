@@ -15,7 +15,7 @@ use ottla_types::{ErrorCode, Offset};
 const PIECES: Range<usize> = 4 << 10..1 << 20;
 /// A guess for the size of a record in bytes, from which the first piece follows.
 const RECORD_BYTES: usize = 160;
-/// Bytes that a worker reads itself for one partition. Their checksums may have to be verified.
+/// Maximum bytes of one partition that are read on an async worker. A read may have to verify checksums.
 const LONG_READ: usize = 4 << 20;
 /// Size in bytes of the largest uncompressed batch whose keys a worker reads itself.
 const LONG_BATCH: usize = 64 << 10;

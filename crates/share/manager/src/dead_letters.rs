@@ -122,7 +122,7 @@ impl DeadLetters {
         let controller =
             controller.ok_or_else(|| format!("the topic does not exist. {}", target::how_to_create()))?;
         let created = controller.create_topic(new_topic(topic, -1, -1, target::CONFIGS)).await;
-        // Another broker may have created the topic, so the answer only explains a missing one.
+        // Another broker may have created the topic, so the answer only explains a missing topic.
         find()?.ok_or_else(|| {
             let reason = created.map_or_else(|error| error.to_string(), |_| "it is not visible yet".into());
             format!("the controller has not created the topic ({reason}). {}", target::how_to_create())

@@ -81,7 +81,7 @@ impl Deliveries {
         fetch: &Fetch,
     ) -> Result<Vec<(TopicPartitionId, Delivered)>, ErrorCode> {
         let is_long = fetch.partitions.len() > FEW_PARTITIONS;
-        // The first attempt does not watch. So a fetch with a backlog pays nothing for waiting.
+        // The first attempt registers for no wake-up. So a fetch with a backlog pays nothing for waiting.
         let mut first_errors = None;
         loop {
             let poll = LongPoll::new(1);
@@ -211,8 +211,7 @@ fn offer_batches(
             attempt.batches = 0;
             break;
         }
-        // librdkafka never acknowledges a marker that comes without records. It would stay open until its
-        // limit.
+        // librdkafka never acknowledges a marker without records. The marker would stay open until its limit.
         let is_hidden = batch.is_aborted || (batch.header.is_control() && records.is_empty());
         let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
         let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;

@@ -31,7 +31,7 @@ use crate::{
 const PARALLEL_SHARDS: usize = 8;
 /// Longest wait for the offsets of one such partition. Afterwards, the round leaves the partition out.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of entries that a worker encodes itself. With more, another thread takes over its tasks.
+/// Maximum number of entries that an async worker encodes. With more, another thread takes its tasks.
 const MANY_ENTRIES: usize = 500;
 /// Longest pause after a round that has left a partition out, and while the backup has no metadata.
 const RETRY: Duration = Duration::from_secs(5);
@@ -109,7 +109,7 @@ async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<O
     let outcome = round.write_all(memory).await;
     memory.has_metadata =
         round.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
-    // Also after a failure, because a part that always fails must not let the others pile up.
+    // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
     let mut replaced = Vec::new();
     for old in &round.listed {
         if memory.written.get(&old.part).is_some_and(|(newest, _)| old < newest) {

@@ -36,9 +36,9 @@ pub enum Record {
 pub struct Change {
     /// The segment.
     pub id: SegmentId,
-    /// Name of its topic.
+    /// Name of the segment's topic.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The segment's partition.
     pub partition: TopicPartitionId,
     /// The new state. Never [`SegmentState::CopyStarted`].
     pub state: SegmentState,

@@ -55,7 +55,7 @@ impl Probe {
 async fn write_and_delete(shared: &JobContext) -> Result<(), String> {
     let name = format!("{}ottla-probe-{}", shared.bucket.prefix(), shared.replicas.node());
     shared.bucket.put(&name, Bytes::from_static(TEXT)).await.map_err(|error| error.to_string())?;
-    // Copies need no deletions.
+    // Copying works even if the bucket refuses deletions.
     if let Err(error) = shared.bucket.delete(&[name.as_str()]).await {
         debug!("The object of a probe stays for now: {error}");
     }

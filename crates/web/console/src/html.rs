@@ -226,7 +226,7 @@ pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&st
 pub(crate) fn check_box(request: &Request, label: &str, name: &str) -> Markup {
     html! {
         label.check { input type="checkbox" name=(name) checked[request.is_checked(name)]; (label) }
-        // A browser sends nothing for a cleared box. Without this value, that of the URL would count.
+        // A browser sends nothing for a cleared box. Without this value, the URL's value would count.
         input type="hidden" name=(name) value="";
     }
 }

@@ -151,7 +151,7 @@ pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>]) -> Vec
     readers.iter_mut().for_each(|reader| reader.window = share);
     let mut rows = Vec::new();
     while rows.len() < ROWS {
-        // The next record is only known when each partition has shown its own.
+        // The next record is only known when each partition has shown its first record.
         while readers.iter().any(Reader::needs_read) && clock.ticks() < end {
             let waiting = readers.iter_mut().filter(|reader| reader.needs_read()).take(AT_ONCE);
             stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(&Wanted::All)).await;

@@ -14,7 +14,8 @@ impl Mover {
     /// Returns the changes that throttle the running moves, and no others.
     pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<Setting> {
         let mut lists: BTreeMap<&str, [Entries; 2]> = BTreeMap::new();
-        // A throttle also counts the bytes that producers write. Without them, a move might never catch up.
+        // A throttle also counts the bytes that producers write. Without room for those bytes, a move might
+        // never catch up.
         let mut traffic: BTreeMap<NodeId, u64> = BTreeMap::new();
         for planned in self.running.values().map(|run| &run.planned).filter(|planned| planned.copies()) {
             let Some(partition) = planned.find(cluster) else { continue };

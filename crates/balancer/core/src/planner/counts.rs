@@ -77,9 +77,9 @@ fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item =
     let giving = &model.nodes[giver.node];
     let taking = &model.nodes[taker.node];
     let fullest = giving.dirs.clone().map(|dir| model.bins[dir].count).max().unwrap_or(0);
-    // Replicas of this size make the bytes even just when the counts are.
+    // With replicas of this size, bytes and replica counts become even at the same time.
     let ideal = (giver.weight[0] - taker.weight[0]) / giver.count.saturating_sub(taker.count).max(1) as f64;
-    // Partitions with one replica must be even, or else leaders cannot be.
+    // Partitions with one replica must be spread evenly, or else the leaders cannot be balanced.
     let singles = giving.singles.cmp(&(taking.singles + 1));
     slots.take((COMPARISONS / model.slots.len().max(1)).max(MIN_COMPARED)).min_by_key(|&slot| {
         let part = model.part(slot);

@@ -6,7 +6,7 @@
 use super::model::Model;
 use crate::Reason;
 
-/// Difference between two bins, as a share of the mean, that starts moves. Once begun, they go on to half.
+/// Difference between two bins, as a share of the mean, that starts moves. Moves end at half this value.
 const TOLERANCE: f64 = 0.25;
 /// Differences in bytes and in bytes per second that never start moves.
 const FLOOR: [f64; 2] = [32.0 * 1024.0 * 1024.0, 1e6];

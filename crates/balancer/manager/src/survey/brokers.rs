@@ -49,7 +49,7 @@ fn rate(config: &Config, key: &str) -> Option<u64> {
     let rate: u64 = entry.value.as_deref()?.parse().ok()?;
     match entry.config_source {
         OF_BROKER => Some(rate),
-        // Only an operator sets this rate. Rounded, it never has the balancer's mark.
+        // Only an operator sets this rate. The rounded rate never has the balancer's mark.
         OF_ALL_BROKERS => Some(rate - rate % 1000),
         _ => None,
     }

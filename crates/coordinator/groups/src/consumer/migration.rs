@@ -108,7 +108,7 @@ pub(crate) fn upgraded(
         group.apply(ModernRecord::Target(id.clone(), Some(Arc::new(partitions))));
         group.apply(ModernRecord::Current(id.clone(), Some(Arc::new(current))));
     }
-    // With another hash, a new epoch follows. That completes an assignment that the classic group has not.
+    // Another hash starts a new epoch, which completes an unfinished assignment of the classic group.
     let topics = group.own.existing_topics(&turn.cluster.image);
     let is_complete = is_stable
         && topics.values().all(|it| {

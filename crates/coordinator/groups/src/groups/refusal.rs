@@ -39,7 +39,7 @@ impl Journal {
     ) {
         let Some(group) = groups.get_mut(&self.group) else { return };
         let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
-        // Errors of requests come after at most a new profile. Its undo must not cost the group anything.
+        // A failed request has changed at most a member's profile. That undo must not disturb the group.
         let is_slight = undone.iter().all(|(_, undo)| {
             matches!(
                 undo,

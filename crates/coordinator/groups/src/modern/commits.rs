@@ -25,11 +25,11 @@ impl<K: Rules> ModernGroup<K> {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let current = self.current(&commit.member_id);
-        let has_had = |unit: K::Assignable| {
+        let has_had = |item: K::Assignable| {
             current
                 .assigned
-                .get(&unit)
-                .or_else(|| current.revoking.get(&unit))
+                .get(&item)
+                .or_else(|| current.revoking.get(&item))
                 .is_some_and(|since| *since <= sent)
         };
         let has_had_all = || {

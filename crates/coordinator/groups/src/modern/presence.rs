@@ -125,7 +125,7 @@ impl<K: Rules> ModernGroup<K> {
         // The response with the new epoch may have been lost.
         let has_missed_response = sent == current.previous_epoch
             && sent < current.epoch
-            && owned.is_some_and(|owned| owned.iter().all(|unit| current.assigned.contains_key(unit)));
+            && owned.is_some_and(|owned| owned.iter().all(|item| current.assigned.contains_key(item)));
         if sent == current.epoch || has_missed_response {
             return Ok(());
         }
@@ -257,7 +257,7 @@ impl<K: Rules> ModernGroup<K> {
         let idle = members.saturating_mul(INTERVAL_MS_PER_MEMBER).max(SHORT_INTERVAL_MS).min(configured);
         let waits = current.state != MemberState::Stable
             || self.group_epoch() > self.target_epoch()
-            || K::expects_units(&self.own);
+            || K::expects_more(&self.own);
         if waits { idle / 2 } else { idle }
     }
 

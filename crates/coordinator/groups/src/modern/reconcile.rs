@@ -1,4 +1,5 @@
-//! Moves one member towards its target: it gives up units first, and gets those that others have given up.
+//! Moves one member towards its target: it gives up partitions first, and gets those that others have given
+//! up.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,7 @@ struct Step<'a, K: Rules> {
     id: &'a str,
     profile: &'a Profile<K>,
     current: &'a Current<K>,
-    /// The units that the member uses. `None` confirms nothing.
+    /// The partitions that the member uses. `None` confirms nothing.
     owned: Option<&'a BTreeSet<K::Assignable>>,
 }
 
@@ -38,7 +39,7 @@ impl<K: Rules> ModernGroup<K> {
         let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
             && current.epoch > JOIN_EPOCH
             && current.revoking.is_empty();
-        // A member that gives up units stays as it is until it confirms, even if its target changes.
+        // A member that gives up partitions stays as it is until it confirms, even if its target changes.
         let next = if is_paused
             || self.is_reconciled(&current)
             || step.owns_any(&current.revoking, &current.assigned)
@@ -59,25 +60,25 @@ impl<K: Rules> ModernGroup<K> {
         changed
     }
 
-    /// True if a member, or the static member that it replaces, has or gets more than [`SMALL`] units.
-    pub(crate) fn has_many_units(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
+    /// True if a member, or the static member that it replaces, has or gets more than [`SMALL`] partitions.
+    pub(crate) fn is_large_member(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
         let id = self.static_member(instance_id).unwrap_or(id);
         self.targets.get(id).is_some_and(|target| target.len() > SMALL)
             || self.currents.get(id).is_some_and(|it| it.assigned.len() + it.revoking.len() > SMALL)
     }
 
-    /// True if the member waits for a unit that another member still has.
+    /// True if the member waits for a partition that another member still has.
     pub(crate) fn is_blocked(&self, id: &str) -> bool {
         let current = self.current(id);
         let target = self.targets.get(id);
-        let mut units = target.into_iter().flat_map(|target| target.iter());
-        units.any(|unit| !current.assigned.contains_key(unit) && K::must_wait(self, id, unit))
+        let mut items = target.into_iter().flat_map(|target| target.iter());
+        items.any(|item| !current.assigned.contains_key(item) && K::must_wait(self, id, item))
     }
 }
 
 impl<K: Rules> Step<'_, K> {
-    /// True if the member may still use one of the `revoking` units. After a lost response, the member may
-    /// have a task in its former role.
+    /// True if the member may still use one of the `revoking` partitions. After a lost response, the member
+    /// may have a task in its former role.
     fn owns_any(
         &self,
         revoking: &BTreeMap<K::Assignable, i32>,
@@ -85,19 +86,19 @@ impl<K: Rules> Step<'_, K> {
     ) -> bool {
         let Some(owned) = self.owned else { return !revoking.is_empty() };
         let has_old_copy =
-            |unit| K::other_copies(unit).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
-        revoking.keys().any(|unit| owned.contains(unit) || has_old_copy(unit))
+            |item| K::other_copies(item).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
+        revoking.keys().any(|item| owned.contains(item) || has_old_copy(item))
     }
 
-    fn wants(&self, unit: &K::Assignable) -> bool {
-        K::wants(&self.group.own, self.image, self.profile, unit)
+    fn wants(&self, item: &K::Assignable) -> bool {
+        K::wants(&self.group.own, self.image, self.profile, item)
     }
 
-    /// Takes away the units of topics that the member has dropped. This needs no new target assignment.
+    /// Takes away the partitions of topics that the member has dropped. This needs no new target assignment.
     fn without_dropped_topics(&self) -> Option<Current<K>> {
         let mut next = Current { previous_epoch: self.current.epoch, ..self.current.clone() };
         let mut revoking = next.revoking.clone();
-        revoking.extend(next.assigned.extract_if(.., |unit, _| !self.wants(unit)));
+        revoking.extend(next.assigned.extract_if(.., |item, _| !self.wants(item)));
         if next.assigned.len() == self.current.assigned.len() {
             return None;
         }
@@ -110,33 +111,33 @@ impl<K: Rules> Step<'_, K> {
 
     fn next(&self) -> Current<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
-        let target: Vec<&K::Assignable> = target.filter(|unit| self.wants(unit)).collect();
-        let in_target = |unit: &K::Assignable| target.binary_search_by(|it| (*it).cmp(unit)).is_ok();
+        let target: Vec<&K::Assignable> = target.filter(|item| self.wants(item)).collect();
+        let in_target = |item: &K::Assignable| target.binary_search_by(|it| (*it).cmp(item)).is_ok();
         let mut assigned = self.current.assigned.clone();
         // A standby copy that will get another role stays until then, so that its state is not lost.
-        let is_bridge = |unit: &K::Assignable| {
-            !K::is_exclusive(unit) && K::other_copies(unit).any(|copy| in_target(&copy))
+        let is_bridge = |item: &K::Assignable| {
+            !K::is_exclusive(item) && K::other_copies(item).any(|copy| in_target(&copy))
         };
         let revoking: BTreeMap<_, _> =
-            assigned.extract_if(.., |unit, _| !in_target(unit) && !is_bridge(unit)).into_tree();
-        let missing = target.iter().copied().filter(|unit| !assigned.contains_key(unit));
+            assigned.extract_if(.., |item, _| !in_target(item) && !is_bridge(item)).into_tree();
+        let missing = target.iter().copied().filter(|item| !assigned.contains_key(item));
         let (blocked, free): (Vec<_>, Vec<_>) =
-            missing.partition(|unit| K::must_wait(self.group, self.id, unit));
+            missing.partition(|item| K::must_wait(self.group, self.id, item));
         let previous_epoch = self.current.epoch;
         if self.owns_any(&revoking, &assigned) {
             // An active task that becomes a standby copy keeps its state, too.
             let is_demoted =
-                |unit: &&K::Assignable| K::other_copies(unit).any(|copy| revoking.contains_key(&copy));
-            assigned.extend(free.into_iter().filter(is_demoted).map(|unit| (unit.clone(), 0)));
+                |item: &&K::Assignable| K::other_copies(item).any(|copy| revoking.contains_key(&copy));
+            assigned.extend(free.into_iter().filter(is_demoted).map(|item| (item.clone(), 0)));
             let state = MemberState::Unrevoked;
             return Current { epoch: previous_epoch, previous_epoch, state, assigned, revoking };
         }
         let epoch = self.group.target_epoch();
-        for unit in free {
-            for copy in K::other_copies(unit) {
+        for item in free {
+            for copy in K::other_copies(item) {
                 assigned.remove(&copy);
             }
-            assigned.insert(unit.clone(), if K::is_exclusive(unit) { epoch } else { 0 });
+            assigned.insert(item.clone(), if K::is_exclusive(item) { epoch } else { 0 });
         }
         let state = if blocked.is_empty() { MemberState::Stable } else { MemberState::Unreleased };
         Current { epoch, previous_epoch, state, assigned, revoking: BTreeMap::new() }

@@ -9,13 +9,13 @@ use crate::{Work, turn::Turn};
 /// heartbeat that starts a larger assignment does not wait for it.
 pub(crate) const SMALL: usize = 4096;
 
-/// Computes the units of each member.
+/// Computes the partitions of each member.
 type Assign<K> =
     Box<dyn Fn(&[MemberView<K>]) -> Vec<BTreeSet<<K as super::GroupKind>::Assignable>> + Send + Sync>;
 
 /// An assignor with all inputs except the members.
 pub(crate) struct Assignor<K: Rules> {
-    /// Measures the work: the number of units, plus members times topics.
+    /// Measures the work: the number of partitions, plus members times topics.
     pub(crate) size: usize,
     pub(crate) assign: Assign<K>,
 }
@@ -66,9 +66,9 @@ impl<K: Rules> ModernGroup<K> {
         let job = (turn.ctx.rng)();
         let run = move || {
             let targets = members.iter().zip(assign(&members));
-            let targets = targets.map(|(member, units)| match units == *member.target {
+            let targets = targets.map(|(member, items)| match items == *member.target {
                 true => (member.id.clone(), member.target.clone()),
-                false => (member.id.clone(), Arc::new(units)),
+                false => (member.id.clone(), Arc::new(items)),
             });
             Assigned { group_id: group_id.clone(), job, epoch, targets: targets.collect() }
         };

@@ -7,7 +7,7 @@ use crate::{Timer, turn::Turn};
 
 /// Shortest time in milliseconds until a removal is tried again, after the log has refused it.
 const RETRY_MS: i32 = 1_000;
-/// Time in milliseconds in which a group hands out no units, after a record was too large.
+/// Time in milliseconds in which a group hands out no partitions, after a record was too large.
 const PAUSE_MS: i64 = 10_000;
 
 impl<K: Rules> ModernGroup<K> {
@@ -73,8 +73,8 @@ impl<K: Rules> ModernGroup<K> {
         self.profiles.contains_key(id) || self.currents.contains_key(id) || self.targets.contains_key(id)
     }
 
-    /// Hands out no units for a while, because a record was too large. Each attempt would cost the shard as
-    /// much.
+    /// Hands out no partitions for a while, because a record was too large. Each attempt would cost the shard
+    /// as much.
     pub(crate) fn pause(&mut self, turn: &Turn<'_, '_>) {
         self.paused_until = Some(turn.after(PAUSE_MS));
     }
@@ -86,13 +86,13 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Ends the sessions of members whose units another member has with a higher epoch. Only a damaged log
-    /// has such members.
+    /// Ends the sessions of members whose partitions another member has with a higher epoch. Only a damaged
+    /// log has such members.
     pub(crate) fn expel_second_owners(&self, turn: &mut Turn<'_, '_>) {
         for (id, current) in &self.currents {
             let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
-            let mut units = current.assigned.keys().filter(|unit| K::is_exclusive(unit));
-            if units.any(|unit| self.other_holders(id, unit).any(outranks)) {
+            let mut items = current.assigned.keys().filter(|item| K::is_exclusive(item));
+            if items.any(|item| self.other_holders(id, item).any(outranks)) {
                 turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(0));
             }
         }

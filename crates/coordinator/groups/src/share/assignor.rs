@@ -59,34 +59,34 @@ fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartit
         if pools.is_empty() || !is_uniform {
             pools.push((members, Vec::new()));
         }
-        if let Some((_, units)) = pools.last_mut() {
-            units.extend(partitions.get(&topic).into_iter().flatten());
+        if let Some((_, tps)) = pools.last_mut() {
+            tps.extend(partitions.get(&topic).into_iter().flatten());
         }
     }
-    for (mut members, units) in pools {
-        // Members with few partitions of other topics get the odd ones of this topic.
+    for (mut members, tps) in pools {
+        // Members with few partitions of other topics get the leftover partitions of this topic.
         sort_by_key(&mut members, |member| targets[*member].len());
         let previous: Vec<&Partitions> = members.iter().map(|member| readers[*member].previous).collect();
-        for (member, indexes) in members.iter().zip(spread(&units, &previous)) {
-            targets[*member].extend(indexes.into_iter().map(|index| units[index]));
+        for (member, indexes) in members.iter().zip(spread(&tps, &previous)) {
+            targets[*member].extend(indexes.into_iter().map(|index| tps[index]));
         }
     }
     targets
 }
 
-/// Spreads a pool of sorted `units` over members with these `previous` targets. Returns indexes of units.
-fn spread(units: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>> {
+/// Spreads a pool of sorted `tps` over members with these `previous` targets. Returns indexes of partitions.
+fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>> {
     let mut taken: Vec<Vec<usize>> = vec![Vec::new(); previous.len()];
-    let (Some(first), Some(last), false) = (units.first(), units.last(), previous.is_empty()) else {
+    let (Some(first), Some(last), false) = (tps.first(), tps.last(), previous.is_empty()) else {
         return taken;
     };
-    let sharing = previous.len().div_ceil(units.len());
-    let seats = sharing * units.len();
+    let sharing = previous.len().div_ceil(tps.len());
+    let seats = sharing * tps.len();
     let quota = seats / previous.len();
     let mut extras = seats % previous.len();
-    let mut room = vec![sharing; units.len()];
+    let mut room = vec![sharing; tps.len()];
 
-    let known = |unit: &TopicPartitionId| units.binary_search(unit).ok();
+    let known = |tp: &TopicPartitionId| tps.binary_search(tp).ok();
     let mut former: Vec<_> = previous.iter().map(|it| it.range(*first..=*last).filter_map(known)).collect();
     for (own, former) in taken.iter_mut().zip(&mut former) {
         while own.len() < quota

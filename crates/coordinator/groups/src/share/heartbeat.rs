@@ -95,7 +95,7 @@ impl ShareGroup {
             members.iter().flat_map(|it| &*it.target).copied().collect();
         let topics = self.own.existing_topics(image);
         self.group_epoch() == self.target_epoch()
-            && topics.iter().flat_map(|topic| state.usable(topic)).any(|unit| !assigned.contains(&unit))
+            && topics.iter().flat_map(|topic| state.usable(topic)).any(|tp| !assigned.contains(&tp))
     }
 
     /// Computes a target assignment if one is needed. A member without partitions need not wait for the

@@ -21,7 +21,7 @@ use ottla_types::{ApiError, Backoff, ErrorCode, Offset, TopicId, TopicPartitionI
 
 use super::{
     ShareGroup, Sharing, StartOffsets, StateChange, StateChanged, StatePartitions, StateWork,
-    partitions::units_of,
+    partitions::partition_ids,
 };
 use crate::{
     Answer, DeletedTopic, Record, Work,
@@ -146,9 +146,9 @@ impl ShareGroup {
             Request::AlterOffsets(topics) => {
                 for (id, topic) in topics {
                     for (partition, start) in &topic.partitions {
-                        let unit = TopicPartitionId { topic: *id, partition: *partition };
-                        state.begin_initializing(&topic.name, unit);
-                        job.starts.insert(unit, *start);
+                        let tp = TopicPartitionId { topic: *id, partition: *partition };
+                        state.begin_initializing(&topic.name, tp);
+                        job.starts.insert(tp, *start);
                     }
                 }
             }
@@ -178,9 +178,9 @@ impl ShareGroup {
         for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
             // As in Kafka, a partition that is added to a topic of the group is read from its beginning.
             let start = if before.initialized.contains_key(&topic.id) { 0 } else { UNKNOWN_START };
-            for unit in before.missing(topic) {
-                state.begin_initializing(&topic.name, unit);
-                job.starts.insert(unit, start);
+            for tp in before.missing(topic) {
+                state.begin_initializing(&topic.name, tp);
+                job.starts.insert(tp, start);
             }
         }
         if !job.starts.is_empty() || !job.deletes.is_empty() {
@@ -198,10 +198,10 @@ impl ShareGroup {
         self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
         let state_epoch = self.group_epoch();
         let starts =
-            job.starts.iter().map(|(unit, &start)| (*unit, StateChange::Initialize { state_epoch, start }));
-        // The record does not have the partitions of a deleting topic, so all get a request.
+            job.starts.iter().map(|(tp, &start)| (*tp, StateChange::Initialize { state_epoch, start }));
+        // The record does not have the partitions of a deleting topic, so every partition gets a request.
         let topics = job.deletes.iter().filter_map(|id| turn.cluster.image.topic_by_id(*id));
-        let deletes = topics.flat_map(|topic| units_of(topic)).map(|unit| (unit, StateChange::Delete));
+        let deletes = topics.flat_map(|topic| partition_ids(topic)).map(|tp| (tp, StateChange::Delete));
         let changes: BTreeMap<_, _> = starts.chain(deletes).into_tree();
         let group_id = self.id.clone();
         let id = (turn.ctx.rng)();
@@ -225,15 +225,15 @@ impl ShareGroup {
         let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.own.state_partitions();
-        let failed: BTreeSet<TopicId> = errors.keys().map(|unit| unit.topic).into_tree();
+        let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).into_tree();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
         // New partitions of a topic succeed together. Else later ones would count as added, and start at 0.
-        let has_failed = |unit: &TopicPartitionId| match job.alters() {
-            true => errors.contains_key(unit),
-            false => failed.contains(&unit.topic),
+        let has_failed = |tp: &TopicPartitionId| match job.alters() {
+            true => errors.contains_key(tp),
+            false => failed.contains(&tp.topic),
         };
-        job.starts.keys().filter(|unit| !has_failed(unit)).for_each(|unit| state.end_initializing(*unit));
+        job.starts.keys().filter(|tp| !has_failed(tp)).for_each(|tp| state.end_initializing(*tp));
         let has_more = state.initialized != before.initialized && !self.is_empty();
         if state != *before {
             self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
@@ -270,7 +270,7 @@ impl ShareGroup {
                 let text = "There is no offset information to delete.";
                 let unknown = (job.unknown.into_iter())
                     .map(|topic| (topic, ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)));
-                let failed = errors.into_iter().map(|(unit, error)| (unit.topic, error));
+                let failed = errors.into_iter().map(|(tp, error)| (tp.topic, error));
                 turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).into_tree())));
             }
             Request::DeleteGroup => match errors.into_values().next() {

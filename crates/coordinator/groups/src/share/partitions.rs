@@ -7,30 +7,30 @@ use ottla_types::{TopicId, TopicPartitionId};
 
 use super::{StatePartitions, StateTopic};
 
-fn add(topics: &mut BTreeMap<TopicId, StateTopic>, name: &Arc<str>, unit: TopicPartitionId) {
+fn add(topics: &mut BTreeMap<TopicId, StateTopic>, name: &Arc<str>, tp: TopicPartitionId) {
     let new = || StateTopic { name: name.clone(), ..StateTopic::default() };
-    topics.entry(unit.topic).or_insert_with(new).partitions.insert(unit.partition);
+    topics.entry(tp.topic).or_insert_with(new).partitions.insert(tp.partition);
 }
 
 /// Returns all partitions of a topic.
-pub(super) fn units_of(topic: &Topic) -> impl Iterator<Item = TopicPartitionId> + use<> {
+pub(super) fn partition_ids(topic: &Topic) -> impl Iterator<Item = TopicPartitionId> + use<> {
     let id = topic.id;
     (0..topic.partition_count()).map(move |partition| TopicPartitionId { topic: id, partition })
 }
 
 impl StatePartitions {
-    fn is_initialized(&self, unit: &TopicPartitionId) -> bool {
-        self.initialized.get(&unit.topic).is_some_and(|topic| topic.partitions.contains(&unit.partition))
+    fn is_initialized(&self, tp: &TopicPartitionId) -> bool {
+        self.initialized.get(&tp.topic).is_some_and(|topic| topic.partitions.contains(&tp.partition))
     }
 
     /// Returns the partitions of a topic that members may get.
     pub(super) fn usable(&self, topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
-        units_of(topic).filter(move |unit| self.is_initialized(unit))
+        partition_ids(topic).filter(move |tp| self.is_initialized(tp))
     }
 
     /// Returns the partitions of a topic whose state must be created.
     pub(super) fn missing(&self, topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
-        units_of(topic).filter(move |unit| !self.is_initialized(unit))
+        partition_ids(topic).filter(move |tp| !self.is_initialized(tp))
     }
 
     /// Returns the topics that may have state. A topic may be repeated.
@@ -46,21 +46,21 @@ impl StatePartitions {
     }
 
     /// Notes that the partition may get state.
-    pub(super) fn begin_initializing(&mut self, name: &Arc<str>, unit: TopicPartitionId) {
-        self.deleting.remove(&unit.topic);
-        if !self.is_initialized(&unit) {
-            add(&mut self.initializing, name, unit);
+    pub(super) fn begin_initializing(&mut self, name: &Arc<str>, tp: TopicPartitionId) {
+        self.deleting.remove(&tp.topic);
+        if !self.is_initialized(&tp) {
+            add(&mut self.initializing, name, tp);
         }
     }
 
     /// Notes that the partition has state, unless its topic was deleted meanwhile.
-    pub(super) fn end_initializing(&mut self, unit: TopicPartitionId) {
-        let Some(topic) = self.initializing.get_mut(&unit.topic) else { return };
-        if topic.partitions.remove(&unit.partition) {
-            add(&mut self.initialized, &topic.name, unit);
+    pub(super) fn end_initializing(&mut self, tp: TopicPartitionId) {
+        let Some(topic) = self.initializing.get_mut(&tp.topic) else { return };
+        if topic.partitions.remove(&tp.partition) {
+            add(&mut self.initialized, &topic.name, tp);
         }
         if topic.partitions.is_empty() {
-            self.initializing.remove(&unit.topic);
+            self.initializing.remove(&tp.topic);
         }
     }
 

@@ -16,7 +16,7 @@ pub const AWAY_EPOCH: i32 = -2;
 
 /// A type of modern group. The implementing types only name the data.
 pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
-    /// The unit of an assignment: a partition, or a task.
+    /// A partition, or a task of a streams group. Comments on generic code say "partition" for both.
     type Assignable: Clone + Debug + Ord + Hash + Send + Sync;
     /// The part of a [`Profile`] that only this type has.
     type Details: Clone + Debug + Default + Eq + Send + Sync;
@@ -29,7 +29,7 @@ pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     fn is_tombstone(own: &Self::Own) -> bool;
 }
 
-/// The units that a member shall have in the end.
+/// The partitions that a member shall have in the end.
 pub type Target<K> = Arc<BTreeSet<<K as GroupKind>::Assignable>>;
 
 /// One record of a modern group, without the group id. `None` is a tombstone. Ids are member ids.
@@ -41,9 +41,9 @@ pub enum ModernRecord<K: GroupKind> {
     TargetEpoch(Option<TargetEpoch>),
     /// The data that a member has sent about itself.
     Member(Arc<str>, Option<Arc<Profile<K>>>),
-    /// The units that a member shall have in the end.
+    /// The partitions that a member shall have in the end.
     Target(Arc<str>, Option<Target<K>>),
-    /// The units that a member has now.
+    /// The partitions that a member has now.
     Current(Arc<str>, Option<Arc<Current<K>>>),
     /// A record that only this type of group has.
     Own(K::Own),
@@ -94,14 +94,14 @@ pub struct Profile<K: GroupKind> {
     pub client_id: Arc<str>,
     /// The client's address in Kafka's format.
     pub client_host: Arc<str>,
-    /// Longest time in milliseconds to give up units. After that, the member is removed.
+    /// Longest time in milliseconds to give up partitions. After that, the member is removed.
     pub rebalance_timeout_ms: i32,
     /// The rest.
     pub details: K::Details,
 }
 
-/// The units that a member has now, each with the epoch of its assignment (KIP-1251). Units that are not
-/// exclusive have 0.
+/// The partitions that a member has now, each with the epoch of its assignment (KIP-1251). Partitions that
+/// are not exclusive have 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Current<K: GroupKind> {
     /// The member's epoch, or [`AWAY_EPOCH`].
@@ -110,9 +110,9 @@ pub struct Current<K: GroupKind> {
     pub previous_epoch: i32,
     /// The member's progress towards its target.
     pub state: MemberState,
-    /// Units that the member may use.
+    /// Partitions that the member may use.
     pub assigned: BTreeMap<K::Assignable, i32>,
-    /// Units that the member must give up. No other member gets them before.
+    /// Partitions that the member must give up. No other member gets them before.
     pub revoking: BTreeMap<K::Assignable, i32>,
 }
 
@@ -129,9 +129,9 @@ impl<K: GroupKind> Default for Current<K> {
 pub enum MemberState {
     /// The member has its target of its epoch.
     Stable,
-    /// The member must give up units.
+    /// The member must give up partitions.
     Unrevoked,
-    /// The member waits for units that others must give up.
+    /// The member waits for partitions that others must give up.
     Unreleased,
 }
 
@@ -217,9 +217,9 @@ pub struct MemberView<K: GroupKind> {
     pub id: Arc<str>,
     /// The data that the member has sent.
     pub profile: Arc<Profile<K>>,
-    /// The units that the member has now.
+    /// The partitions that the member has now.
     pub current: Arc<Current<K>>,
-    /// The units that the member shall have in the end.
+    /// The partitions that the member shall have in the end.
     pub target: Target<K>,
 }
 
@@ -240,7 +240,7 @@ pub struct Assigned<K: GroupKind> {
 pub enum ModernTimer {
     /// The session of this member.
     Session(Arc<str>),
-    /// The time that this member has to give up units. A classic member has it to join or sync.
+    /// The time that this member has to give up partitions. A classic member has it to join or sync.
     Rebalance(Arc<str>),
     /// The wait of a new Streams group for more members.
     InitialDelay,

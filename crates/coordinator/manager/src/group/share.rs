@@ -29,7 +29,7 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
     let errors = loop {
         match timeout(CHECK_INTERVAL, &mut errors).await {
             Ok(errors) => break errors,
-            // No epoch fences a deletion. A late one could remove the state of the next coordinator.
+            // No epoch fences a deletion. A late deletion could remove the state of the next coordinator.
             Err(_) if shard.with_shard(|shard| shard.is_closed()) => return,
             Err(_) => {}
         }

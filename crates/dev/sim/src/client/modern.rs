@@ -1,7 +1,7 @@
 //! A member of a consumer group (KIP-848) or a Streams group (KIP-1071), or a classic member among them.
 //!
-//! Members join, commit, leave, crash, stall, lose responses and are slow to give up units. They read no
-//! records. `oracle/ownership.rs` checks the units that they use.
+//! Members join, commit, leave, crash, stall, lose responses and are slow to give up partitions. They read no
+//! records. `oracle/ownership.rs` checks the partitions that they use.
 
 mod classic;
 mod commits;
@@ -51,9 +51,9 @@ pub(crate) struct ModernMember {
     confirmed: Option<Confirmation>,
     classic: classic::Progress,
     next: Millis,
-    /// The time at which the member gives up the units that were revoked.
+    /// The time at which the member gives up the partitions that were revoked.
     revoke_at: Millis,
-    /// The time at which the member gives up all units, unless it gets a response.
+    /// The time at which the member gives up all partitions, unless it gets a response.
     session_end: Millis,
     /// The time of the next leave, crash, stall or change of the subscription.
     next_upset: Millis,
@@ -140,14 +140,14 @@ impl ModernMember {
         }
     }
 
-    /// Starts to use a new assignment at once. The other units are given up later, sometimes too late.
+    /// Starts to use a new assignment at once. The other partitions are given up later, sometimes too late.
     fn take(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Assignable>) {
         if self.holding.revoking.is_empty() {
             let longest_ms = env.rng.pick(&[0, 0, 50, 400, 2 * TIMEOUT_MS]).expect("some");
             self.revoke_at = env.now.plus(env.rng.between(0, longest_ms.into()));
         }
         // A task changes its role in place.
-        let is_revoked = |unit: &Assignable| !assigned.iter().any(|kept| kept.is_copy_of(unit));
+        let is_revoked = |item: &Assignable| !assigned.iter().any(|kept| kept.is_copy_of(item));
         self.holding.revoking = self.holding.used().into_iter().filter(is_revoked).collect();
         self.holding.assigned = assigned;
     }
@@ -163,7 +163,7 @@ impl ModernMember {
         env.note(Note::Holds { holding: self.holding.clone(), confirmation: None });
     }
 
-    /// Gives up all units. The next request joins the group.
+    /// Gives up all partitions. The next request joins the group.
     fn abandon(&mut self, env: &mut Env<'_>) {
         self.holding.epoch = 0;
         self.holding.assigned.clear();

@@ -1,16 +1,16 @@
 //! Checks of consumer groups and Streams groups, from the responses that their members got.
 //!
-//! A member that was removed uses its units until it notices that. So the coordinator promises a lease:
+//! A member that was removed uses its partitions until it notices that. So the coordinator promises a lease:
 //!
 //! - The lease ends one timeout after the member *sent* its last request that was answered without an error.
-//! - A request does not renew the lease if the member used a unit outside the answered assignment. The
+//! - A request does not renew the lease if the member used a partition outside the answered assignment. The
 //!   rebalance timeout may be running then.
 //! - Answers of a former coordinator promise nothing. That broker confirms members until it learns of its
 //!   successor, as in Kafka.
 //!
 //! Within their leases, no two members use one partition or active task. No process has two copies of a task.
-//! A member cannot commit after its unit went to another member, whatever the time. After the faults, every
-//! group becomes stable with a complete assignment.
+//! A member cannot commit after its partition went to another member, whatever the time. After the faults,
+//! every group becomes stable with a complete assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(crate) struct Ownership {
     last_owners: BTreeMap<(&'static str, Assignable), Addr>,
     /// Commits that must fail, by the id of the request.
     zombie_commits: BTreeMap<u64, ZombieCommit>,
-    /// Time of the last change of any member's epoch or units.
+    /// Time of the last change of any member's epoch or partitions.
     changed_at: Millis,
     /// Number of checked moves of a partition or active task to another member.
     pub(crate) handovers: usize,
@@ -46,7 +46,7 @@ pub(crate) struct Ownership {
 #[derive(Default)]
 struct Member {
     holding: Holding,
-    /// The used units that the member got under a lease.
+    /// The used partitions that the member got under a lease.
     leased: BTreeSet<Assignable>,
     lease_end: Millis,
 }
@@ -59,8 +59,8 @@ struct Coordinator {
 
 struct ZombieCommit {
     sent: Millis,
-    /// A unit that has gone to another member before.
-    unit: Assignable,
+    /// A partition that has gone to another member before.
+    item: Assignable,
 }
 
 impl Ownership {
@@ -102,26 +102,26 @@ impl Ownership {
             return Ok(());
         }
         member.leased.extend(holding.assigned.iter().cloned());
-        for unit in holding.assigned.iter().filter(|unit| !unit.is_standby) {
-            let former = self.last_owners.insert((holding.group, unit.clone()), addr);
+        for item in holding.assigned.iter().filter(|item| !item.is_standby) {
+            let former = self.last_owners.insert((holding.group, item.clone()), addr);
             self.handovers += usize::from(former.is_some_and(|former| former != addr));
         }
         self.check_conflicts(now, addr, holding)
     }
 
-    /// Compares the assignment of the member at `addr` with all leased units of its group.
+    /// Compares the assignment of the member at `addr` with all leased partitions of its group.
     fn check_conflicts(&self, now: Millis, addr: Addr, holding: &Holding) -> Result<(), Violation> {
         let group = holding.group;
         let rivals = self.members.iter().filter(|(_, it)| it.holding.group == group && it.lease_end > now);
         for (other, member) in rivals {
             let shares_process = holding.process.is_some() && holding.process == member.holding.process;
             for used in &member.leased {
-                for unit in holding.assigned.iter().filter(|unit| unit.is_copy_of(used)) {
-                    let what = || format!("{group}: {addr} gets {unit:?} while {other} uses {used:?}");
-                    if *other == addr && unit == used {
+                for item in holding.assigned.iter().filter(|item| item.is_copy_of(used)) {
+                    let what = || format!("{group}: {addr} gets {item:?} while {other} uses {used:?}");
+                    if *other == addr && item == used {
                         continue;
                     }
-                    if !unit.is_standby && !used.is_standby {
+                    if !item.is_standby && !used.is_standby {
                         return wrong("one-owner", what());
                     }
                     if shares_process {
@@ -136,19 +136,19 @@ impl Ownership {
     /// Notes that the member at `addr` sends the commit `id`.
     pub(super) fn commits(&mut self, now: Millis, addr: Addr, id: u64) {
         let Some(member) = self.members.get(&addr) else { return };
-        let has_moved = |unit: &&Assignable| {
-            self.last_owners.get(&(member.holding.group, (*unit).clone())).is_some_and(|owner| *owner != addr)
+        let has_moved = |item: &&Assignable| {
+            self.last_owners.get(&(member.holding.group, (*item).clone())).is_some_and(|owner| *owner != addr)
         };
-        if let Some(unit) = member.leased.iter().find(has_moved) {
-            self.zombie_commits.insert(id, ZombieCommit { sent: now, unit: unit.clone() });
+        if let Some(item) = member.leased.iter().find(has_moved) {
+            self.zombie_commits.insert(id, ZombieCommit { sent: now, item: item.clone() });
         }
     }
 
     /// Checks a commit that the broker `from` has accepted.
     pub(super) fn committed(&self, from: Addr, id: u64) -> Result<(), Violation> {
         match self.zombie_commits.get(&id) {
-            Some(ZombieCommit { sent, unit }) if self.has_coordinated(from, *sent) && !self.tainted => {
-                wrong("zombies-cannot-commit", format!("node {from} accepts a former owner of {unit:?}"))
+            Some(ZombieCommit { sent, item }) if self.has_coordinated(from, *sent) && !self.tainted => {
+                wrong("zombies-cannot-commit", format!("node {from} accepts a former owner of {item:?}"))
             }
             _ => Ok(()),
         }
@@ -180,21 +180,21 @@ fn flaw(members: &[&Holding], image: &Image) -> Option<&'static str> {
         return Some("the epochs differ");
     }
     if members.iter().any(|member| !member.assigned.is_subset(&wanted(member, image))) {
-        return Some("a member has a unit that it does not want");
+        return Some("a member has a partition or task that it does not want");
     }
     let all: BTreeSet<Assignable> = members.iter().flat_map(|member| wanted(member, image)).collect();
-    let owners = |unit: &Assignable| members.iter().filter(|member| member.assigned.contains(unit)).count();
-    all.iter().any(|unit| owners(unit) != 1).then_some("a unit does not have exactly one owner")
+    let owners = |item: &Assignable| members.iter().filter(|member| member.assigned.contains(item)).count();
+    all.iter().any(|item| owners(item) != 1).then_some("a partition or task does not have exactly one owner")
 }
 
-/// Returns all units that a member may get.
+/// Returns all partitions that a member may get.
 fn wanted(member: &Holding, image: &Image) -> BTreeSet<Assignable> {
     let topics: Vec<_> = member.topics.iter().filter_map(|name| image.topic(name)).collect();
-    let mut units = BTreeSet::new();
+    let mut items = BTreeSet::new();
     for topic in &topics {
         for partition in 0..topic.partition_count() {
             if member.process.is_none() {
-                units.insert(Assignable::of_topic(topic.id, partition));
+                items.insert(Assignable::of_topic(topic.id, partition));
             } else if topics.len() == member.topics.len() {
                 // A Streams group has tasks only while all its topics exist.
                 let task = Assignable {
@@ -202,10 +202,10 @@ fn wanted(member: &Holding, image: &Image) -> BTreeSet<Assignable> {
                     partition,
                     is_standby: false,
                 };
-                units.insert(Assignable { is_standby: &*topic.name == STATEFUL, ..task.clone() });
-                units.insert(task);
+                items.insert(Assignable { is_standby: &*topic.name == STATEFUL, ..task.clone() });
+                items.insert(task);
             }
         }
     }
-    units
+    items
 }

@@ -196,7 +196,7 @@ impl Oracle {
             self.shares.tainted |= loses || has_gap;
             let has_groups = topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC);
             self.groups.tainted |= loses && has_groups;
-            // Behind a gap, a member's record may lack the release of its units by another member.
+            // Behind a gap, a member's record may lack the release of its partitions by another one.
             self.ownership.tainted |= (loses || has_gap) && has_groups;
         }
         history.led(node, tp, epoch, log)

@@ -71,7 +71,7 @@ impl ShareStates {
                 records.push(Record::Snapshot(key.clone(), Snapshot { created, is_used, ..snapshot }));
             }
         }
-        // Records of requests need another round. The records of this round do not.
+        // Records that requests have written need another round. Records that this round writes do not.
         if self.next_offset > before {
             self.timers.start(&self.config, ctx.now, self.next_offset + records.len() as Offset);
         }

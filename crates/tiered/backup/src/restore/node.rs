@@ -121,7 +121,7 @@ impl Plan {
     /// has made from the same backup.
     fn next_producer_id(&self) -> i64 {
         let ids = self.chains.values().flat_map(|chain| chain.head.producers.iter()).map(|(id, _)| id);
-        // Clients can write with any id. One near the limit must not use up the ids.
+        // Clients can write with any producer id. An id near the limit must not use up the remaining ids.
         ids.filter(|id| *id < i64::MAX / 2).map(|id| id + 1).fold(self.image().next_producer_id, i64::max)
     }
 

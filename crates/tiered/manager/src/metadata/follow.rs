@@ -23,8 +23,7 @@ use super::{
 /// Pause after the first failed read. It grows with each failure.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Number of failed reads in a row that are logged. Fewer are usual after an election. The pause stops
-/// growing here.
+/// Number of failed reads in a row that causes a log line. Fewer failures are usual after an election.
 const MANY_FAILURES: u32 = 15;
 
 /// Bytes of batches above which decoding leaves the worker.

@@ -45,7 +45,7 @@ fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<
             return true;
         }
     }
-    // The producers are those at the segment's end. They tell nothing if the log has left it earlier.
+    // The producer state is from the segment's end. It is useless if the log has diverged before that.
     let mut open = layout.indexes.producers.iter().filter_map(|(_, producer)| producer.transaction_start());
     offsets.end == layout.segment.offsets.end && offsets.end >= end && open.all(|start| start >= end)
 }
@@ -65,7 +65,7 @@ impl Caches {
         {
             let walked = self.walk(segments, log, &mut walk, key.2, now);
             self.walks.insert(key, walk, now);
-            // After an error, the read finds it again if it still needs the walk.
+            // An error can be dropped: a read that still needs the walk meets the error again.
             if walked.is_pending() {
                 return Poll::Pending;
             }

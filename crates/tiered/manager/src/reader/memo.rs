@@ -4,8 +4,8 @@ use std::{collections::HashMap, hash::Hash};
 
 use ottla_types::Millis;
 
-/// Maximum number of facts of one kind. Beyond it, a new fact replaces an arbitrary one.
-const MAX_FACTS: usize = 50_000;
+/// Maximum number of entries of one kind. Beyond it, a new entry replaces an arbitrary one.
+const MAX_ENTRIES: usize = 50_000;
 
 /// Facts with the times of their last use.
 pub(super) struct Memo<K, V>(HashMap<K, (V, Millis)>);
@@ -24,7 +24,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
     }
 
     pub(super) fn insert(&mut self, key: K, value: V, now: Millis) {
-        if self.0.len() >= MAX_FACTS
+        if self.0.len() >= MAX_ENTRIES
             && let Some(other) = self.0.keys().next().copied()
         {
             self.0.remove(&other);

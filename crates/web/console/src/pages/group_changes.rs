@@ -106,7 +106,7 @@ async fn plan(request: &Request, facts: &Facts) -> Result<BTreeMap<TopicPartitio
         ),
     };
     let target = |position: &&Position| match (wanted.get(&position.at), &position.offsets) {
-        // No record is as new as the time.
+        // All records are older than the requested time.
         (Some(-1), Some(has)) => Ok((position.at.clone(), has.end)),
         (Some(offset), Some(has)) => Ok((position.at.clone(), (*offset).clamp(has.start, has.end))),
         _ => Err(PageError::invalid(format!(

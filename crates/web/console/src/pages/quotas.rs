@@ -44,7 +44,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
                 td.name { @for (kind, name) in entity { (kind) " " code { (name) } " " } }
                 td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }
                 td.n { (value.parse::<u64>().map_or(value.clone(), html::number)) }
-                // The form cannot tell an empty name from none.
+                // The form cannot tell an empty name from a missing name.
                 td { @if request.may_change() && entity.iter().all(|(_, name)| !name.is_empty()) { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
             }
         }

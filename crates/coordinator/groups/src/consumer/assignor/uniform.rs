@@ -41,7 +41,7 @@ pub(super) fn assign(
     for (&member, held) in pools.iter().flat_map(|pool| &pool.held) {
         loads[member] += held.len();
     }
-    // Partitions with few possible owners go first. The others can then fill the gaps.
+    // Partitions with few possible owners go first. The other partitions can then fill the gaps.
     sort_by_key(&mut pools, |pool| pool.subscribers.len());
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);

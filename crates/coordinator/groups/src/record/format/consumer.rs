@@ -50,8 +50,8 @@ pub(super) fn encode(
         ),
         ModernRecord::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
             ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
-            value.as_ref().map(|units| {
-                let topics = by_topic(units.iter().map(|unit| (unit, &0))).into_iter();
+            value.as_ref().map(|tps| {
+                let topics = by_topic(tps.iter().map(|tp| (tp, &0))).into_iter();
                 let topics = topics.map(|it| {
                     TopicPartition::default().with_topic_id(it.topic_id).with_partitions(it.partitions)
                 });
@@ -101,15 +101,13 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
             ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
         Stored::ConsumerGroupTargetAssignmentMember(key, value) => {
-            let units = value.as_ref().map(|value| {
+            let tps = value.as_ref().map(|value| {
                 let topics = value.topic_partitions.iter();
                 Arc::new(
-                    topics
-                        .flat_map(|it| it.partitions.iter().map(|index| unit(it.topic_id, *index)))
-                        .collect(),
+                    topics.flat_map(|it| it.partitions.iter().map(|index| tp(it.topic_id, *index))).collect(),
                 )
             });
-            (&key.group_id, ModernRecord::Target(text(&key.member_id), units))
+            (&key.group_id, ModernRecord::Target(text(&key.member_id), tps))
         }
         Stored::ConsumerGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
@@ -134,20 +132,20 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
     Some(Record::Consumer(text(group), fact))
 }
 
-fn unit(topic: uuid::Uuid, partition: i32) -> TopicPartitionId {
+fn tp(topic: uuid::Uuid, partition: i32) -> TopicPartitionId {
     TopicPartitionId { topic: TopicId(topic), partition }
 }
 
 /// Returns sorted partitions with their epochs, by topic.
-fn by_topic<'a>(units: impl Iterator<Item = (&'a TopicPartitionId, &'a i32)>) -> Vec<TopicPartitions> {
-    let units: Vec<_> = units.collect();
-    let of_topic = |units: &[(&TopicPartitionId, &i32)]| {
+fn by_topic<'a>(tps: impl Iterator<Item = (&'a TopicPartitionId, &'a i32)>) -> Vec<TopicPartitions> {
+    let tps: Vec<_> = tps.collect();
+    let of_topic = |tps: &[(&TopicPartitionId, &i32)]| {
         TopicPartitions::default()
-            .with_topic_id(units[0].0.topic.0)
-            .with_partitions(units.iter().map(|(unit, _)| unit.partition).collect())
-            .with_assignment_epochs(Some(units.iter().map(|(_, epoch)| **epoch).collect()))
+            .with_topic_id(tps[0].0.topic.0)
+            .with_partitions(tps.iter().map(|(tp, _)| tp.partition).collect())
+            .with_assignment_epochs(Some(tps.iter().map(|(_, epoch)| **epoch).collect()))
     };
-    units.chunk_by(|(a, _), (b, _)| a.topic == b.topic).map(of_topic).collect()
+    tps.chunk_by(|(a, _), (b, _)| a.topic == b.topic).map(of_topic).collect()
 }
 
 fn encode_current(current: &Current<Consumer>) -> ConsumerGroupCurrentMemberAssignmentValue {
@@ -160,21 +158,21 @@ fn encode_current(current: &Current<Consumer>) -> ConsumerGroupCurrentMemberAssi
 }
 
 fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current<Consumer> {
-    let units = |topics: &[TopicPartitions]| {
-        let mut units = BTreeMap::new();
+    let tps = |topics: &[TopicPartitions]| {
+        let mut tps = BTreeMap::new();
         for topic in topics {
             let partitions =
                 with_epochs(&topic.partitions, topic.assignment_epochs.as_ref(), value.member_epoch);
-            units.extend(partitions.into_iter().map(|(index, epoch)| (unit(topic.topic_id, index), epoch)));
+            tps.extend(partitions.into_iter().map(|(index, epoch)| (tp(topic.topic_id, index), epoch)));
         }
-        units
+        tps
     };
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: member_state(value.state, 0),
-        assigned: units(&value.assigned_partitions),
-        revoking: units(&value.partitions_pending_revocation),
+        assigned: tps(&value.assigned_partitions),
+        revoking: tps(&value.partitions_pending_revocation),
     }
 }
 

@@ -52,8 +52,8 @@ pub(super) fn encode(
         ),
         ModernRecord::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
             ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
-            value.as_ref().map(|units| {
-                let topics = by_topic(units.iter()).into_iter();
+            value.as_ref().map(|tps| {
+                let topics = by_topic(tps.iter()).into_iter();
                 let topics =
                     topics.map(|(id, it)| TopicPartition::default().with_topic_id(id).with_partitions(it));
                 ShareGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
@@ -96,7 +96,7 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
         Stored::ShareGroupTargetAssignmentMember(key, value) => {
             let target = value.as_ref().map(|value| {
                 Arc::new(
-                    value.topic_partitions.iter().flat_map(|it| units(it.topic_id, &it.partitions)).collect(),
+                    value.topic_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions)).collect(),
                 )
             });
             (&key.group_id, ModernRecord::Target(text(&key.member_id), target))
@@ -113,13 +113,13 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
     Some(Record::Share(text(group), fact))
 }
 
-fn units(topic: Uuid, partitions: &[i32]) -> impl Iterator<Item = TopicPartitionId> {
+fn tps(topic: Uuid, partitions: &[i32]) -> impl Iterator<Item = TopicPartitionId> {
     partitions.iter().map(move |&partition| TopicPartitionId { topic: TopicId(topic), partition })
 }
 
-fn by_topic<'a>(units: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
+fn by_topic<'a>(tps: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
     let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-    units.for_each(|unit| topics.entry(unit.topic.0).or_default().push(unit.partition));
+    tps.for_each(|tp| topics.entry(tp.topic.0).or_default().push(tp.partition));
     topics
 }
 
@@ -153,11 +153,11 @@ fn encode_current(current: &Current<Share>) -> ShareGroupCurrentMemberAssignment
 
 /// Returns a stable member. Members of share groups have no other state.
 fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> Current<Share> {
-    let assigned = value.assigned_partitions.iter().flat_map(|it| units(it.topic_id, &it.partitions));
+    let assigned = value.assigned_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions));
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        assigned: assigned.map(|unit| (unit, 0)).into_tree(),
+        assigned: assigned.map(|tp| (tp, 0)).into_tree(),
         ..Current::default()
     }
 }

@@ -8,14 +8,14 @@ fn topic(number: usize) -> TopicId {
     TopicId(uuid::Uuid::from_u128(number as u128 + 1))
 }
 
-fn unit(number: usize, partition: i32) -> TopicPartitionId {
+fn tp(number: usize, partition: i32) -> TopicPartitionId {
     TopicPartitionId { topic: topic(number), partition }
 }
 
 /// Assigns topics with these partition counts. The bits of a subscription choose the topics.
 fn run(counts: &[i32], subscriptions: &[u8], previous: &[Partitions]) -> Vec<Partitions> {
-    let units = |(number, count): (usize, &i32)| {
-        (topic(number), (0..*count).map(|partition| unit(number, partition)).collect::<Vec<_>>())
+    let tps = |(number, count): (usize, &i32)| {
+        (topic(number), (0..*count).map(|partition| tp(number, partition)).collect::<Vec<_>>())
     };
     let none = Partitions::new();
     let readers: Vec<Reader<'_>> = (subscriptions.iter().enumerate())
@@ -24,13 +24,13 @@ fn run(counts: &[i32], subscriptions: &[u8], previous: &[Partitions]) -> Vec<Par
             previous: previous.get(index).unwrap_or(&none),
         })
         .collect();
-    assign(&readers, &counts.iter().enumerate().map(units).collect())
+    assign(&readers, &counts.iter().enumerate().map(tps).collect())
 }
 
 /// Checks the parts that the members of one pool have of its `size` partitions.
 fn check_pool(parts: &[Partitions], size: usize) {
     let mut holders: BTreeMap<TopicPartitionId, usize> = BTreeMap::new();
-    parts.iter().flatten().for_each(|unit| *holders.entry(*unit).or_default() += 1);
+    parts.iter().flatten().for_each(|tp| *holders.entry(*tp).or_default() += 1);
     assert_eq!(holders.len(), size, "each partition has a member");
     assert!(holders.values().all(|count| *count == parts.len().div_ceil(size)), "{holders:?}");
     let fewest = parts.iter().map(Partitions::len).min().unwrap_or(0);
@@ -38,8 +38,8 @@ fn check_pool(parts: &[Partitions], size: usize) {
 }
 
 fn targets() -> impl Strategy<Value = Vec<Partitions>> {
-    let units = (0usize..4, 0i32..9).prop_map(|(number, partition)| unit(number, partition));
-    prop::collection::vec(prop::collection::btree_set(units, 0..6), 0..12)
+    let tps = (0usize..4, 0i32..9).prop_map(|(number, partition)| tp(number, partition));
+    prop::collection::vec(prop::collection::btree_set(tps, 0..6), 0..12)
 }
 
 proptest! {

@@ -70,7 +70,8 @@ impl Standbys<'_, '_> {
     fn improve(&mut self) -> bool {
         let mut has_moved = false;
         let mut untried: Vec<usize> = self.held.iter().map(Vec::len).collect();
-        // The highest load gives first. Otherwise a member could give up copies and then need others.
+        // The busiest member gives up copies first. Otherwise a member could give up copies and then need
+        // some.
         let mut givers: BinaryHeap<_> = self.loads.all().iter().copied().collect();
         while let Some(giver) = givers.pop() {
             let member = giver.member;

@@ -73,22 +73,22 @@ impl Shares {
     }
 
     /// Acts as Kafka's share coordinator.
-    fn store(&mut self, unit: TopicPartitionId, change: StateChange) -> Result<(), ApiError> {
+    fn store(&mut self, tp: TopicPartitionId, change: StateChange) -> Result<(), ApiError> {
         match change {
             StateChange::Initialize { state_epoch, start } => {
-                let stored = self.stored.get(&unit).copied();
+                let stored = self.stored.get(&tp).copied();
                 if stored.is_some_and(|stored| stored > state_epoch) {
                     return Err(ErrorCode::FENCED_STATE_EPOCH.into());
                 }
-                let is_used = self.used.contains(&unit);
-                assert!(!is_used || (start == ALTERED && stored < Some(state_epoch)), "{unit:?} was reset");
-                self.stored.insert(unit, state_epoch);
+                let is_used = self.used.contains(&tp);
+                assert!(!is_used || (start == ALTERED && stored < Some(state_epoch)), "{tp:?} was reset");
+                self.stored.insert(tp, state_epoch);
             }
             StateChange::Delete => {
-                self.stored.remove(&unit);
+                self.stored.remove(&tp);
             }
         }
-        assert!(!self.assigned().contains(&unit), "{unit:?} was changed while a member had it");
+        assert!(!self.assigned().contains(&tp), "{tp:?} was changed while a member had it");
         Ok(())
     }
 
@@ -110,10 +110,10 @@ impl Shares {
                 self.delay(&work);
             }
             let mut errors = BTreeMap::new();
-            for (&unit, &change) in &work.changes {
+            for (&tp, &change) in &work.changes {
                 let timeout = ApiError::from(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-                let result = if times_out { Err(timeout) } else { self.store(unit, change) };
-                errors.extend(result.err().map(|error| (unit, error)));
+                let result = if times_out { Err(timeout) } else { self.store(tp, change) };
+                errors.extend(result.err().map(|error| (tp, error)));
             }
             self.world.submit([work.done(errors)]);
         }
@@ -146,9 +146,9 @@ impl Shares {
             Step::Answer => return self.answer(false),
             Step::TimeOut => return self.answer(true),
             Step::ArriveLate => {
-                for (unit, change) in std::mem::take(&mut self.late) {
+                for (tp, change) in std::mem::take(&mut self.late) {
                     // The sender does not wait for the result.
-                    let _ = self.store(unit, change);
+                    let _ = self.store(tp, change);
                 }
                 return;
             }
@@ -170,10 +170,10 @@ impl Shares {
             self.late.clear();
         }
         if group.as_ref().is_none_or(|it| it.members.is_empty()) {
-            self.used.retain(|unit| initialized.contains_key(&unit.topic));
+            self.used.retain(|tp| initialized.contains_key(&tp.topic));
         }
         let assigned = self.assigned();
-        assert!(assigned.iter().all(|unit| self.stored.contains_key(unit)), "a partition has no state");
+        assert!(assigned.iter().all(|tp| self.stored.contains_key(tp)), "a partition has no state");
         self.used.extend(assigned);
         let log = compacted(&self.world.log, point.index(self.world.log.len() + 1), purges);
         assert_eq!(picture(&mut World::load(&self.world.cluster, &log)), (group, initialized));

@@ -71,12 +71,12 @@ impl Conversation {
                 Work::Compute(computation) => computation.run(),
                 Work::State(work) => {
                     let mut errors = BTreeMap::new();
-                    for (index, (unit, change)) in work.changes.iter().enumerate() {
-                        let name = Share::unit(unit, &self.cluster.image);
+                    for (index, (tp, change)) in work.changes.iter().enumerate() {
+                        let name = Share::item(tp, &self.cluster.image);
                         if let Some(code) = failure
                             && only.is_none_or(|only| only == name)
                         {
-                            errors.insert(*unit, ApiError::from(code));
+                            errors.insert(*tp, ApiError::from(code));
                         }
                         match change {
                             _ if index >= 8 => {}

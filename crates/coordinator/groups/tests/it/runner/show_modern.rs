@@ -13,7 +13,7 @@ use ottla_metadata::Image;
 use ottla_types::{ApiError, TopicId, TopicPartitionId};
 
 pub(super) trait Show: GroupKind {
-    fn unit(unit: &Self::Assignable, image: &Image) -> String;
+    fn item(unit: &Self::Assignable, image: &Image) -> String;
     fn details(details: &Self::Details) -> String;
     fn own(own: &Self::Own) -> String;
 }
@@ -27,7 +27,7 @@ fn optional(key: &str, value: Option<impl ToString>) -> String {
 }
 
 impl Show for Consumer {
-    fn unit(unit: &TopicPartitionId, image: &Image) -> String {
+    fn item(unit: &TopicPartitionId, image: &Image) -> String {
         format!("{}{}", image.topic_by_id(unit.topic).map_or("?", |topic| &topic.name), unit.partition)
     }
 
@@ -53,7 +53,7 @@ impl Show for Consumer {
 }
 
 impl Show for Streams {
-    fn unit(task: &Task, _: &Image) -> String {
+    fn item(task: &Task, _: &Image) -> String {
         format!("{}{}", if task.role == Role::Active { "A" } else { "S" }, task.partition)
     }
 
@@ -67,8 +67,8 @@ impl Show for Streams {
 }
 
 impl Show for Share {
-    fn unit(unit: &TopicPartitionId, image: &Image) -> String {
-        Consumer::unit(unit, image)
+    fn item(unit: &TopicPartitionId, image: &Image) -> String {
+        Consumer::item(unit, image)
     }
 
     fn details(it: &TopicNames) -> String {
@@ -98,13 +98,13 @@ fn refusal(error: &ApiError) -> String {
 }
 
 fn units<'a, K: Show>(units: impl IntoIterator<Item = &'a K::Assignable>, image: &Image) -> String {
-    let units: Vec<String> = units.into_iter().map(|unit| K::unit(unit, image)).collect();
+    let units: Vec<String> = units.into_iter().map(|unit| K::item(unit, image)).collect();
     if units.len() > 20 { format!("[{} units]", units.len()) } else { format!("[{}]", joined(units)) }
 }
 
 fn current<K: Show>(it: &Current<K>, image: &Image) -> String {
     let show = |units: &BTreeMap<K::Assignable, i32>| {
-        joined(units.iter().map(|(unit, epoch)| format!("{}@{epoch}", K::unit(unit, image))))
+        joined(units.iter().map(|(unit, epoch)| format!("{}@{epoch}", K::item(unit, image))))
     };
     let revoking = optional("revoking", Some(show(&it.revoking)).filter(|text| !text.is_empty()));
     format!("epoch={}/{} {:?} [{}]{revoking}", it.epoch, it.previous_epoch, it.state, show(&it.assigned))
@@ -181,7 +181,7 @@ pub(super) fn answer(answer: &Answer, image: &Image) -> String {
         Answer::SharePartitions(it) => Ok(format!("[{}]", state_topics(it))),
         Answer::ShareOffsetsAlter(it) => it.as_ref().map(|errors| {
             let each =
-                errors.iter().map(|(unit, error)| format!("{} {}", Share::unit(unit, image), refusal(error)));
+                errors.iter().map(|(unit, error)| format!("{} {}", Share::item(unit, image), refusal(error)));
             format!("altered failed=[{}]", joined(each))
         }),
         Answer::ShareOffsetsDelete(it) => {

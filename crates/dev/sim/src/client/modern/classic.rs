@@ -158,18 +158,18 @@ impl ModernMember {
 
     /// Returns the partitions of an assignment. `None` if the member's metadata lacks one of the topics.
     fn decode(&self, mut bytes: Bytes) -> Option<BTreeSet<Assignable>> {
-        let mut units = BTreeSet::new();
+        let mut items = BTreeSet::new();
         // A member that the leader has left out gets no bytes.
-        let Ok(version) = bytes.try_get_i16() else { return Some(units) };
+        let Ok(version) = bytes.try_get_i16() else { return Some(items) };
         let assignment =
             ConsumerProtocolAssignment::decode(&mut bytes, version).expect("assignments are valid");
         for assigned in assignment.assigned_partitions {
             let topic = self.cluster.image.topic(assigned.topic.0.as_str())?.id;
-            units.extend(
+            items.extend(
                 assigned.partitions.into_iter().map(|partition| Assignable::of_topic(topic, partition)),
             );
         }
-        Some(units)
+        Some(items)
     }
 
     fn topic(&self) -> &'static str {

@@ -23,17 +23,17 @@ impl ModernMember {
     pub(super) fn commit(&mut self, env: &mut Env<'_>) {
         let image = &self.cluster.image;
         let offset = env.now.0;
-        let entry = |unit: Assignable| {
-            let topic = match &unit.source {
+        let entry = |item: Assignable| {
+            let topic = match &item.source {
                 Source::Topic(id) => image.topic_by_id(*id)?,
                 Source::Subtopology(name) => image.topic(name)?,
             };
-            let partition = unit.partition;
+            let partition = item.partition;
             let metadata = Arc::from("");
             let partitions = vec![CommitPartition { partition, offset, leader_epoch: -1, metadata }];
             Some(CommitTopic { name: topic.name.clone(), topic_id: topic.id, partitions })
         };
-        let active = self.holding.used().into_iter().filter(|unit| !unit.is_standby);
+        let active = self.holding.used().into_iter().filter(|item| !item.is_standby);
         let topics: Vec<CommitTopic> = active.filter_map(entry).collect();
         if topics.is_empty() {
             return;

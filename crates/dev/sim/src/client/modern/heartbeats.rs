@@ -29,15 +29,15 @@ impl From<Task> for Assignable {
     }
 }
 
-fn as_partition(unit: Assignable) -> Option<TopicPartitionId> {
-    let Source::Topic(topic) = unit.source else { return None };
-    Some(TopicPartitionId { topic, partition: unit.partition })
+fn as_partition(item: Assignable) -> Option<TopicPartitionId> {
+    let Source::Topic(topic) = item.source else { return None };
+    Some(TopicPartitionId { topic, partition: item.partition })
 }
 
-fn as_task(unit: Assignable) -> Option<Task> {
-    let Source::Subtopology(subtopology) = unit.source else { return None };
-    let role = if unit.is_standby { Role::Standby } else { Role::Active };
-    Some(Task { role, subtopology, partition: unit.partition })
+fn as_task(item: Assignable) -> Option<Task> {
+    let Source::Subtopology(subtopology) = item.source else { return None };
+    let role = if item.is_standby { Role::Standby } else { Role::Active };
+    Some(Task { role, subtopology, partition: item.partition })
 }
 
 /// Returns a topology with one subtopology per topic.
@@ -92,7 +92,7 @@ impl ModernMember {
             let heartbeat = StreamsHeartbeat {
                 member,
                 topology: joins.then(|| Arc::new(topology(names))),
-                owned: owned.map(|units| units.into_iter().filter_map(as_task).collect()),
+                owned: owned.map(|items| items.into_iter().filter_map(as_task).collect()),
                 process_id: if is_full { self.settings.process.map(Arc::from) } else { None },
                 ..StreamsHeartbeat::default()
             };
@@ -103,7 +103,7 @@ impl ModernMember {
             topics: is_full.then(|| Arc::new(names.iter().copied().map(Arc::from).collect())),
             regex: is_full.then(|| self.subscription.regex.into()),
             assignor: if is_full { self.assignor.map(Arc::from) } else { None },
-            owned: owned.map(|units| units.into_iter().filter_map(as_partition).collect()),
+            owned: owned.map(|items| items.into_iter().filter_map(as_partition).collect()),
             ..ConsumerHeartbeat::default()
         };
         heartbeat.command()
