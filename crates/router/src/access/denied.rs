@@ -35,21 +35,21 @@ pub(crate) fn check_broker_change(ctx: &RequestContext, kind: i8) -> Result<(), 
 
 /// Returns the error if the client may not do the operation on the configuration of a resource. Requests with
 /// unknown types pass, because their handlers refuse them.
-pub(crate) fn config_denial(
+pub(crate) fn check_config(
     ctx: &RequestContext,
     operation: Operation,
     kind: i8,
     name: &str,
-) -> Option<ApiError> {
+) -> Result<(), ApiError> {
     let resource = match ResourceType(kind) {
         ResourceType::TOPIC => Resource::topic(name),
         ResourceType::GROUP => Resource::group(name),
         ResourceType::BROKER | ResourceType::BROKER_LOGGER | ResourceType::CLIENT_METRICS => {
             Resource::CLUSTER
         }
-        _ => return None,
+        _ => return Ok(()),
     };
-    ctx.check(operation, resource).err().map(denied)
+    ctx.check(operation, resource).map_err(denied)
 }
 
 #[cfg(test)]

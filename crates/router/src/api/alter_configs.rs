@@ -14,11 +14,12 @@ use ottla_types::ApiError;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    access::denied::{check_broker_change, config_denial},
+    access::denied::{check_broker_change, check_config},
     configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest, OnController},
     controllers::Forwarded,
     text::message,
+    topics::topic_ref::take_refused,
 };
 
 /// Serves the API on controllers.
@@ -70,16 +71,11 @@ where
 
 impl ControllerRequest for AlterConfigsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<AlterConfigsResponse> {
-        let mut refused = Vec::new();
-        self.resources.retain(|resource| {
-            let kind = resource.resource_type;
-            let name = &resource.resource_name;
-            let error = config_denial(ctx, Operation::AlterConfigs, kind, name);
-            refused.extend(error.as_ref().map(|error| refuse(resource, error)));
-            error.is_none()
+        let refused = take_refused(&mut self.resources, |it| {
+            check_config(ctx, Operation::AlterConfigs, it.resource_type, &it.resource_name)
         });
         Authorization::without(refused, |response: &mut AlterConfigsResponse, refused| {
-            response.responses.splice(0..0, refused);
+            response.responses.splice(0..0, refused.iter().map(|(it, error)| refuse(it, error)));
         })
     }
 

@@ -30,7 +30,7 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    access::denied::config_denial,
+    access::denied::check_config,
     configs::loggers::Loggers,
     repeats::merge_repeats,
     text::{MALFORMED, message},
@@ -118,7 +118,7 @@ impl Handler for DescribeConfigs {
         request.resources.retain(|resource| {
             let kind = resource.resource_type;
             let name = &resource.resource_name;
-            let error = config_denial(ctx, Operation::DescribeConfigs, kind, name);
+            let error = check_config(ctx, Operation::DescribeConfigs, kind, name).err();
             refused.extend(error.as_ref().map(|error| {
                 DescribeConfigsResult::default()
                     .with_resource_type(kind)

@@ -21,12 +21,13 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    access::denied::{check_broker_change, config_denial, denied},
+    access::denied::{check_broker_change, check_config, denied},
     configs::loggers::Loggers,
     configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest, OnController},
     handler::serve,
     text::message,
+    topics::topic_ref::take_refused,
 };
 
 type Decide = OnController<IncrementalAlterConfigsRequest>;
@@ -133,16 +134,11 @@ where
 
 impl ControllerRequest for IncrementalAlterConfigsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<IncrementalAlterConfigsResponse> {
-        let mut refused = Vec::new();
-        self.resources.retain(|resource| {
-            let kind = resource.resource_type;
-            let name = &resource.resource_name;
-            let error = config_denial(ctx, Operation::AlterConfigs, kind, name);
-            refused.extend(error.as_ref().map(|error| answer(resource, error)));
-            error.is_none()
+        let refused = take_refused(&mut self.resources, |it| {
+            check_config(ctx, Operation::AlterConfigs, it.resource_type, &it.resource_name)
         });
         Authorization::without(refused, |response: &mut IncrementalAlterConfigsResponse, refused| {
-            response.responses.splice(0..0, refused);
+            response.responses.splice(0..0, refused.iter().map(|(it, error)| answer(it, error)));
         })
     }
 

@@ -66,16 +66,9 @@ impl<'a> TopicRef<'a> {
 }
 
 /// Removes the topics that the check refuses, and returns them with their errors.
-pub(crate) fn take_refused<T>(
-    topics: &mut Vec<T>,
-    check: impl Fn(&T) -> Result<(), ErrorCode>,
-) -> Vec<(T, ErrorCode)> {
+pub(crate) fn take_refused<T, E>(topics: &mut Vec<T>, check: impl Fn(&T) -> Result<(), E>) -> Vec<(T, E)> {
     let mut errors = Vec::new();
-    let is_refused = |topic: &mut T| {
-        let error = check(topic).err();
-        errors.extend(error);
-        error.is_some()
-    };
+    let is_refused = |topic: &mut T| check(topic).map_err(|error| errors.push(error)).is_err();
     let refused: Vec<T> = topics.extract_if(.., is_refused).collect();
     refused.into_iter().zip(errors).collect()
 }
