@@ -180,7 +180,7 @@ impl Leader {
 
     fn acknowledge(&mut self, args: &mut Args<'_>) -> Result<String> {
         let member: String = positional(args)?;
-        let mut all: _ = Vec::new();
+        let mut all = Vec::new();
         while let Some((name, offsets)) = args.next_key() {
             let outcome = match name {
                 "gap" => Outcome::Gap,
