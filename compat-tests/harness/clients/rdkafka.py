@@ -34,6 +34,8 @@ def serves(client: AdminClient, name: str, partitions: int) -> bool:
     try:
         return all(f.result(settings.PATIENCE) is not None for f in client.list_offsets(asked).values())
     except KafkaException:
+        # A broker that is behind may have called the topic unknown, and librdkafka keeps that answer in its cache.
+        client.list_topics(timeout=settings.PATIENCE)
         return False
 
 
