@@ -2,11 +2,12 @@
 
 use crate::console::Console;
 
-/// Columns of a table. Each has a least width, and grows with its longest text.
+/// A table with one line for each value in `rows`.
 #[derive(Clone, Debug)]
-pub(crate) struct Table {
-    columns: Vec<(&'static str, Width)>,
-    rows: Vec<Vec<String>>,
+pub(crate) struct Table<T> {
+    rows: Vec<T>,
+    /// The padded cells of each line, beginning with the headings.
+    cells: Vec<Vec<String>>,
 }
 
 /// Width of a column in characters.
@@ -20,29 +21,23 @@ pub(crate) enum Width {
     Open,
 }
 
-impl Table {
-    /// Creates a table without rows.
-    pub(crate) fn new(columns: impl Into<Vec<(&'static str, Width)>>) -> Self {
-        Self { columns: columns.into(), rows: Vec::new() }
+impl<T> Table<T> {
+    /// Creates a table without columns.
+    pub(crate) fn new(rows: impl IntoIterator<Item = T>) -> Self {
+        let rows: Vec<T> = rows.into_iter().collect();
+        Self { cells: vec![Vec::new(); rows.len() + 1], rows }
     }
 
-    /// Adds a row, which must have a text for every column.
-    pub(crate) fn row(&mut self, texts: Vec<String>) {
-        self.rows.push(texts);
+    /// Adds a column on the right. `text` returns the column's text for a row.
+    pub(crate) fn column(&mut self, heading: &str, width: Width, text: impl Fn(&T) -> String) {
+        // With `dyn`, the iterator is not compiled again for each column.
+        let text: &dyn Fn(&T) -> String = &text;
+        add_column(&mut self.cells, heading, width, self.rows.iter().map(text).collect());
     }
 
     /// Returns the headings and the rows, without line ends.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let widths: Vec<usize> =
-            self.columns.iter().enumerate().map(|(at, (_, width))| self.width(at, *width)).collect();
-        let line = |texts: &mut dyn Iterator<Item = &str>| {
-            let cells: Vec<String> =
-                texts.zip(&widths).map(|(text, width)| format!("{text:<width$}")).collect();
-            cells.join(" ")
-        };
-        let mut lines = vec![line(&mut self.columns.iter().map(|(heading, _)| *heading))];
-        lines.extend(self.rows.iter().map(|row| line(&mut row.iter().map(String::as_str))));
-        lines
+        self.cells.iter().map(|line| line.join(" ")).collect()
     }
 
     /// Prints the headings and the rows.
@@ -50,14 +45,21 @@ impl Table {
         self.lines().iter().for_each(|line| console.line(line));
     }
 
-    fn width(&self, at: usize, width: Width) -> usize {
-        match width {
-            Width::Fixed(width) => width,
-            Width::Open => 0,
-            Width::AtLeast(least) => {
-                self.rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0).max(least)
-            }
-        }
+    /// Prints an empty line and then the table.
+    pub(crate) fn print_apart(&self, console: &mut Console) {
+        console.line("");
+        self.print(console);
+    }
+}
+
+fn add_column(cells: &mut [Vec<String>], heading: &str, width: Width, texts: Vec<String>) {
+    let width = match width {
+        Width::Fixed(width) => width,
+        Width::Open => 0,
+        Width::AtLeast(least) => texts.iter().map(|text| text.chars().count()).fold(least, usize::max),
+    };
+    for (line, text) in cells.iter_mut().zip(std::iter::once(heading.to_owned()).chain(texts)) {
+        line.push(format!("{text:<width$}"));
     }
 }
 
@@ -77,8 +79,10 @@ mod tests {
 
     #[test]
     fn widens_columns_for_long_texts() {
-        let mut table = Table::new([("A", Width::AtLeast(3)), ("B", Width::Fixed(3)), ("C", Width::Open)]);
-        table.row(vec!["12345".into(), "1234".into(), "x".into()]);
+        let mut table = Table::new([["12345", "1234", "x"]]);
+        table.column("A", Width::AtLeast(3), |row| row[0].into());
+        table.column("B", Width::Fixed(3), |row| row[1].into());
+        table.column("C", Width::Open, |row| row[2].into());
         assert_eq!(table.lines(), ["A     B   C", "12345 1234 x"]);
     }
 }

@@ -27,8 +27,10 @@ pub(super) fn table<const N: usize>(
     rows: impl Iterator<Item = [String; N]>,
     output: &mut Output,
 ) {
-    let mut table = Table::new(headings.map(|heading| (heading, Width::AtLeast(heading.len() + 1))));
-    rows.for_each(|row| table.row(row.map(|cell| cell + " ").into()));
+    let mut table = Table::new(rows);
+    for (at, heading) in headings.into_iter().enumerate() {
+        table.column(heading, Width::AtLeast(heading.len() + 1), |row| format!("{} ", row[at]));
+    }
     table.lines().iter().for_each(|line| output.line(line));
 }
 

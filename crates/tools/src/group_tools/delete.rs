@@ -65,18 +65,15 @@ pub(crate) async fn delete_offsets(
     // Kafka's tool compares texts, so partition 10 comes before partition 2.
     results.shared_sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
     headline(group, first, console);
-    let mut table = Table::new([
-        ("TOPIC", Width::AtLeast(15)),
-        ("PARTITION", Width::Fixed(10)),
-        ("STATUS", Width::Fixed(15)),
-    ]);
-    for (at, error) in results {
-        let partition = if at.partition < 0 { "-".into() } else { at.partition.to_string() };
-        let status = error.map_or_else(|| "Successful".into(), |error| format!("Error: {}", error.full()));
-        table.row(vec![at.topic.to_string(), partition, status]);
-    }
-    console.line("");
-    table.print(console);
+    let mut table = Table::new(results);
+    table.column("TOPIC", Width::AtLeast(15), |(at, _)| at.topic.to_string());
+    table.column("PARTITION", Width::Fixed(10), |(at, _)| {
+        if at.partition < 0 { "-".into() } else { at.partition.to_string() }
+    });
+    table.column("STATUS", Width::Fixed(15), |(_, error)| {
+        error.as_ref().map_or_else(|| "Successful".into(), |error| format!("Error: {}", error.full()))
+    });
+    table.print_apart(console);
     Ok(())
 }
 

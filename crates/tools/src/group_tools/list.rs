@@ -33,10 +33,9 @@ impl GroupType {
             return Ok(());
         }
         let states = selected(given.value("state")?, "state", self.states)?;
-        let mut table = Table::new([("GROUP", Width::AtLeast(15)), ("STATE", Width::Open)]);
-        for group in self.in_states(client, &states).await? {
-            table.row(vec![group.id, known(self.states, &group.state).to_owned()]);
-        }
+        let mut table = Table::new(self.in_states(client, &states).await?);
+        table.column("GROUP", Width::AtLeast(15), |group| group.id.clone());
+        table.column("STATE", Width::Open, |group| known(self.states, &group.state).to_owned());
         table.print(console);
         Ok(())
     }

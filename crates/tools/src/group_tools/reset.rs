@@ -21,28 +21,22 @@ pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 /// Most partitions in one response.
 const LIMIT: i32 = 2000;
 
-/// Returns the table for new offsets of consumer groups and share groups.
-pub(crate) fn table() -> Table {
-    Table::new([
-        ("GROUP", Width::AtLeast(15)),
-        ("TOPIC", Width::AtLeast(15)),
-        ("PARTITION", Width::Fixed(10)),
-        ("NEW-OFFSET", Width::Open),
-    ])
-}
+/// Column widths for new offsets of consumer groups and share groups.
+pub(crate) const WIDTHS: [Width; 4] = [Width::AtLeast(15), Width::AtLeast(15), Width::Fixed(10), Width::Open];
 
-/// Prints the new offsets of groups: as a file for `--export`, else in `table`. The table's columns are the
+/// Prints the new offsets of groups: as a file for `--export`, else in a table. `widths` are for the
 /// group, topic, partition and offset.
-pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, mut table: Table, console: &mut Console) {
+pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, widths: [Width; 4], console: &mut Console) {
     if given.has("export") {
         console.line(plan::write(resets, given.values("group").len() == 1, ordered));
         return;
     }
-    for (id, offsets) in resets {
-        for (at, offset) in ordered(offsets) {
-            table.row(vec![id.clone(), at.topic.to_string(), at.partition.to_string(), offset.to_string()]);
-        }
-    }
+    let rows = resets.iter().flat_map(|(id, offsets)| std::iter::repeat(id).zip(ordered(offsets)));
+    let mut table = Table::new(rows);
+    table.column("GROUP", widths[0], |(id, _)| (*id).clone());
+    table.column("TOPIC", widths[1], |(_, (at, _))| at.topic.to_string());
+    table.column("PARTITION", widths[2], |(_, (at, _))| at.partition.to_string());
+    table.column("NEW-OFFSET", widths[3], |(_, (_, offset))| offset.to_string());
     console.line("");
     if !resets.is_empty() {
         table.print(console);

@@ -122,49 +122,24 @@ fn show_offsets(
     if !has_rows(group, rows.len(), console)? {
         return Ok(());
     }
-    let mut columns = vec![
-        ("GROUP", Width::AtLeast(15)),
-        ("TOPIC", Width::AtLeast(15)),
-        ("PARTITION", Width::Fixed(10)),
-        ("LEADER-EPOCH", Width::Fixed(15)),
-        ("CURRENT-OFFSET", Width::Fixed(15)),
-        ("LOG-END-OFFSET", Width::Fixed(15)),
-        ("LAG", Width::Fixed(15)),
-        ("CONSUMER-ID", Width::AtLeast(15)),
-        ("HOST", Width::AtLeast(15)),
-        ("CLIENT-ID", Width::Open),
-    ];
-    const EPOCH: usize = 3;
-    if !verbose {
-        columns.remove(EPOCH);
+    let offset = |row: &Row<'_>| row.committed.map(|committed| committed.offset);
+    let epoch = |row: &Row<'_>| row.committed.and_then(|committed| committed.leader_epoch);
+    let lag = |row: &Row<'_>| offset(row).zip(row.end).map(|(offset, end)| end - offset);
+    let mut table = Table::new(rows);
+    table.column("GROUP", Width::AtLeast(15), |_| group.id.clone());
+    table.column("TOPIC", Width::AtLeast(15), |row| row.at.topic.to_string());
+    table.column("PARTITION", Width::Fixed(10), |row| row.at.partition.to_string());
+    if verbose {
+        table.column("LEADER-EPOCH", Width::Fixed(15), |row| or_dash(epoch(row)));
     }
-    let mut table = Table::new(columns);
-    for Row { at, committed, end, member } in rows {
-        let offset = committed.map(|committed| committed.offset);
-        let mut texts = vec![
-            group.id.clone(),
-            at.topic.to_string(),
-            at.partition.to_string(),
-            or_dash(committed.and_then(|committed| committed.leader_epoch)),
-            or_dash(offset),
-            or_dash(*end),
-            or_dash(offset.zip(*end).map(|(offset, end)| end - offset)),
-            or_dash(member.map(|member| &member.id)),
-            or_dash(member.map(|member| &member.host)),
-            or_dash(member.map(|member| &member.client_id)),
-        ];
-        if !verbose {
-            texts.remove(EPOCH);
-        }
-        table.row(texts);
-    }
-    show(&table, console);
+    table.column("CURRENT-OFFSET", Width::Fixed(15), |row| or_dash(offset(row)));
+    table.column("LOG-END-OFFSET", Width::Fixed(15), |row| or_dash(row.end));
+    table.column("LAG", Width::Fixed(15), |row| or_dash(lag(row)));
+    table.column("CONSUMER-ID", Width::AtLeast(15), |row| or_dash(row.member.map(|member| &member.id)));
+    table.column("HOST", Width::AtLeast(15), |row| or_dash(row.member.map(|member| &member.host)));
+    table.column("CLIENT-ID", Width::Open, |row| or_dash(row.member.map(|member| &member.client_id)));
+    table.print_apart(console);
     Ok(())
-}
-
-fn show(table: &Table, console: &mut Console) {
-    console.line("");
-    table.print(console);
 }
 
 /// Returns partitions in Kafka's short form: `topic:0,1;other:2`.
@@ -182,54 +157,28 @@ fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(
     let with_instance = group.members.iter().any(|member| member.instance.is_some());
     let is_upgrading =
         [true, false].iter().all(|kind| group.members.iter().any(|one| one.upgraded == Some(*kind)));
-    let mut columns = vec![("GROUP", Width::AtLeast(15)), ("CONSUMER-ID", Width::AtLeast(15))];
+    let mut table = Table::new(&group.members);
+    table.column("GROUP", Width::AtLeast(15), |_| group.id.clone());
+    table.column("CONSUMER-ID", Width::AtLeast(15), |member| member.id.clone());
     if with_instance {
-        columns.push(("GROUP-INSTANCE-ID", Width::AtLeast(17)));
+        table.column("GROUP-INSTANCE-ID", Width::AtLeast(17), |one| one.instance.clone().unwrap_or_default());
     }
-    columns.extend([
-        ("HOST", Width::AtLeast(15)),
-        ("CLIENT-ID", Width::AtLeast(15)),
-        ("#PARTITIONS", Width::Fixed(15)),
-    ]);
+    table.column("HOST", Width::AtLeast(15), |member| member.host.clone());
+    table.column("CLIENT-ID", Width::AtLeast(15), |member| member.client_id.clone());
+    table.column("#PARTITIONS", Width::Fixed(15), |member| member.assignment.len().to_string());
     if verbose {
-        columns.extend([
-            ("CURRENT-EPOCH", Width::Fixed(15)),
-            ("CURRENT-ASSIGNMENT", Width::AtLeast(20)),
-            ("TARGET-EPOCH", Width::Fixed(15)),
-            ("TARGET-ASSIGNMENT", Width::AtLeast(20)),
-        ]);
-    }
-    if verbose && is_upgrading {
-        columns.push(("UPGRADED", Width::Open));
-    }
-    if !verbose {
+        table.column("CURRENT-EPOCH", Width::Fixed(15), |member| or_dash(member.epoch));
+        table.column("CURRENT-ASSIGNMENT", Width::AtLeast(20), |member| short(&member.assignment));
+        table.column("TARGET-EPOCH", Width::Fixed(15), |_| or_dash(group.epochs.map(|(_, target)| target)));
+        table.column("TARGET-ASSIGNMENT", Width::AtLeast(20), |member| short(&member.target));
+        if is_upgrading {
+            table.column("UPGRADED", Width::Open, |member| or_dash(member.upgraded));
+        }
+    } else {
         // Kafka's lines end with a blank.
-        columns.push(("", Width::Open));
+        table.column("", Width::Open, |_| String::new());
     }
-    let mut table = Table::new(columns);
-    for member in &group.members {
-        let mut texts = vec![group.id.clone(), member.id.clone()];
-        if with_instance {
-            texts.push(member.instance.clone().unwrap_or_default());
-        }
-        texts.extend([member.host.clone(), member.client_id.clone(), member.assignment.len().to_string()]);
-        if verbose {
-            texts.extend([
-                or_dash(member.epoch),
-                short(&member.assignment),
-                or_dash(group.epochs.map(|(_, target)| target)),
-                short(&member.target),
-            ]);
-        }
-        if verbose && is_upgrading {
-            texts.push(or_dash(member.upgraded));
-        }
-        if !verbose {
-            texts.push(String::new());
-        }
-        table.row(texts);
-    }
-    show(&table, console);
+    table.print_apart(console);
     Ok(())
 }
 
@@ -237,30 +186,20 @@ fn show_state(group: &Group, verbose: bool, console: &mut Console) -> Result<(),
     if !has_rows(group, 1, console)? {
         return Ok(());
     }
-    let mut columns = vec![
-        ("GROUP", Width::AtLeast(15)),
-        ("COORDINATOR (ID)", Width::AtLeast(25)),
-        ("ASSIGNMENT-STRATEGY", Width::Fixed(20)),
-        ("STATE", Width::Fixed(20)),
-    ];
     let (host, port) = &group.coordinator.address;
-    let mut texts = vec![
-        group.id.clone(),
-        format!("{host}:{port}  ({})", group.coordinator.id),
-        or_dash(Some(&group.assignor).filter(|name| !name.is_empty())),
-        group.state.clone(),
-    ];
+    let coordinator = group.coordinator.id;
+    let assignor = if group.assignor.is_empty() { "-" } else { group.assignor.as_str() };
+    let mut table = Table::new([group]);
+    table.column("GROUP", Width::AtLeast(15), |group| group.id.clone());
+    table.column("COORDINATOR (ID)", Width::AtLeast(25), |_| format!("{host}:{port}  ({coordinator})"));
+    table.column("ASSIGNMENT-STRATEGY", Width::Fixed(20), |_| assignor.to_owned());
+    table.column("STATE", Width::Fixed(20), |group| group.state.clone());
     if verbose {
-        columns.extend([("GROUP-EPOCH", Width::Fixed(15)), ("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25))]);
-        texts.extend([
-            or_dash(group.epochs.map(|(group, _)| group)),
-            or_dash(group.epochs.map(|(_, target)| target)),
-        ]);
+        let (epoch, target) = group.epochs.unzip();
+        table.column("GROUP-EPOCH", Width::Fixed(15), |_| or_dash(epoch));
+        table.column("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25), |_| or_dash(target));
     }
-    columns.push(("#MEMBERS", Width::Open));
-    texts.push(group.members.len().to_string());
-    let mut table = Table::new(columns);
-    table.row(texts);
-    show(&table, console);
+    table.column("#MEMBERS", Width::Open, |group| group.members.len().to_string());
+    table.print_apart(console);
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::{
     client::Client,
     console::Console,
     exception::{Exception, Exit},
-    group_tools::reset::{Offsets, Reset, check_partitions, is_inactive, named, show, table},
+    group_tools::reset::{Offsets, Reset, WIDTHS, check_partitions, is_inactive, named, show},
     java,
     options::Given,
 };
@@ -25,7 +25,7 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
         };
         resets.push((id, offsets));
     }
-    show(&resets, given, table(), console);
+    show(&resets, given, WIDTHS, console);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use crate::{
     exception::{Exception, Exit},
     group_tools::{
         print_error,
-        reset::{Reset, check_partitions, named, show, table},
+        reset::{Reset, WIDTHS, check_partitions, named, show},
         show_deleted,
     },
     java,
@@ -63,13 +63,12 @@ pub(super) async fn delete_offsets(
             _ => print_error(console, format_args!("Encounter some unknown error: {}", first.full())),
         }
     }
-    let mut table = Table::new([("TOPIC", Width::AtLeast(15)), ("STATUS", Width::Open)]);
-    for topic in topics {
-        let status = error_of(topic).map_or_else(|| "Successful".into(), |error| format!("Error: {error}"));
-        table.row(vec![topic.to_owned(), status]);
-    }
-    console.line("");
-    table.print(console);
+    let mut table = Table::new(topics);
+    table.column("TOPIC", Width::AtLeast(15), |&topic| topic.to_owned());
+    table.column("STATUS", Width::Open, |&topic| {
+        error_of(topic).map_or_else(|| "Successful".into(), |error| format!("Error: {error}"))
+    });
+    table.print_apart(console);
     Ok(())
 }
 
@@ -90,6 +89,6 @@ pub(super) async fn reset_offsets(client: &Client, given: &Given, console: &mut 
     if given.has("execute") && !offsets.is_empty() {
         client.set_start_offsets(id, &offsets).await?;
     }
-    show(&[(id.to_owned(), offsets)], given, table(), console);
+    show(&[(id.to_owned(), offsets)], given, WIDTHS, console);
     Ok(())
 }

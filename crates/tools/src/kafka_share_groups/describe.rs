@@ -26,16 +26,15 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     }
     let verbose = given.has("verbose");
     for (id, group) in &groups {
-        let table = if given.has("members") {
+        if given.has("members") {
             mention_inactive(id, group, console);
-            if group.members.is_empty() {
-                continue;
+            if !group.members.is_empty() {
+                members(id, group, verbose).print_apart(console);
             }
-            members(id, group, verbose)
         } else if given.has("state") {
             mention_inactive(id, group, console);
             let coordinator = client.coordinator(id).await.map_err(Exception::from_future)?;
-            state(group, &coordinator, verbose)
+            state(group, &coordinator, verbose).print_apart(console);
         } else {
             let progress = client
                 .share_progress(id)
@@ -45,10 +44,8 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
                 console.line(format_args!("\nShare group '{id}' has no offset information."));
                 continue;
             }
-            offsets(id, &progress, verbose)
-        };
-        console.line("");
-        table.print(console);
+            show_offsets(id, &progress, verbose, console);
+        }
     }
     Ok(())
 }
@@ -61,64 +58,54 @@ fn mention_inactive(id: &str, group: &ShareGroup, console: &mut Console) {
     }
 }
 
-fn offsets(id: &str, partitions: &BTreeMap<TopicPartition, Progress>, verbose: bool) -> Table {
-    let mut columns =
-        vec![("GROUP", Width::AtLeast(15)), ("TOPIC", Width::AtLeast(15)), ("PARTITION", Width::Fixed(10))];
-    columns.extend(verbose.then_some(("LEADER-EPOCH", Width::Fixed(13))));
-    columns.extend([("START-OFFSET", Width::Fixed(13)), ("LAG", Width::Open)]);
-    let mut table = Table::new(columns);
-    for (at, progress) in partitions {
-        let mut texts = vec![id.to_owned(), at.topic.to_string(), at.partition.to_string()];
-        texts.extend(verbose.then(|| or_dash(progress.leader_epoch)));
-        texts.extend([or_dash(progress.start_offset), or_dash(progress.lag)]);
-        table.row(texts);
-    }
-    table
-}
-
-fn state(group: &ShareGroup, coordinator: &Node, verbose: bool) -> Table {
-    let mut columns = vec![
-        ("GROUP", Width::AtLeast(15)),
-        ("COORDINATOR (ID)", Width::AtLeast(25)),
-        ("STATE", Width::Fixed(15)),
-    ];
-    let (host, port) = &coordinator.address;
-    let coordinator = format!("{host}:{port}  ({})", coordinator.id);
-    let mut texts = vec![group.group_id.to_string(), coordinator, group.group_state.to_string()];
+fn show_offsets(id: &str, rows: &BTreeMap<TopicPartition, Progress>, verbose: bool, console: &mut Console) {
+    let mut table = Table::new(rows);
+    table.column("GROUP", Width::AtLeast(15), |_| id.to_owned());
+    table.column("TOPIC", Width::AtLeast(15), |(at, _)| at.topic.to_string());
+    table.column("PARTITION", Width::Fixed(10), |(at, _)| at.partition.to_string());
     if verbose {
-        columns.extend([("GROUP-EPOCH", Width::Fixed(12)), ("ASSIGNMENT-EPOCH", Width::Fixed(17))]);
-        texts.extend([group.group_epoch.to_string(), group.assignment_epoch.to_string()]);
+        table.column("LEADER-EPOCH", Width::Fixed(13), |(_, progress)| or_dash(progress.leader_epoch));
     }
-    columns.push(("#MEMBERS", Width::Open));
-    texts.push(group.members.len().to_string());
-    let mut table = Table::new(columns);
-    table.row(texts);
+    table.column("START-OFFSET", Width::Fixed(13), |(_, progress)| or_dash(progress.start_offset));
+    table.column("LAG", Width::Open, |(_, progress)| or_dash(progress.lag));
+    table.print_apart(console);
+}
+
+fn state<'a>(group: &'a ShareGroup, coordinator: &Node, verbose: bool) -> Table<&'a ShareGroup> {
+    let (host, port) = &coordinator.address;
+    let mut table = Table::new([group]);
+    table.column("GROUP", Width::AtLeast(15), |group| group.group_id.to_string());
+    table.column("COORDINATOR (ID)", Width::AtLeast(25), |_| format!("{host}:{port}  ({})", coordinator.id));
+    table.column("STATE", Width::Fixed(15), |group| group.group_state.to_string());
+    if verbose {
+        table.column("GROUP-EPOCH", Width::Fixed(12), |group| group.group_epoch.to_string());
+        table.column("ASSIGNMENT-EPOCH", Width::Fixed(17), |group| group.assignment_epoch.to_string());
+    }
+    table.column("#MEMBERS", Width::Open, |group| group.members.len().to_string());
     table
 }
 
-fn members(id: &str, group: &ShareGroup, verbose: bool) -> Table {
-    let mut columns =
-        ["GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID"].map(|heading| (heading, Width::AtLeast(15))).to_vec();
-    columns.push(("#PARTITIONS", Width::Fixed(12)));
-    columns.extend(verbose.then_some(("MEMBER-EPOCH", Width::Fixed(13))));
-    columns.push(("ASSIGNMENT", Width::Open));
-    let mut table = Table::new(columns);
+fn members<'a>(id: &str, group: &'a ShareGroup, verbose: bool) -> Table<&'a Member> {
     let mut members: Vec<&Member> = group.members.iter().collect();
     members.shared_sort_by_key(|member| member.member_id.to_string());
-    for member in members {
-        let count: usize =
-            member.assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum();
-        let mut texts = vec![
-            id.to_owned(),
-            member.member_id.to_string(),
-            member.client_host.to_string(),
-            member.client_id.to_string(),
-            count.to_string(),
-        ];
-        texts.extend(verbose.then(|| member.member_epoch.to_string()));
-        texts.push(assignment(member));
-        table.row(texts);
+    let mut table = Table::new(members);
+    table.column("GROUP", Width::AtLeast(15), |_| id.to_owned());
+    table.column("CONSUMER-ID", Width::AtLeast(15), |member| member.member_id.to_string());
+    table.column("HOST", Width::AtLeast(15), |member| member.client_host.to_string());
+    table.column("CLIENT-ID", Width::AtLeast(15), |member| member.client_id.to_string());
+    table.column("#PARTITIONS", Width::Fixed(12), |member| {
+        member
+            .assignment
+            .topic_partitions
+            .iter()
+            .map(|topic| topic.partitions.len())
+            .sum::<usize>()
+            .to_string()
+    });
+    if verbose {
+        table.column("MEMBER-EPOCH", Width::Fixed(13), |member| member.member_epoch.to_string());
     }
+    table.column("ASSIGNMENT", Width::Open, |member| assignment(member));
     table
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_codec::messages::streams_group_describe_response::Assignment;
+use ottla_codec::messages::streams_group_describe_response::{Assignment, Member};
 use ottla_types::TopicPartition;
 
 use super::STREAMS;
@@ -40,62 +40,42 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     Ok(())
 }
 
-fn state(group: &StreamsGroup, coordinator: &Node, verbose: bool) -> Table {
-    let mut columns = vec![
-        ("GROUP", Width::AtLeast(15)),
-        ("COORDINATOR (ID)", Width::AtLeast(25)),
-        ("STATE", Width::Fixed(25)),
-    ];
+fn state<'a>(group: &'a StreamsGroup, coordinator: &Node, verbose: bool) -> Table<&'a StreamsGroup> {
     let (host, port) = &coordinator.address;
-    let mut texts =
-        vec![group.id.clone(), format!("{host}:{port} ({})", coordinator.id), group.state.clone()];
+    let mut table = Table::new([group]);
+    table.column("GROUP", Width::AtLeast(15), |group| group.id.clone());
+    table.column("COORDINATOR (ID)", Width::AtLeast(25), |_| format!("{host}:{port} ({})", coordinator.id));
+    table.column("STATE", Width::Fixed(25), |group| group.state.clone());
     if verbose {
-        columns.extend([("GROUP-EPOCH", Width::Fixed(15)), ("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25))]);
-        texts.extend([group.epoch.to_string(), group.target_epoch.to_string()]);
+        table.column("GROUP-EPOCH", Width::Fixed(15), |group| group.epoch.to_string());
+        table.column("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25), |group| group.target_epoch.to_string());
     }
-    columns.push(("#MEMBERS", Width::Open));
-    texts.push(group.members.len().to_string());
-    let mut table = Table::new(columns);
-    table.row(texts);
+    table.column("#MEMBERS", Width::Open, |group| group.members.len().to_string());
     table
 }
 
-fn members(group: &StreamsGroup, verbose: bool) -> Table {
-    let mut columns = vec![("GROUP", Width::AtLeast(15))];
+fn members(group: &StreamsGroup, verbose: bool) -> Table<&Member> {
+    let mut table = Table::new(&group.members);
+    table.column("GROUP", Width::AtLeast(15), |_| group.id.clone());
     if verbose {
+        table.column("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25), |_| group.target_epoch.to_string());
         // Kafka's tool has no blank between the topology epoch and the member, so they are one column here.
-        columns.extend([
-            ("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25)),
-            ("TOPOLOGY-EPOCH MEMBER", Width::AtLeast(30)),
-            ("MEMBER-PROTOCOL", Width::Fixed(15)),
-            ("MEMBER-EPOCH", Width::Fixed(15)),
-        ]);
+        table.column("TOPOLOGY-EPOCH MEMBER", Width::AtLeast(30), |member| {
+            format!("{:<15}{}", group.topology_epoch, member.member_id.as_str())
+        });
+        table.column("MEMBER-PROTOCOL", Width::Fixed(15), |member| {
+            String::from(if member.is_classic { "classic" } else { "streams" })
+        });
+        table.column("MEMBER-EPOCH", Width::Fixed(15), |member| member.member_epoch.to_string());
     } else {
-        columns.push(("MEMBER", Width::AtLeast(15)));
+        table.column("MEMBER", Width::AtLeast(15), |member| member.member_id.to_string());
     }
-    columns.extend([
-        ("PROCESS", Width::AtLeast(15)),
-        ("CLIENT-ID", Width::AtLeast(15)),
-        ("ASSIGNMENTS", Width::Open),
-    ]);
-    let mut table = Table::new(columns);
-    for member in &group.members {
-        let mut texts = vec![group.id.clone()];
-        let mut assignments = tasks(&member.assignment, "");
-        if verbose {
-            texts.extend([
-                group.target_epoch.to_string(),
-                format!("{:<15}{}", group.topology_epoch, member.member_id.as_str()),
-                String::from(if member.is_classic { "classic" } else { "streams" }),
-                member.member_epoch.to_string(),
-            ]);
-            assignments += &tasks(&member.target_assignment, "TARGET-");
-        } else {
-            texts.push(member.member_id.to_string());
-        }
-        texts.extend([member.process_id.to_string(), member.client_id.to_string(), assignments]);
-        table.row(texts);
-    }
+    table.column("PROCESS", Width::AtLeast(15), |member| member.process_id.to_string());
+    table.column("CLIENT-ID", Width::AtLeast(15), |member| member.client_id.to_string());
+    table.column("ASSIGNMENTS", Width::Open, |member| {
+        let target = if verbose { tasks(&member.target_assignment, "TARGET-") } else { String::new() };
+        tasks(&member.assignment, "") + &target
+    });
     table
 }
 
@@ -133,36 +113,32 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     java::partition_order(partitions, |at| at)
 }
 
-async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result<Table, Exception> {
+async fn offsets(
+    client: &Client,
+    group: &StreamsGroup,
+    verbose: bool,
+) -> Result<Table<TopicPartition>, Exception> {
     let partitions = active_partitions(group);
     let starts = client.offsets(&partitions, Spec::EARLIEST).await?;
     let ends = client.offsets(&partitions, Spec::LATEST).await?;
     let committed = client.committed(&group.id).await?;
-    let mut columns = vec![
-        ("GROUP", Width::AtLeast(group.id.chars().count().max(15))),
-        ("TOPIC", Width::AtLeast(15)),
-        ("PARTITION", Width::Fixed(10)),
-    ];
+    let commit = |at: &TopicPartition| committed.get(at).copied().flatten();
+    let offset = |at: &TopicPartition| commit(at).map(|commit| commit.offset);
+    let mut table = Table::new(partitions);
+    table.column("GROUP", Width::AtLeast(group.id.chars().count().max(15)), |_| group.id.clone());
+    table.column("TOPIC", Width::AtLeast(15), |at| at.topic.to_string());
+    table.column("PARTITION", Width::Fixed(10), |at| at.partition.to_string());
     if verbose {
-        let more = ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"];
-        columns.extend(more.map(|heading| (heading, Width::Fixed(15))));
-    } else {
-        columns.push(("OFFSET-LAG", Width::Open));
+        table.column("CURRENT-OFFSET", Width::Fixed(15), |at| or_dash(offset(at)));
+        table.column("LEADER-EPOCH", Width::Fixed(15), |at| {
+            or_dash(commit(at).and_then(|it| it.leader_epoch))
+        });
+        table.column("LOG-END-OFFSET", Width::Fixed(15), |at| or_dash(ends.get(at)));
     }
-    let mut table = Table::new(columns);
-    for at in &partitions {
-        let committed = committed.get(at).copied().flatten();
-        let offset = committed.map(|committed| committed.offset);
-        let end = ends.get(at).copied();
-        let mut texts = vec![group.id.clone(), at.topic.to_string(), at.partition.to_string()];
-        if verbose {
-            let epoch = committed.and_then(|committed| committed.leader_epoch);
-            texts.extend([or_dash(offset), or_dash(epoch), or_dash(end)]);
-        }
+    table.column("OFFSET-LAG", if verbose { Width::Fixed(15) } else { Width::Open }, |at| {
         // The whole log is the lag of a partition without a committed offset.
-        let next = offset.or_else(|| starts.get(at).copied());
-        texts.push(or_dash(next.zip(end).map(|(next, end)| end - next)));
-        table.row(texts);
-    }
+        let next = offset(at).or_else(|| starts.get(at).copied());
+        or_dash(next.zip(ends.get(at).copied()).map(|(next, end)| end - next))
+    });
     Ok(table)
 }

@@ -13,7 +13,7 @@ use crate::{
     },
     java,
     options::Given,
-    table::{Table, Width},
+    table::Width,
 };
 
 pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
@@ -42,13 +42,7 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
         }
         resets.push((id, offsets));
     }
-    let table = Table::new([
-        ("GROUP", Width::Fixed(30)),
-        ("TOPIC", Width::Fixed(30)),
-        ("PARTITION", Width::Fixed(10)),
-        ("NEW-OFFSET", Width::Fixed(15)),
-    ]);
-    show(&resets, given, table, console);
+    show(&resets, given, [30, 30, 10, 15].map(Width::Fixed), console);
     Ok(())
 }
 
