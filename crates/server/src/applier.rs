@@ -150,9 +150,7 @@ impl Applier {
 
     fn apply(&self, image: &Arc<Image>) {
         let before = self.config.borrow().clone();
-        let cluster = image.configs.broker_default();
-        let own = image.configs.broker(before.node_id);
-        let config = before.reconfigure(cluster, own);
+        let config = before.reconfigure(image.configs.broker_default(), image.configs.broker(before.node_id));
         if let Some((replicas, coordinators)) = &self.followers {
             replicas.apply_image(image, &config);
             if !Arc::ptr_eq(&before, &config) {

@@ -170,12 +170,11 @@ impl<'a> Run<'a> {
         start: Start,
         formatter: Formatter,
     ) -> Result<Self, Exception> {
-        let is_committed = settings.get("isolation.level") == Some("read_committed");
         let options = FetchOptions {
             wait_ms: MAX_WAIT,
             max_bytes: MAX_BYTES,
             partition_bytes: PARTITION_BYTES,
-            is_committed,
+            is_committed: settings.get("isolation.level") == Some("read_committed"),
         };
         let reset = match settings.get("auto.offset.reset") {
             Some("earliest") => Some(Spec::EARLIEST),

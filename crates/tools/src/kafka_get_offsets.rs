@@ -164,8 +164,7 @@ fn rule(text: &str) -> Result<Rule, Exception> {
         None if partitions.is_empty() => Partitions::All,
         None => Partitions::These(vec![java::parse_int(partitions)?]),
     };
-    let topic = topic_pattern(if topic.is_empty() { ".*" } else { topic })?;
-    Ok(Rule { topic, partitions })
+    Ok(Rule { topic: topic_pattern(if topic.is_empty() { ".*" } else { topic })?, partitions })
 }
 
 /// Asks for the offsets of the selected partitions. They are sorted like texts, as in Kafka: 10 comes before

@@ -114,11 +114,10 @@ impl BalancerParts {
         let lowest = image.brokers.values().find(|broker| broker.is_active());
         let own = lowest.filter(|broker| broker.id == self.node_id)?.listener(&self.listener)?;
         let client_id = "ottla-balancer".into();
-        let max_response_bytes = i32::MAX as usize;
         Some(ClientOptions {
             bootstrap: vec![(own.host.clone(), own.port)],
             controllers: false,
-            peers: PeerOptions { client_id, max_response_bytes, ..self.peers.clone() },
+            peers: PeerOptions { client_id, max_response_bytes: i32::MAX as usize, ..self.peers.clone() },
             timeout: CALL_TIMEOUT,
             notice: None,
         })

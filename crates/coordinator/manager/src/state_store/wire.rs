@@ -67,8 +67,7 @@ macro_rules! remote {
                             None => Ok($value),
                         };
                         let topic = TopicId(topic.topic_id);
-                        let partition = result.partition;
-                        answers.insert(TopicPartitionId { topic, partition }, answer);
+                        answers.insert(TopicPartitionId { topic, partition: result.partition }, answer);
                     }
                 }
                 answers

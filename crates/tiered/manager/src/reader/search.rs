@@ -32,12 +32,11 @@ impl Reader {
                 ready!(self.with_caches(|caches, now| caches.search(&found, timestamp, now)))?;
             if let Some(bytes) = batch {
                 let hit = Batch::parse(&bytes, 0).and_then(|batch| {
-                    let leader_epoch = batch.header.partition_leader_epoch;
                     let entry = batch.first_at(timestamp, found.offsets.start)?;
                     Ok(entry.map(|entry| FoundOffset {
                         offset: entry.offset,
                         timestamp: entry.timestamp,
-                        leader_epoch,
+                        leader_epoch: batch.header.partition_leader_epoch,
                     }))
                 });
                 let hit = hit.map_err(|error| {
