@@ -223,10 +223,8 @@ fn write_time(line: &mut String, wall: i64, offset: UtcOffset) -> fmt::Result {
         .unwrap_or(OffsetDateTime::UNIX_EPOCH)
         .to_offset(offset);
     let (hour, minute, second, milli) = time.to_hms_milli();
-    let year = time.year();
-    let month = u8::from(time.month());
-    let day = time.day();
-    write!(line, "[{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02},{milli:03}]")
+    let date = time.date();
+    write!(line, "[{date} {hour:02}:{minute:02}:{second:02},{milli:03}]")
 }
 
 /// Writes the message first, then the other fields as `name=value`.

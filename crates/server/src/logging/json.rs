@@ -16,10 +16,8 @@ pub(super) fn write_line(line: &mut String, wall: i64, event: &Event<'_>) -> fmt
     let nanos = i128::from(wall) * 1_000_000;
     let time = OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (hour, minute, second, milli) = time.to_hms_milli();
-    let year = time.year();
-    let month = u8::from(time.month());
-    let day = time.day();
-    write!(line, "{{\"time\":\"{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z\"")?;
+    let date = time.date();
+    write!(line, "{{\"time\":\"{date}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z\"")?;
     let kind = event.metadata();
     let mut message = String::new();
     write_message(&mut message, event);
