@@ -14,8 +14,8 @@ use crate::exception::Exception;
 /// The settings are wrong, or no server's name can be resolved.
 pub(crate) fn connect(settings: &Settings) -> Result<Client, Exception> {
     crate::hints::client_keys(settings);
-    settings.client_options().map(Client::new).map_err(|cause| {
-        Exception::new("org.apache.kafka.common.KafkaException", "Failed to create new KafkaAdminClient")
-            .caused_by(cause)
-    })
+    settings
+        .client_options()
+        .map(Client::new)
+        .map_err(|cause| Exception::kafka("Failed to create new KafkaAdminClient").caused_by(cause))
 }

@@ -3,13 +3,12 @@
 mod client;
 mod errors;
 
-use std::fmt;
-
 use ottla_client::{Error, Failure};
 use ottla_types::ErrorCode;
 
 /// A Java exception. It is displayed as its message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct Exception {
     /// Full name of the class.
     pub class: &'static str,
@@ -31,6 +30,11 @@ impl Exception {
     /// Returns an exception of any class.
     pub(crate) fn new(class: &'static str, message: impl Into<String>) -> Self {
         Self { class, message: message.into(), code: ErrorCode::NONE, retriable: false, cause: None }
+    }
+
+    /// Returns Kafka's most general exception.
+    pub(crate) fn kafka(message: impl Into<String>) -> Self {
+        Self::new("org.apache.kafka.common.KafkaException", message)
     }
 
     /// Returns the exception for a wrong argument.
@@ -107,13 +111,10 @@ impl Exception {
     }
 }
 
-impl fmt::Display for Exception {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
+/// Returns the exception for a command that a tool refuses or cannot complete.
+pub(crate) fn failed(text: impl Into<String>) -> Exception {
+    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", text)
 }
-
-impl std::error::Error for Exception {}
 
 /// The end of a tool that did not reach its normal end.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -151,7 +151,7 @@ fn run(given: &Given) -> Result<(), Exit> {
         for lines in lines {
             let lines = lines.map_err(|fault| {
                 let cause = Exception::new("java.io.IOException", fault.to_string());
-                Exception::new("org.apache.kafka.common.KafkaException", cause.full()).caused_by(cause)
+                Exception::kafka(cause.full()).caused_by(cause)
             })?;
             let mut records = Vec::new();
             let mut wrong = None;

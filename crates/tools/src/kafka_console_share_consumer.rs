@@ -149,8 +149,7 @@ fn check_names(group: &str, topic: &str) -> Result<(), Exception> {
     if group.is_empty() {
         let text = "You must provide a valid group.id in the consumer configuration.";
         let cause = Exception::from_code(ErrorCode::INVALID_GROUP_ID, Some(text));
-        let class = "org.apache.kafka.common.KafkaException";
-        return Err(Exception::new(class, "Failed to construct Kafka share consumer").caused_by(cause));
+        return Err(Exception::kafka("Failed to construct Kafka share consumer").caused_by(cause));
     }
     if topic.trim().is_empty() {
         let text = "Topic collection to subscribe to cannot contain null or empty topic";

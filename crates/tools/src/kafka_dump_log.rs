@@ -86,7 +86,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 /// Returns the exception of Kafka's tool. Errors without one are errors of reading.
 fn exception(fault: anyhow::Error) -> Exception {
     let text = format!("{fault:#}");
-    fault.downcast().unwrap_or_else(|_| Exception::new("org.apache.kafka.common.KafkaException", text))
+    fault.downcast().unwrap_or_else(|_| Exception::kafka(text))
 }
 
 fn settings(given: &Given) -> Result<Settings, Exception> {

@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, TopicPartition};
 use crate::{
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, failed},
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     partition_file, wait,
@@ -39,10 +39,6 @@ const TIMEOUT: &str = "30000";
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     execute(args, console).map_err(Exit::with_message)
-}
-
-fn failed(text: impl Into<String>) -> Exception {
-    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", text)
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {

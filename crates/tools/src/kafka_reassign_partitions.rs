@@ -10,7 +10,7 @@ mod throttles;
 use crate::{
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, failed},
     options::{CONFIG, Given, Syntax, flag, optional, value},
     wait,
 };
@@ -111,11 +111,6 @@ async fn run(action: &str, given: &Given, console: &mut Console) -> Result<(), E
         "cancel" => moves::cancel(&client, given, console).await,
         _ => moves::list(&client, console).await,
     }
-}
-
-/// Returns the exception for a wish that the tool refuses.
-fn failed(text: impl Into<String>) -> Exception {
-    Exception::new("org.apache.kafka.tools.AdminCommandFailedException", text)
 }
 
 /// Returns the ending of a noun for this number of things.

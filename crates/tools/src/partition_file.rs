@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fs};
 use ottla_types::{NodeId, SharedSort as _, TopicPartition};
 use serde_json::{Map, Value};
 
-use crate::{exception::Exception, java};
+use crate::{
+    exception::{Exception, failed},
+    java,
+};
 
 /// Class of errors in the contents of a file.
 const OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
@@ -59,9 +62,8 @@ fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception>
     if twice.is_empty() {
         return Ok(offsets);
     }
-    let class = "org.apache.kafka.tools.AdminCommandFailedException";
     let twice = java::join(&java::partition_order(twice, |at| at), ",");
-    Err(Exception::new(class, format!("Offset json file contains duplicate topic partitions: {twice}")))
+    Err(failed(format!("Offset json file contains duplicate topic partitions: {twice}")))
 }
 
 /// Reads the partitions of a file for leader elections.

@@ -31,9 +31,7 @@ impl Settings {
         })?;
         let tls = match protocol {
             SecurityProtocol::Ssl | SecurityProtocol::SaslSsl => {
-                let unusable = |error: ottla_net::TlsError| {
-                    Exception::new("org.apache.kafka.common.KafkaException", error.problem())
-                };
+                let unusable = |error: ottla_net::TlsError| Exception::kafka(error.problem());
                 Some(Tls::new("client", java.apply(self.tls()), false).map_err(unusable)?)
             }
             _ => None,

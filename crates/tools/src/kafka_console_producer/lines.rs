@@ -82,7 +82,7 @@ impl LineReader {
             (Some(key) == null, "null.marker and headers.key.separator"),
         ] {
             if is_same {
-                return Err(wrong(format!("{names} may not be equal")));
+                return Err(Exception::kafka(format!("{names} may not be equal")));
             }
         }
         Ok(reader)
@@ -116,7 +116,7 @@ impl LineReader {
         match parts {
             Some((part, rest)) => Ok((Some(part), rest)),
             None if is_enabled && !self.ignore_error => {
-                Err(wrong(format!("No {name} found on line number {}: '{line}'", self.line)))
+                Err(Exception::kafka(format!("No {name} found on line number {}: '{line}'", self.line)))
             }
             None => Ok((None, rest)),
         }
@@ -129,22 +129,20 @@ impl LineReader {
         }
         let null = self.null_marker.as_deref();
         let header = |pair: &str| match pair.split_once(&self.headers_key_separator) {
-            Some((key, _)) if Some(key) == null => Err(wrong(format!(
+            Some((key, _)) if Some(key) == null => Err(Exception::kafka(format!(
                 "Header keys should not be equal to the null marker '{key}' as they can't be null"
             ))),
             Some((key, value)) => Ok((key.to_owned(), (Some(value) != null).then(|| value.to_owned()))),
             None if self.ignore_error => Ok((pair.to_owned(), None)),
             None => {
                 let line = self.line;
-                Err(wrong(format!("No header key separator found in pair '{pair}' on line number {line}")))
+                Err(Exception::kafka(format!(
+                    "No header key separator found in pair '{pair}' on line number {line}"
+                )))
             }
         };
         parts.into_iter().map(header).collect()
     }
-}
-
-fn wrong(text: String) -> Exception {
-    Exception::new("org.apache.kafka.common.KafkaException", text)
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ fn has_rows(group: &Group, rows: usize, console: &mut Console) -> Result<bool, E
         "Stable" => {}
         other => {
             let text = format!("Expected a valid consumer group state, but found '{other}'.");
-            return Err(Exception::new("org.apache.kafka.common.KafkaException", text));
+            return Err(Exception::kafka(text));
         }
     }
     Ok(group.state != "Dead" && rows > 0)

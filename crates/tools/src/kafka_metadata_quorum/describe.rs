@@ -123,7 +123,7 @@ fn ago(time: i64, name: &str) -> Result<String, Exception> {
             "Error while computing relative time, possible drift in system clock.\n\
              Current timestamp is {now}, {name} timestamp is {time}"
         );
-        return Err(Exception::new("org.apache.kafka.common.KafkaException", text));
+        return Err(Exception::kafka(text));
     }
     Ok(format!("{} ms ago", now - time))
 }

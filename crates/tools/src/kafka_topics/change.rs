@@ -9,7 +9,12 @@ use ottla_types::{ErrorCode, NodeId};
 
 use super::{ensure_found, selected};
 use crate::{
-    admin::topic_name, client::Client, console::Console, exception::Exception, java, options::Given,
+    admin::topic_name,
+    client::Client,
+    console::Console,
+    exception::{Exception, failed},
+    java,
+    options::Given,
 };
 
 /// Milliseconds that the controller may take for a change.
@@ -101,13 +106,10 @@ fn assignments(given: &Given) -> Result<Vec<Vec<NodeId>>, Exception> {
             }
         }
         if !twice.is_empty() {
-            return Err(Exception::new(
-                "org.apache.kafka.tools.AdminCommandFailedException",
-                format!(
-                    "Partition replica lists may not contain duplicate entries: {}",
-                    java::join(&twice, ",")
-                ),
-            ));
+            let twice = java::join(&twice, ",");
+            return Err(failed(format!(
+                "Partition replica lists may not contain duplicate entries: {twice}"
+            )));
         }
         if all.first().is_some_and(|first| first.len() != brokers.len()) {
             return Err(Exception::new(
