@@ -13,7 +13,7 @@ use ottla_types::{Clock, NodeId};
 
 use crate::{
     BrokerConnections, Handler, Loggers, MetadataLogView, Quorum, Served, Table,
-    api::{incremental_alter_configs::IncrementalAlterConfigs, *},
+    api::*,
     controller_request::OnController,
     quorum::quorum_leader::QuorumLeader,
     quorum::voters::Voters,
@@ -168,7 +168,11 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
         line(|s| alter_configs::AlterConfigs::new(s.quorum.clone())),
         line(|s| {
             let controller = OnController::new(s.quorum.clone());
-            IncrementalAlterConfigs::on_controller(controller, s.node_id, s.loggers.clone())
+            incremental_alter_configs::IncrementalAlterConfigs::on_controller(
+                controller,
+                s.node_id,
+                s.loggers.clone(),
+            )
         }),
         line(|s| elect_leaders::ElectLeaders::new(s.quorum.clone())),
         line(|s| alter_partition_reassignments::AlterPartitionReassignments::new(s.quorum.clone())),

@@ -24,7 +24,7 @@ use ottla_types::NodeId;
 
 use crate::{
     Controllers, DeletedTopics, Handler, Loggers, Losses, Quorum, RawRequest, Reply, RequestContext,
-    api::{fetch::FetchOptions, incremental_alter_configs::IncrementalAlterConfigs, *},
+    api::{fetch::FetchOptions, *},
     configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
     controllers::{Forwarded, StreamsTopics},
@@ -424,7 +424,12 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| forwarded(s, create_partitions::CreatePartitions::new)),
         line(|s| {
             let controller = forwarded(s, OnController::new);
-            IncrementalAlterConfigs::on_broker(controller, s.node_id, own_config(s), s.loggers.clone())
+            incremental_alter_configs::IncrementalAlterConfigs::on_broker(
+                controller,
+                s.node_id,
+                own_config(s),
+                s.loggers.clone(),
+            )
         }),
         line(|s| offset_for_leader_epoch::OffsetForLeaderEpoch {
             replicas: s.replicas.clone(),

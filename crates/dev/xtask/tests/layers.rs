@@ -224,7 +224,7 @@ fn sources_have_no_unfinished_marks() {
     verdict("Finish the code, or describe the rest in an issue:", &wrong);
 }
 
-/// Each handler below `router/src/api` needs a line in a table, and each line needs its file.
+/// Each handler below `router/src/api` needs a line in a table. The compiler checks the reverse.
 #[test]
 fn every_handler_is_in_the_table() {
     let router = house::root().join("crates/router/src");
@@ -246,13 +246,6 @@ fn every_handler_is_in_the_table() {
                     source.path.display()
                 ));
             }
-        }
-    }
-    for path in table.lines().filter_map(|line| line.split_once("apis::").map(|it| it.1)) {
-        let module = path.split("::").next().unwrap_or_default();
-        let file = [format!("api/{module}.rs"), format!("api/{module}/mod.rs")];
-        if !file.iter().any(|file| router.join(file).exists()) {
-            wrong.push(format!("a table names apis::{module}, which has no file"));
         }
     }
     assert!(found, "no `impl Handler for` below crates/router/src/api, where this test looks for them");
