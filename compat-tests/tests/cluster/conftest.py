@@ -15,7 +15,7 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.timeout(600))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def three(tmp_path_factory):
     """Three combined nodes with a dynamic quorum. Only tests that break nothing share them."""
     shared = Cluster(

@@ -30,6 +30,9 @@ from harness.nodes.placement import make_topic_at, replicas_are
 from harness.nodes.view import configure
 from harness.waiting import until
 
+# The tests share one JVM, whose first run of each tool is slow.
+pytestmark = pytest.mark.xdist_group("cluster-tools")
+
 
 @pytest.fixture
 def transcript(three, tools):

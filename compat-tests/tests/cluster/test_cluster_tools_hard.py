@@ -18,6 +18,9 @@ from harness.nodes.placement import make_topic_at, replicas_are, until_led
 from harness.nodes.restarts import SESSIONS, start_again
 from harness.waiting import until
 
+# The tests share one JVM, whose first run of each tool is slow.
+pytestmark = pytest.mark.xdist_group("cluster-tools")
+
 CONFIGS = "kafka.admin.ConfigCommand"
 
 
