@@ -138,6 +138,23 @@ pub(crate) fn put_array<S: Sink, T>(
     items.unwrap_or_default().iter().try_for_each(|value| item(out, value))
 }
 
+/// Defines functions that write one element for [`put_array`]. Unlike closures, all arrays can share them.
+macro_rules! elements {
+    ($($name:ident: $type:ty = $method:ident;)*) => {$(
+        pub(crate) fn $name(out: &mut impl Sink, item: &$type) -> Result<()> {
+            out.$method(*item);
+            Ok(())
+        }
+    )*};
+}
+
+elements! {
+    put_i8: i8 = i8;
+    put_i16: i16 = i16;
+    put_i32: i32 = i32;
+    put_uuid: Uuid = uuid;
+}
+
 /// Writes the presence byte of a nullable structure.
 pub(crate) fn put_presence<S: Sink>(out: &mut S, present: bool, nullable: bool) -> Result<()> {
     if !present && !nullable {

@@ -79,7 +79,7 @@ fn put(scope: &Scope<'_>, field: &Field, sink: &str, value: &str) -> Result<Stri
             let item = put_element(scope, field, element)?;
             let slice = if null { format!("{value}.as_deref()") } else { format!("Some(&{value}[..])") };
             let nullable = if null { nullable } else { "false".to_owned() };
-            format!("wire::put_array({sink}, {slice}, {flexible}, {nullable}, |out, item| {{ {item} }})?;")
+            format!("wire::put_array({sink}, {slice}, {flexible}, {nullable}, {item})?;")
         }
         Type::Struct(_) if null && field.tag.is_some() => format!(
             "wire::put_tagged_presence({sink}, {value}.is_some());\n\
@@ -113,18 +113,18 @@ fn put(scope: &Scope<'_>, field: &Field, sink: &str, value: &str) -> Result<Stri
     })
 }
 
-/// Returns the body of the closure that writes an element `item` to `out`.
+/// Returns the function that writes an element of an array.
 fn put_element(scope: &Scope<'_>, field: &Field, element: &Type) -> Result<String> {
     let flexible = scope.flexible();
     let flexible = flexible.rust();
     Ok(match element {
-        Type::Struct(_) => "item.write(out, version)".to_owned(),
-        Type::String => format!("wire::put_string(out, Some(item), {flexible}, false)"),
-        Type::Bytes => format!("wire::put_bytes(out, Some(item), {flexible}, false)"),
+        Type::Struct(_) => "|out, item| { item.write(out, version) }".to_owned(),
+        Type::String => format!("|out, item| {{ wire::put_string(out, Some(item), {flexible}, false) }}"),
+        Type::Bytes => format!("|out, item| {{ wire::put_bytes(out, Some(item), {flexible}, false) }}"),
         Type::Array(_) => bail!("an array of arrays: {}", field.name),
-        Type::Scalar(rust, _) => {
-            let value = if scope.newtype(field, element)?.is_some() { "item.0" } else { "*item" };
-            format!("out.{}({value}); Ok(())", rust.to_lowercase())
+        Type::Scalar(rust, _) if scope.newtype(field, element)?.is_some() => {
+            format!("|out, item| wire::put_{rust}(out, &item.0)")
         }
+        Type::Scalar(rust, _) => format!("wire::put_{}", rust.to_lowercase()),
     })
 }

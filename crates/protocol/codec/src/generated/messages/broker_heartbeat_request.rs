@@ -56,18 +56,12 @@ impl Wire for BrokerHeartbeatRequest {
         let mut tags = wire::Tags::default();
         if version >= 1 && !self.offline_log_dirs.is_empty() {
             let value = tags.open();
-            wire::put_array(value, Some(&self.offline_log_dirs[..]), true, false, |out, item| {
-                out.uuid(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, Some(&self.offline_log_dirs[..]), true, false, wire::put_uuid)?;
             tags.close(0);
         }
         if version >= 2 && self.cordoned_log_dirs.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.cordoned_log_dirs.as_deref(), true, true, |out, item| {
-                out.uuid(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.cordoned_log_dirs.as_deref(), true, true, wire::put_uuid)?;
             tags.close(1);
         }
         tags.put(out, &self.unknown_tagged_fields);

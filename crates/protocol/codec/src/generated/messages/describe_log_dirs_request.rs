@@ -28,10 +28,7 @@ impl Wire for DescribableLogDirTopic {
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         let flexible = version >= 2;
         wire::put_string(out, Some(&self.topic), flexible, false)?;
-        wire::put_array(out, Some(&self.partitions[..]), flexible, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partitions[..]), flexible, false, wire::put_i32)?;
         if flexible {
             wire::put_unknown_tags(out, &self.unknown_tagged_fields);
         }

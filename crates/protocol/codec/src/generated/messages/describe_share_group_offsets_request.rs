@@ -25,10 +25,7 @@ impl Wire for DescribeShareGroupOffsetsRequestTopic {
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         wire::put_string(out, Some(&self.topic_name), true, false)?;
-        wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partitions[..]), true, false, wire::put_i32)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 

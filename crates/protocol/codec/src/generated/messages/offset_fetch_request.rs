@@ -30,10 +30,7 @@ impl Wire for OffsetFetchRequestTopic {
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         let flexible = version >= 6;
         wire::put_string(out, Some(&self.name), flexible, false)?;
-        wire::put_array(out, Some(&self.partition_indexes[..]), flexible, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partition_indexes[..]), flexible, false, wire::put_i32)?;
         if flexible {
             wire::put_unknown_tags(out, &self.unknown_tagged_fields);
         }
@@ -77,10 +74,7 @@ impl Wire for OffsetFetchRequestTopics {
         if version >= 10 {
             out.uuid(self.topic_id);
         }
-        wire::put_array(out, Some(&self.partition_indexes[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partition_indexes[..]), true, false, wire::put_i32)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 

@@ -30,10 +30,7 @@ impl Wire for AcknowledgementBatch {
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         out.i64(self.first_offset);
         out.i64(self.last_offset);
-        wire::put_array(out, Some(&self.acknowledge_types[..]), true, false, |out, item| {
-            out.i8(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.acknowledge_types[..]), true, false, wire::put_i8)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 
@@ -133,10 +130,7 @@ impl Wire for ForgottenTopic {
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         out.uuid(self.topic_id);
-        wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partitions[..]), true, false, wire::put_i32)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 

@@ -168,10 +168,7 @@ impl Wire for TaskIds {
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
-        wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partitions[..]), true, false, wire::put_i32)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 
@@ -204,18 +201,9 @@ impl Wire for CopartitionGroup {
     const MAX: i16 = 1;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
-            out.i16(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.source_topic_regex[..]), true, false, |out, item| {
-            out.i16(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.repartition_source_topics[..]), true, false, |out, item| {
-            out.i16(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.source_topics[..]), true, false, wire::put_i16)?;
+        wire::put_array(out, Some(&self.source_topic_regex[..]), true, false, wire::put_i16)?;
+        wire::put_array(out, Some(&self.repartition_source_topics[..]), true, false, wire::put_i16)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 

@@ -25,10 +25,7 @@ impl Wire for WritableTxnMarkerTopic {
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         wire::put_string(out, Some(&self.name), true, false)?;
-        wire::put_array(out, Some(&self.partition_indexes[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partition_indexes[..]), true, false, wire::put_i32)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 

@@ -67,18 +67,12 @@ impl Wire for BrokerRegistrationChangeRecord {
         }
         if version >= 2 && !self.log_dirs.is_empty() {
             let value = tags.open();
-            wire::put_array(value, Some(&self.log_dirs[..]), true, false, |out, item| {
-                out.uuid(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, Some(&self.log_dirs[..]), true, false, wire::put_uuid)?;
             tags.close(2);
         }
         if version >= 3 && self.cordoned_log_dirs.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.cordoned_log_dirs.as_deref(), true, true, |out, item| {
-                out.uuid(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.cordoned_log_dirs.as_deref(), true, true, wire::put_uuid)?;
             tags.close(3);
         }
         tags.put(out, &self.unknown_tagged_fields);

@@ -77,10 +77,7 @@ impl Wire for PartitionChangeRecord {
         let mut tags = wire::Tags::default();
         if self.isr.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.isr.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.isr.as_deref(), true, true, wire::put_i32)?;
             tags.close(0);
         }
         if self.leader != -2 {
@@ -90,26 +87,17 @@ impl Wire for PartitionChangeRecord {
         }
         if self.replicas.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.replicas.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.replicas.as_deref(), true, true, wire::put_i32)?;
             tags.close(2);
         }
         if self.removing_replicas.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.removing_replicas.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.removing_replicas.as_deref(), true, true, wire::put_i32)?;
             tags.close(3);
         }
         if self.adding_replicas.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.adding_replicas.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.adding_replicas.as_deref(), true, true, wire::put_i32)?;
             tags.close(4);
         }
         if self.leader_recovery_state != -1 {
@@ -119,26 +107,17 @@ impl Wire for PartitionChangeRecord {
         }
         if version >= 2 && self.eligible_leader_replicas.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.eligible_leader_replicas.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.eligible_leader_replicas.as_deref(), true, true, wire::put_i32)?;
             tags.close(6);
         }
         if version >= 2 && self.last_known_elr.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.last_known_elr.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.last_known_elr.as_deref(), true, true, wire::put_i32)?;
             tags.close(7);
         }
         if version >= 1 && self.directories.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.directories.as_deref(), true, true, |out, item| {
-                out.uuid(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.directories.as_deref(), true, true, wire::put_uuid)?;
             tags.close(8);
         }
         tags.put(out, &self.unknown_tagged_fields);

@@ -58,30 +58,15 @@ impl Wire for PartitionRecord {
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         out.i32(self.partition_id);
         out.uuid(self.topic_id);
-        wire::put_array(out, Some(&self.replicas[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.isr[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.removing_replicas[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.adding_replicas[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.replicas[..]), true, false, wire::put_i32)?;
+        wire::put_array(out, Some(&self.isr[..]), true, false, wire::put_i32)?;
+        wire::put_array(out, Some(&self.removing_replicas[..]), true, false, wire::put_i32)?;
+        wire::put_array(out, Some(&self.adding_replicas[..]), true, false, wire::put_i32)?;
         out.i32(self.leader);
         out.i32(self.leader_epoch);
         out.i32(self.partition_epoch);
         if version >= 1 {
-            wire::put_array(out, Some(&self.directories[..]), true, false, |out, item| {
-                out.uuid(*item);
-                Ok(())
-            })?;
+            wire::put_array(out, Some(&self.directories[..]), true, false, wire::put_uuid)?;
         } else if !self.directories.is_empty() {
             return wire::absent("directories", version);
         }
@@ -100,18 +85,12 @@ impl Wire for PartitionRecord {
         }
         if version >= 2 && self.eligible_leader_replicas.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.eligible_leader_replicas.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.eligible_leader_replicas.as_deref(), true, true, wire::put_i32)?;
             tags.close(1);
         }
         if version >= 2 && self.last_known_elr.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.last_known_elr.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.last_known_elr.as_deref(), true, true, wire::put_i32)?;
             tags.close(2);
         }
         tags.put(out, &self.unknown_tagged_fields);

@@ -31,18 +31,12 @@ impl Wire for TaskIds {
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         wire::put_string(out, Some(&self.subtopology_id), true, false)?;
-        wire::put_array(out, Some(&self.partitions[..]), true, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partitions[..]), true, false, wire::put_i32)?;
 
         let mut tags = wire::Tags::default();
         if self.assignment_epochs.is_some() {
             let value = tags.open();
-            wire::put_array(value, self.assignment_epochs.as_deref(), true, true, |out, item| {
-                out.i32(*item);
-                Ok(())
-            })?;
+            wire::put_array(value, self.assignment_epochs.as_deref(), true, true, wire::put_i32)?;
             tags.close(0);
         }
         tags.put(out, &self.unknown_tagged_fields);

@@ -100,18 +100,9 @@ impl Wire for CopartitionGroup {
     const MAX: i16 = 0;
 
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
-        wire::put_array(out, Some(&self.source_topics[..]), true, false, |out, item| {
-            out.i16(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.source_topic_regex[..]), true, false, |out, item| {
-            out.i16(*item);
-            Ok(())
-        })?;
-        wire::put_array(out, Some(&self.repartition_source_topics[..]), true, false, |out, item| {
-            out.i16(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.source_topics[..]), true, false, wire::put_i16)?;
+        wire::put_array(out, Some(&self.source_topic_regex[..]), true, false, wire::put_i16)?;
+        wire::put_array(out, Some(&self.repartition_source_topics[..]), true, false, wire::put_i16)?;
 
         wire::put_unknown_tags(out, &self.unknown_tagged_fields);
 

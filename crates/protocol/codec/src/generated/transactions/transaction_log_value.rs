@@ -28,10 +28,7 @@ impl Wire for PartitionsSchema {
     fn write<S: Sink>(&self, out: &mut S, version: i16) -> Result<()> {
         let flexible = version >= 1;
         wire::put_string(out, Some(&self.topic), flexible, false)?;
-        wire::put_array(out, Some(&self.partition_ids[..]), flexible, false, |out, item| {
-            out.i32(*item);
-            Ok(())
-        })?;
+        wire::put_array(out, Some(&self.partition_ids[..]), flexible, false, wire::put_i32)?;
         if flexible {
             wire::put_unknown_tags(out, &self.unknown_tagged_fields);
         }
