@@ -17,8 +17,8 @@ use crate::{
 
 /// Wait before leaders are looked up again after an error.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longest time of one recovery. Then the caller gets a turn, for example to send a heartbeat.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest time of each lookup of a recovery. Then the caller gets a turn, for example to send a heartbeat.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of one request, for [`Consumer::consume`].
 pub struct Fetched(NodeId, FetchResult);
@@ -156,21 +156,26 @@ impl<'a> Consumer<'a> {
         on_reset: fn(&TopicPartition, i64, i64),
     ) -> LocalBoxFuture<'_, Result<(), Error>> {
         let out_of_range = take(&mut self.out_of_range);
-        let recovery = async move {
+        Box::pin(async move {
             if self.needs_leaders {
                 sleep(PAUSE).await;
             }
-            for (at, offset) in self.reset(&out_of_range).await? {
+            for (at, offset) in attempt(self.reset(&out_of_range)).await? {
                 if let Some(wanted) = self.positions.insert(at.clone(), offset) {
                     on_reset(&at, wanted, offset);
                 }
             }
-            if take(&mut self.needs_leaders) { self.find_leaders().await } else { Ok(()) }
-        };
-        Box::pin(timeout(RECOVERY_TIMEOUT, recovery).map(|result| match result {
-            Ok(Err(error)) if !error.is_retriable() => Err(error),
-            _ => Ok(()),
-        }))
+            if take(&mut self.needs_leaders) { attempt(self.find_leaders()).await } else { Ok(()) }
+        })
+    }
+}
+
+/// Runs a lookup of a recovery. Returns an empty result after a timeout or a retriable error.
+async fn attempt<T: Default>(lookup: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    match timeout(RECOVERY_TIMEOUT, lookup).await {
+        Ok(Ok(found)) => Ok(found),
+        Ok(Err(error)) if !error.is_retriable() => Err(error),
+        _ => Ok(T::default()),
     }
 }
 
@@ -189,6 +194,7 @@ mod tests {
             consumer.needs_leaders = true;
             consumer.out_of_range.clone_from(&partitions);
             assert_eq!(consumer.recover(|_, _, _| {}).await, expected);
+            assert_eq!(consumer.needs_leaders, expected.is_err(), "only a fatal error skips the lookup");
             assert_eq!(consumer.recover(|_, _, _| {}).await, Ok(()), "only the leaders are missing");
         }
     }
