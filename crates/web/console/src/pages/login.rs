@@ -25,7 +25,7 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
         other => other.and_then(Result::err),
     };
     let has_passwords =
-        request.shared.config().listeners.for_users().any(|listener| listener.protocol.sasl());
+        request.shared.config().sasl.listeners.values().any(|listener| !listener.mechanisms.is_empty());
     let body = html! {
         div.login {
             h1 { "Log in" }
@@ -40,7 +40,7 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
                 }
             } @else {
                 (html::empty(
-                    "This cluster has ACLs or logins, but no listener for clients has SASL. Add one. For client \
+                    "This cluster has ACLs or logins, but this node has no listener with SASL. Add one. For client \
                      certificates, set ottla.console.ssl.enable=true, and give your browser a certificate."
                 ))
             }
