@@ -47,6 +47,14 @@ impl Exception {
         Self::new(Self::TERSE, message)
     }
 
+    /// Returns the exception for a file that cannot be read.
+    pub(crate) fn unreadable(file: &str, fault: &std::io::Error) -> Self {
+        match fault.kind() {
+            std::io::ErrorKind::NotFound => Self::new("java.nio.file.NoSuchFileException", file),
+            _ => Self::new("java.io.IOException", format!("{file}: {fault}")),
+        }
+    }
+
     /// Returns the exception for an error code in a response. Without a message, the text is the default text
     /// of the code. The exception is retriable if another node must be asked, or the node is loading.
     pub(crate) fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
@@ -82,6 +90,11 @@ impl Exception {
     /// Returns the exception that `Future.get` throws for an error of the client.
     pub(crate) fn from_future(error: Error) -> Self {
         Self::from(error).in_execution()
+    }
+
+    /// Returns the error of a future inside a `RuntimeException`, as the group tools of Kafka throw it.
+    pub(crate) fn unchecked(error: Error) -> Self {
+        Self::from_future(error).in_runtime()
     }
 
     /// Wraps the exception as `new RuntimeException(exception)` does.

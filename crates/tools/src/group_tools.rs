@@ -94,14 +94,9 @@ pub(crate) fn check_scope(given: &Given, scopes: &str) -> Result<(), Exit> {
 
 /// Checks the options of `--describe`.
 pub(crate) fn check_describe(given: &Given) -> Result<(), Exit> {
-    if ["members", "offsets", "state"].iter().filter(|view| given.has(view)).count() > 1 {
-        let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
-        return Err(given.usage(text));
-    }
-    if given.value("state")?.is_some() {
-        return Err(given.usage("Option [describe] does not take a value for [state]"));
-    }
-    Ok(())
+    let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
+    given.refuse_if(given.count(&["members", "offsets", "state"]) > 1, text)?;
+    given.refuse_if(given.value("state")?.is_some(), "Option [describe] does not take a value for [state]")
 }
 
 /// Refuses `--execute` together with `--dry-run`.

@@ -67,25 +67,30 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 /// Checks which options were given together.
 fn check(given: &Given) -> Result<(), Exit> {
     let has = |name: &str| given.has(name);
-    let refuse = |wrong: bool, text: &str| if wrong { Err(given.usage(text)) } else { Ok(()) };
     let brokers = has("bootstrap-server");
     let controllers = has("bootstrap-controller");
     let choice = "of --bootstrap-server or --bootstrap-controller must be specified";
-    refuse(brokers && controllers, &format!("Only one {choice}"))?;
-    refuse(!brokers && !controllers, &format!("One {choice}"))?;
+    given.refuse_if(brokers && controllers, &format!("Only one {choice}"))?;
+    given.refuse_if(!brokers && !controllers, &format!("One {choice}"))?;
     let actions = ["add", "remove", "list"].into_iter().filter(|name| has(name)).count();
-    refuse(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
+    given.refuse_if(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
     let changes = ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
     given.exclude("list", &changes)?;
     for role in ["producer", "consumer"] {
         given.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
-    refuse(has("principal") && !has("list"), "The --principal option is only available if --list is set")?;
+    given.refuse_if(
+        has("principal") && !has("list"),
+        "The --principal option is only available if --list is set",
+    )?;
     let producer = has("producer");
-    refuse(producer && !has("topic"), "With --producer you must specify a --topic")?;
-    refuse(has("idempotent") && !producer, "The --idempotent option is only available if --producer is set")?;
+    given.refuse_if(producer && !has("topic"), "With --producer you must specify a --topic")?;
+    given.refuse_if(
+        has("idempotent") && !producer,
+        "The --idempotent option is only available if --producer is set",
+    )?;
     let is_foreign = !producer && (has("cluster") || has("transactional-id"));
-    refuse(
+    given.refuse_if(
         has("consumer") && (!has("topic") || !has("group") || is_foreign),
         "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
          option should be specified.",
@@ -94,10 +99,9 @@ fn check(given: &Given) -> Result<(), Exit> {
 
 async fn execute(given: &Given, console: &mut Console) -> Result<(), Exit> {
     let settings = Settings::load(given.value("command-config")?)?;
-    let client = connect(&match given.value("bootstrap-controller")? {
-        Some(controllers) => settings.with_controllers(controllers),
-        None => settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()),
-    })?;
+    let settings =
+        settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
+    let client = connect(&settings)?;
     if given.has("add") {
         add(&client, given, console).await
     } else if given.has("remove") {
@@ -115,10 +119,8 @@ async fn add(client: &Client, given: &Given, console: &mut Console) -> Result<()
         return Err(given.usage(text));
     }
     let acls = wanted::acls(given)?;
-    if acls.values().any(|entries| entries.is_empty()) {
-        let text = "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
-        return Err(given.usage(text));
-    }
+    let text = "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
+    given.refuse_if(acls.values().any(|entries| entries.is_empty()), text)?;
     for (pattern, entries) in &acls {
         let existing = requests::describe(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
         for entry in entries.intersection(&existing) {

@@ -34,9 +34,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let servers = given.value("bootstrap-server")?.unwrap_or_default();
     let mut settings = Settings::of(&given)?;
     // Health checks must learn soon that a broker does not answer.
-    if settings.get("request.timeout.ms").is_none() {
-        settings.set("request.timeout.ms", "5000");
-    }
+    settings.set_default("request.timeout.ms", "5000");
     let client = connect(&settings)?;
     Ok(wait(print(&client, servers, console))?)
 }

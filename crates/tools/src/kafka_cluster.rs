@@ -78,10 +78,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
     }
     let settings = Settings::load(call.value("command-config").or(call.value("config")))?;
     let controllers = call.value("bootstrap-controller");
-    let settings = match controllers {
-        Some(controllers) => settings.with_controllers(controllers),
-        None => settings.with_servers(call.value("bootstrap-server").unwrap_or_default()),
-    };
+    let settings = settings.with_nodes(controllers, call.value("bootstrap-server"));
     let fenced = call.has("include-fenced-brokers");
     if fenced && controllers.is_some() {
         let text = "The option --include-fenced-brokers is only supported with --bootstrap-server option";

@@ -84,10 +84,8 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     given.exclude("describe", &["add-config", "delete-config"])?;
     let entities = Entities::new(&given)?;
     let settings = Settings::load(given.value("command-config")?)?;
-    let settings = match given.value("bootstrap-server")? {
-        Some(servers) => settings.with_servers(servers),
-        None => settings.with_controllers(given.value("bootstrap-controller")?.unwrap_or_default()),
-    };
+    let settings =
+        settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
     let client = connect(&settings)?;
     if given.has("describe") {
         return Ok(wait(describe(&client, &given, &entities, console))?);
@@ -129,11 +127,10 @@ async fn describe(
 }
 
 async fn alter(client: &Client, given: &Given, entities: &Entities) -> Result<(), Exception> {
-    let added = values::added(given)?;
-    let deleted = values::deleted(given);
+    let changes = values::Changes { added: values::added(given)?, deleted: values::deleted(given) };
     match entities.kinds[0] {
-        "users" | "clients" => quotas::alter_user_or_client(client, entities, &added, &deleted).await,
-        "ips" => quotas::alter_ip(client, entities, &added, &deleted).await,
-        kind => resources::alter(client, kind, &entities.names[0], &added, &deleted).await,
+        "users" | "clients" => quotas::alter_user_or_client(client, entities, &changes).await,
+        "ips" => quotas::alter_ip(client, entities, &changes).await,
+        kind => resources::alter(client, kind, &entities.names[0], &changes).await,
     }
 }

@@ -85,9 +85,7 @@ fn check(given: &Given) -> Result<(), Exit> {
         return Err(given.usage("Exactly one of the following arguments is required: [topic], [include]"));
     }
     if given.has("partition") {
-        if !given.has("topic") {
-            return Err(given.usage("The topic is required when partition is specified."));
-        }
+        given.refuse_if(!given.has("topic"), "The topic is required when partition is specified.")?;
         given.either("from-beginning", "offset")?;
     } else if given.has("offset") {
         return Err(given.usage("The partition is required when offset is specified."));
@@ -331,11 +329,7 @@ impl<'a> Run<'a> {
         }
         let mut found = self.client.topics().await?;
         found.retain(|topic| topics.contains(&topic.name));
-        let partitions = |topic: &crate::admin::Topic| {
-            let name: std::sync::Arc<str> = topic.name.as_str().into();
-            let indexes: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
-            indexes.into_iter().map(move |index| TopicPartition::new(name.clone(), index))
-        };
-        Ok(found.iter().flat_map(partitions).collect())
+        let all = found.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one.index)));
+        Ok(all.map(|(topic, index)| TopicPartition::new(topic.name.as_str(), index)).collect())
     }
 }

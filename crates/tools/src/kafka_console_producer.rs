@@ -93,9 +93,7 @@ fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
     }
     console.flush();
     let servers = given.value("bootstrap-server")?.unwrap_or_default();
-    if servers.trim().is_empty() {
-        return Err(given.usage("Error while validating the bootstrap address\n"));
-    }
+    given.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
     if !Settings::are_addresses(servers) {
         return Err(given.usage("Please provide valid host:port like host1:9091,host2:9092\n"));
     }
@@ -154,20 +152,9 @@ fn run(given: &Given) -> Result<(), Exit> {
                 Exception::kafka(cause.full()).caused_by(cause)
             })?;
             let mut records = Vec::new();
-            let mut wrong = None;
-            for line in lines {
-                match reader.record(&line) {
-                    Ok(record) => records.push(record),
-                    Err(error) => {
-                        wrong = Some(error);
-                        break;
-                    }
-                }
-            }
+            let parsed = lines.iter().try_for_each(|line| reader.record(line).map(|one| records.push(one)));
             sender.send(records).await?;
-            if let Some(error) = wrong {
-                return Err(error.into());
-            }
+            parsed?;
         }
         Ok(())
     })

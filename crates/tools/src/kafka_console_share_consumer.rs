@@ -73,9 +73,7 @@ const UNSUPPORTED: [&str; 10] = [
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse_or_usage(args)?;
-    if !given.has("topic") {
-        return Err(given.usage("--topic is a required argument"));
-    }
+    given.refuse_if(!given.has("topic"), "--topic is a required argument")?;
     given.require(&["bootstrap-server"])?;
     if given.has("reject") && given.has("release") {
         return Err(given.usage("At most one of --reject and --release may be specified."));

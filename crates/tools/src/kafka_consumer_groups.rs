@@ -61,12 +61,9 @@ const ACTIONS: [&str; 6] =
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args)?;
     check(&given)?;
-    if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
-        let actions = ACTIONS.map(|action| format!("--{action}"));
-        return Err(
-            given.usage(format_args!("Command must include exactly one action: {}", actions.join(", ")))
-        );
-    }
+    let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
+    let text = format!("Command must include exactly one action: {actions}");
+    given.refuse_if(given.count(&ACTIONS) != 1, &text)?;
     if let Some(regex) = given.value("validate-regex").map_err(|error| given.usage(error))? {
         match Regex::new(regex) {
             Ok(_) => console.line(format_args!("The regular expression `{regex}` is valid.")),
@@ -105,10 +102,8 @@ fn check(given: &Given) -> Result<(), Exit> {
     if given.has("describe") {
         check_describe(given)?;
     }
-    if given.has("delete") && given.has("topic") {
-        let text = "The consumer does not support topic-specific offset deletion from a consumer group.";
-        return Err(given.usage(text));
-    }
+    let text = "The consumer does not support topic-specific offset deletion from a consumer group.";
+    given.refuse_if(given.has("delete") && given.has("topic"), text)?;
     if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
         return Err(given.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
     }
@@ -162,7 +157,6 @@ async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>, Except
     if !given.has("all-groups") {
         return Ok(given.values("group").into_iter().map(str::to_owned).collect());
     }
-    let groups =
-        client.consumer_groups(&[], &[]).await.map_err(|error| Exception::from_future(error).in_runtime())?;
+    let groups = client.consumer_groups(&[], &[]).await.map_err(Exception::unchecked)?;
     Ok(groups.into_iter().map(|group| group.id).collect())
 }

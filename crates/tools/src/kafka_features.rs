@@ -75,10 +75,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 async fn execute(call: &Call, console: &mut Console) -> Result<(), Exception> {
     let settings = Settings::load(call.value("command-config"))?;
-    let settings = match call.value("bootstrap-controller") {
-        Some(controllers) => settings.with_controllers(controllers),
-        None => settings.with_servers(call.value("bootstrap-server").unwrap_or_default()),
-    };
+    let settings = settings.with_nodes(call.value("bootstrap-controller"), call.value("bootstrap-server"));
     let client = connect(&settings)?;
     if call.command == "describe" {
         return describe(&client, call, console).await;

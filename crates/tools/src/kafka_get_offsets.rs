@@ -75,9 +75,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 /// Checks that every server has a port.
 fn check_servers(given: &Given, servers: &str) -> Result<(), Exit> {
-    if servers.trim().is_empty() {
-        return Err(given.usage("Error while validating the bootstrap address\n"));
-    }
+    given.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
     let has_port = |server: &&str| {
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
         !port.is_empty() && port.bytes().all(|digit| digit.is_ascii_digit())

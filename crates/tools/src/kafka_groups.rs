@@ -36,12 +36,8 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
-    if !given.has("bootstrap-server") {
-        return Err(given.usage("Missing required option(s) [bootstrap-server]"));
-    }
-    if !given.has("list") {
-        return Err(given.usage("Command must include exactly one action: --list."));
-    }
+    given.refuse_if(!given.has("bootstrap-server"), "Missing required option(s) [bootstrap-server]")?;
+    given.refuse_if(!given.has("list"), "Command must include exactly one action: --list.")?;
     let filter = Filter::of(given)?;
     let settings = Settings::of(given)?;
     let mut groups = wait(all_groups(&settings)).map_err(|error| Exit::Printed {

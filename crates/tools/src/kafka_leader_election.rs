@@ -4,7 +4,7 @@ use ottla_client::Election;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    client::{Client, Settings, connect},
+    client::{Settings, connect},
     console::Console,
     exception::{Exception, Exit, failed},
     java,
@@ -62,12 +62,11 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let mut settings =
         Settings::load(config)?.with_servers(given.value("bootstrap-server")?.unwrap_or_default());
     for (key, value) in [("default.api.timeout.ms", TIMEOUT), ("request.timeout.ms", "15000")] {
-        if settings.get(key).is_none() {
-            settings.set(key, value);
-        }
+        settings.set_default(key, value);
     }
     let client = connect(&settings)?;
-    let results = wait(elect(&client, kind, partitions.as_deref())).map_err(|exception| {
+    let results = wait(client.elect(kind, partitions.as_deref())).map_err(Exception::from);
+    let results = results.map_err(|exception| {
         let text = match exception.code {
             ErrorCode::REQUEST_TIMED_OUT => "Timeout waiting for election results",
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "Not authorized to perform leader election",
@@ -88,7 +87,7 @@ fn check(given: &Given) -> Result<(), Exit> {
     }
     given.exclude("admin.config", &["command-config"])?;
     let sources = ["topic", "all-topic-partitions", "path-to-json-file"];
-    if sources.iter().filter(|name| given.has(name)).count() != 1 {
+    if given.count(&sources) != 1 {
         let sources = sources.join(", ");
         return Err(
             failed(format!("One and only one of the following options is required: {sources}")).into()
@@ -112,16 +111,7 @@ fn election(text: &str) -> Result<Election, Exception> {
     }
 }
 
-type Elected = Vec<(TopicPartition, Result<(), Exception>)>;
-
-async fn elect(
-    client: &Client,
-    kind: Election,
-    partitions: Option<&[TopicPartition]>,
-) -> Result<Elected, Exception> {
-    let outcomes = client.elect(kind, partitions).await?;
-    Ok(outcomes.into_iter().map(|(at, outcome)| (at, outcome.map_err(Exception::from))).collect())
-}
+type Elected = Vec<(TopicPartition, Result<(), ottla_client::Error>)>;
 
 /// Prints the results. Fails if a partition has no new leader, although it needs one.
 fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(), Exception> {
@@ -129,7 +119,7 @@ fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(),
     let mut unneeded = Vec::new();
     let mut errors = Vec::new();
     for (at, result) in results {
-        match result {
+        match result.map_err(Exception::from) {
             Ok(()) => succeeded.push(at),
             Err(exception) if exception.code == ErrorCode::ELECTION_NOT_NEEDED => unneeded.push(at),
             Err(exception) => errors.push((at, exception)),

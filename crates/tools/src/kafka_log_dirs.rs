@@ -37,9 +37,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args)?;
     given.require(&["bootstrap-server", "describe"])?;
     let mut settings = Settings::of(&given)?;
-    if settings.get("client.id").is_none() {
-        settings.set("client.id", "log-dirs-tool");
-    }
+    settings.set_default("client.id", "log-dirs-tool");
     let client = connect(&settings)?;
     Ok(wait(describe(&client, &given, console))?)
 }

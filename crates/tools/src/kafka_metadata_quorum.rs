@@ -68,10 +68,8 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
     }
     let id = call.value("controller-id").map(java::parse_int).transpose()?;
     let properties = Settings::load(file)?;
-    let settings = match call.value("bootstrap-controller") {
-        Some(controllers) => properties.clone().with_controllers(controllers),
-        None => properties.clone().with_servers(call.value("bootstrap-server").unwrap_or_default()),
-    };
+    let settings =
+        properties.clone().with_nodes(call.value("bootstrap-controller"), call.value("bootstrap-server"));
     let client = connect(&settings)?;
     let dry_run = call.has("dry-run");
     Ok(wait(async {

@@ -77,17 +77,10 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
         let all = ACTIONS.map(|(name, ..)| format!("--{name}")).join(", ");
         return Err(given.usage(format_args!("Command must include exactly one action: {all}")));
     };
-    match (given.has("bootstrap-server"), given.has("bootstrap-controller")) {
-        (true, true) => {
-            return Err(
-                given.usage("Please don't specify both --bootstrap-server and --bootstrap-controller")
-            );
-        }
-        (false, false) => {
-            return Err(given.usage("Please specify either --bootstrap-server or --bootstrap-controller"));
-        }
-        _ => given.require(required)?,
-    }
+    let count = given.count(&["bootstrap-server", "bootstrap-controller"]);
+    given.refuse_if(count == 2, "Please don't specify both --bootstrap-server and --bootstrap-controller")?;
+    given.refuse_if(count == 0, "Please specify either --bootstrap-server or --bootstrap-controller")?;
+    given.require(required)?;
     let allowed = [&[action, "bootstrap-server", "command-config"][..], required, further].concat();
     match given.names().find(|name| !allowed.contains(name)) {
         Some(name) => {
@@ -100,10 +93,9 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
 async fn run(action: &str, given: &Given, console: &mut Console) -> Result<(), Exception> {
     let mut settings = Settings::load(given.value("command-config")?)?;
     settings.set_default("client.id", "reassign-partitions-tool");
-    let client = connect(&match given.value("bootstrap-controller")? {
-        Some(controllers) => settings.with_controllers(controllers),
-        None => settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()),
-    })?;
+    let settings =
+        settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
+    let client = connect(&settings)?;
     match action {
         "generate" => generate::generate(&client, given, console).await,
         "execute" => moves::execute(&client, given, console).await,

@@ -96,11 +96,9 @@ fn check(given: &Given) -> Result<(), Exit> {
     }
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("topic", &["list", "describe"])?;
-    if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
-        let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
-        return Err(given.usage(format_args!("Command must include exactly one action: {actions}.")));
-    }
-    Ok(())
+    let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
+    let text = format!("Command must include exactly one action: {actions}.");
+    given.refuse_if(given.count(&ACTIONS) != 1, &text)
 }
 
 /// Returns the end of the error text if the options do not fit `--delete`.

@@ -111,11 +111,9 @@ fn check(given: &Given) -> Result<(), Exit> {
     }
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("input-topic", &["list", "describe"])?;
-    if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
-        let actions = "--list, --describe, --delete, --reset-offsets, or --delete-offsets";
-        return Err(given.usage(format_args!("Command must include exactly one action: {actions}.")));
-    }
-    Ok(())
+    let actions = "--list, --describe, --delete, --reset-offsets, or --delete-offsets";
+    let text = format!("Command must include exactly one action: {actions}.");
+    given.refuse_if(given.count(&ACTIONS) != 1, &text)
 }
 
 /// Returns the error text if the options for offsets do not fit the action.

@@ -100,11 +100,8 @@ async fn run(client: &Client, given: &Given, console: &mut Console) -> Result<()
 
 /// Checks which options were given together.
 fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
-    if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
-        let text =
-            "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
-        return Err(given.usage(text));
-    }
+    let text = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
+    given.refuse_if(given.count(&ACTIONS) != 1, text)?;
     if given.has("delete-config") {
         console::error(
             "delete-config option is no longer supported and deprecated since version 4.0. The config will be \

@@ -243,6 +243,16 @@ impl Given {
         self.syntax.usage(message)
     }
 
+    /// Returns how many of these options were given.
+    pub(crate) fn count(&self, names: &[&str]) -> usize {
+        names.iter().filter(|name| self.has(name)).count()
+    }
+
+    /// Returns the usage with the message as an error, if the options are wrong.
+    pub(crate) fn refuse_if(&self, is_wrong: bool, message: &str) -> Result<(), Exit> {
+        if is_wrong { Err(self.usage(message)) } else { Ok(()) }
+    }
+
     /// Checks that all these options were given.
     ///
     /// # Errors

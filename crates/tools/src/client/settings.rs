@@ -34,10 +34,7 @@ impl Settings {
     /// The file cannot be read, or has a malformed `\u` escape.
     pub(crate) fn load(file: Option<&str>) -> Result<Self, Exception> {
         let Some(file) = file else { return Ok(Self::default()) };
-        let bytes = std::fs::read(file).map_err(|fault| match fault.kind() {
-            std::io::ErrorKind::NotFound => Exception::new("java.nio.file.NoSuchFileException", file),
-            _ => Exception::new("java.io.IOException", format!("{file}: {fault}")),
-        })?;
+        let bytes = std::fs::read(file).map_err(|fault| Exception::unreadable(file, &fault))?;
         let parsed = properties::parse(&properties::decode(&bytes))
             .map_err(|fault| Exception::illegal_argument(format!("{file}, {fault}")))?;
         Ok(Self(parsed.into_iter().map(|property| (property.key, property.value)).collect_tree()))
@@ -74,9 +71,10 @@ impl Settings {
         self
     }
 
-    /// Sets the controllers to connect to first.
+    /// Sets the nodes to connect to first: the controllers if they are given, otherwise the brokers.
     #[must_use]
-    pub(crate) fn with_controllers(mut self, controllers: &str) -> Self {
+    pub(crate) fn with_nodes(mut self, controllers: Option<&str>, servers: Option<&str>) -> Self {
+        let Some(controllers) = controllers else { return self.with_servers(servers.unwrap_or_default()) };
         self.0.remove(SERVERS);
         self.set(CONTROLLERS, controllers);
         self

@@ -73,23 +73,21 @@ enum Type {
 impl Type {
     /// Finds the type of a Java class. An unknown class has no effect, as in Kafka.
     fn of(class: &str) -> Option<Self> {
-        let all = [
-            ("String", Self::String),
-            ("Short", Self::Short),
-            ("Integer", Self::Integer),
-            ("Long", Self::Long),
-            ("Float", Self::Float),
-            ("Double", Self::Double),
-            ("Boolean", Self::Boolean),
-            ("UUID", Self::Uuid),
-        ];
         let name = class.strip_prefix("org.apache.kafka.common.serialization.").unwrap_or_default();
-        let name = name.strip_suffix("Deserializer");
-        let found = all.iter().find(|(one, _)| Some(*one) == name).map(|(_, found)| *found);
-        if found.is_none() {
-            console::error(&format!("ERROR Unable to instantiate a deserializer from {class}\n"));
-        }
-        found
+        Some(match name {
+            "StringDeserializer" => Self::String,
+            "ShortDeserializer" => Self::Short,
+            "IntegerDeserializer" => Self::Integer,
+            "LongDeserializer" => Self::Long,
+            "FloatDeserializer" => Self::Float,
+            "DoubleDeserializer" => Self::Double,
+            "BooleanDeserializer" => Self::Boolean,
+            "UUIDDeserializer" => Self::Uuid,
+            _ => {
+                console::error(&format!("ERROR Unable to instantiate a deserializer from {class}\n"));
+                return None;
+            }
+        })
     }
 
     /// Returns the text of a value.

@@ -40,12 +40,8 @@ fn quoted(text: &str) -> String {
 /// # Errors
 /// The file cannot be read, or a line is malformed.
 pub(super) fn read(file: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>, Exception> {
-    let text = std::fs::read_to_string(file).map_err(|fault| match fault.kind() {
-        std::io::ErrorKind::NotFound => {
-            Exception::new("java.nio.file.NoSuchFileException", file).in_runtime()
-        }
-        _ => Exception::new("java.io.IOException", format!("{file}: {fault}")).in_runtime(),
-    })?;
+    let text =
+        std::fs::read_to_string(file).map_err(|fault| Exception::unreadable(file, &fault).in_runtime())?;
     parse(&text, groups).map_err(|line| {
         let text = format!(
             "{file}: expected topic,partition,offset or group,topic,partition,offset in line '{line}'"

@@ -111,8 +111,7 @@ pub(crate) async fn check_partitions(
     if topics.is_empty() {
         return Ok(());
     }
-    let topics = client.describe_topics(&topics, LIMIT).await;
-    let topics = topics.map_err(|error| Exception::from_future(error).in_runtime())?;
+    let topics = client.describe_topics(&topics, LIMIT).await.map_err(Exception::unchecked)?;
     let leader = |at: &TopicPartition| {
         let topic = topics.iter().find(|topic| *topic.name == *at.topic)?;
         topic.partitions.iter().find(|partition| partition.index == at.partition).map(|found| found.leader)
@@ -196,8 +195,7 @@ impl Reset<'_> {
     }
 
     async fn committed(&self) -> Result<Offsets, Exception> {
-        let committed = self.client.committed(self.id).await;
-        let committed = committed.map_err(|error| Exception::from_future(error).in_runtime())?;
+        let committed = self.client.committed(self.id).await.map_err(Exception::unchecked)?;
         Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect_tree())
     }
 
@@ -260,5 +258,5 @@ impl Reset<'_> {
 }
 
 async fn offsets(client: &Client, partitions: &[TopicPartition], spec: Spec) -> Result<Offsets, Exception> {
-    client.offsets(partitions, spec).await.map_err(|error| Exception::from_future(error).in_runtime())
+    client.offsets(partitions, spec).await.map_err(Exception::unchecked)
 }

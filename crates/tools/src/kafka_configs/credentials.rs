@@ -13,7 +13,7 @@ use ottla_security_core::sasl::{
 use ottla_types::ErrorCode;
 use regex::Regex;
 
-use super::entities::Entities;
+use super::{entities::Entities, values::Changes};
 use crate::{admin::text, client::Client, console::Console, exception::Exception, random::random};
 
 /// Value of a credential. The iterations are optional.
@@ -55,15 +55,10 @@ pub(super) async fn describe(
 
 /// Sets and removes credentials of a user. All keys must be names of mechanisms. The password stays here: the
 /// cluster only gets a hash.
-pub(super) async fn alter(
-    client: &Client,
-    user: &str,
-    added: &[(String, String)],
-    deleted: &[String],
-) -> Result<(), Exception> {
+pub(super) async fn alter(client: &Client, user: &str, changes: &Changes) -> Result<(), Exception> {
     let mut random = random();
     let mut upsertions = Vec::new();
-    for (name, value) in added {
+    for (name, value) in &changes.added {
         let Some(hash) = mechanism(name) else { continue };
         let (iterations, password) = parse(name, value)?;
         let mut bytes = Random::default();
@@ -79,7 +74,7 @@ pub(super) async fn alter(
                 .with_salted_password(salted.into()),
         );
     }
-    let deletions = deleted.iter().filter_map(|name| mechanism(name));
+    let deletions = changes.deleted.iter().filter_map(|name| mechanism(name));
     let deletion =
         |hash: Hash| ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(hash.id());
     let request = AlterUserScramCredentialsRequest::default()
@@ -96,9 +91,7 @@ fn parse<'a>(name: &str, value: &'a str) -> Result<(i32, &'a str), Exception> {
     })?;
     let iterations = match found.get(1).map(|number| number.as_str()) {
         None | Some("-1") => MIN_ITERATIONS,
-        Some(number) => number.parse().map_err(|_| {
-            Exception::new("java.lang.NumberFormatException", format!("For input string: \"{number}\""))
-        })?,
+        Some(number) => crate::java::parse_int(number)?,
     };
     if iterations < MIN_ITERATIONS {
         return Err(Exception::illegal_argument(format!(

@@ -6,7 +6,7 @@ use ottla_codec::messages::{
 };
 use ottla_types::{ErrorCode, java_string_hash};
 
-use super::{credentials, entities::Entities};
+use super::{credentials, entities::Entities, values::Changes};
 use crate::{admin::text, client::Client, console::Console, exception::Exception, java};
 
 /// Quotas that users and clients can have.
@@ -89,12 +89,11 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>, 
 pub(super) async fn alter_user_or_client(
     client: &Client,
     entities: &Entities,
-    added: &[(String, String)],
-    deleted: &[String],
+    changes: &Changes,
 ) -> Result<(), Exception> {
     let is_client = entities.kinds.contains(&"clients");
-    let keys: Vec<&str> = added.iter().map(|(key, _)| key.as_str()).collect();
-    let removed: Vec<&str> = deleted.iter().map(String::as_str).collect();
+    let keys: Vec<&str> = changes.added.iter().map(|(key, _)| key.as_str()).collect();
+    let removed: Vec<&str> = changes.deleted.iter().map(String::as_str).collect();
     let allowed = |key: &str| is_quota(key) || !is_client && is_mechanism(key);
     let (what, kind) = if is_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
     for (keys, verb, shape) in [(&keys, "added", "Set"), (&removed, "deleted", "ArrayBuffer")] {
@@ -109,7 +108,7 @@ pub(super) async fn alter_user_or_client(
     }
     let all = || keys.iter().chain(&removed);
     if !all().any(|key| is_mechanism(key)) {
-        return alter(client, entities, added, deleted).await;
+        return alter(client, entities, changes).await;
     }
     if entities.names.iter().any(String::is_empty) {
         return Err(Exception::illegal_argument(
@@ -122,16 +121,15 @@ pub(super) async fn alter_user_or_client(
             "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using --bootstrap-server.",
         ));
     }
-    credentials::alter(client, &entities.names[0], added, deleted).await
+    credentials::alter(client, &entities.names[0], changes).await
 }
 
 pub(super) async fn alter_ip(
     client: &Client,
     entities: &Entities,
-    added: &[(String, String)],
-    deleted: &[String],
+    changes: &Changes,
 ) -> Result<(), Exception> {
-    let keys = added.iter().map(|(key, _)| key).chain(deleted);
+    let keys = changes.added.iter().map(|(key, _)| key).chain(&changes.deleted);
     let unknown: Vec<&String> = keys.filter(|key| *key != "connection_creation_rate").collect();
     if !unknown.is_empty() {
         return Err(Exception::illegal_argument(format!(
@@ -139,37 +137,33 @@ pub(super) async fn alter_ip(
             java::join(&unknown, ",")
         )));
     }
-    alter(client, entities, added, deleted).await
+    alter(client, entities, changes).await
 }
 
-async fn alter(
-    client: &Client,
-    entities: &Entities,
-    added: &[(String, String)],
-    deleted: &[String],
-) -> Result<(), Exception> {
+async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Exception> {
     let old = quotas(client, entities).await?;
     let is_set = |key: &&String| {
         old.first().is_some_and(|entry| entry.values.iter().any(|value| *value.key == ***key))
     };
-    let missing: Vec<&String> = deleted.iter().filter(|key| !is_set(key)).collect();
+    let missing: Vec<&String> = changes.deleted.iter().filter(|key| !is_set(key)).collect();
     if !missing.is_empty() {
         let text = format!("Invalid config(s): {}", java::join(&missing, ","));
         return Err(Exception::from_code(ErrorCode::INVALID_CONFIG, Some(&text)));
     }
-    let mut changes = Vec::new();
-    for (key, value) in added {
+    let mut ops = Vec::new();
+    for (key, value) in &changes.added {
         let number = value.trim().parse().map_err(|_| {
             Exception::illegal_argument(format!("Cannot parse quota configuration value for {key}: {value}"))
         })?;
-        changes.push(altered::OpData::default().with_key(text(key)).with_value(number));
+        ops.push(altered::OpData::default().with_key(text(key)).with_value(number));
     }
-    changes
-        .extend(deleted.iter().map(|key| altered::OpData::default().with_key(text(key)).with_remove(true)));
+    ops.extend(
+        changes.deleted.iter().map(|key| altered::OpData::default().with_key(text(key)).with_remove(true)),
+    );
     let entity = entities.kinds.iter().zip(&entities.names).map(|(kind, name)| {
         let name = Some(text(name)).filter(|name| !name.is_empty());
         altered::EntityData::default().with_entity_type(text(entity_type(kind).0)).with_entity_name(name)
     });
-    let entry = altered::EntryData::default().with_entity(entity.collect()).with_ops(changes);
+    let entry = altered::EntryData::default().with_entity(entity.collect()).with_ops(ops);
     client.alter_quotas(entry).await.map_err(Exception::from_future)
 }

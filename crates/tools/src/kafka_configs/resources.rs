@@ -6,7 +6,7 @@ use ottla_config::{Scope, table};
 use ottla_controller_core::check_topic_name;
 use ottla_types::{ErrorCode, SharedSort as _};
 
-use super::entities::singular;
+use super::{entities::singular, values::Changes};
 use crate::{
     admin::{ConfigScope, Resource, show_synonym},
     client::Client,
@@ -116,9 +116,9 @@ pub(super) async fn alter(
     client: &Client,
     kind: &str,
     name: &str,
-    added: &[(String, String)],
-    deleted: &[String],
+    changes: &Changes,
 ) -> Result<(), Exception> {
+    let Changes { added, deleted } = changes;
     let resource = Resource::new(kind_of(kind, name).0, name);
     for key in deleted.iter().chain(added.iter().map(|(key, _)| key)) {
         match resource.kind {

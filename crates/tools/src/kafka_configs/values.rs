@@ -2,6 +2,12 @@
 
 use crate::{client::Settings, exception::Exception, java, options::Given};
 
+/// The values that `--alter` sets, and the keys that it removes.
+pub(super) struct Changes {
+    pub added: Vec<(String, String)>,
+    pub deleted: Vec<String>,
+}
+
 /// Returns the keys and values to set, in the order of Kafka's tool.
 pub(super) fn added(given: &Given) -> Result<Vec<(String, String)>, Exception> {
     let mut found = Vec::new();

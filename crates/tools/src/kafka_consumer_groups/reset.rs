@@ -34,6 +34,6 @@ async fn scope(client: &Client, given: &Given, id: &str) -> Result<Vec<TopicPart
     if !given.has("all-topics") {
         return named(client, given, "topic").await;
     }
-    let committed = client.committed(id).await.map_err(|error| Exception::from_future(error).in_runtime())?;
+    let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     Ok(committed.into_keys().collect())
 }

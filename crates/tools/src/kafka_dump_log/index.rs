@@ -117,7 +117,7 @@ pub(super) fn dump_offsets(
             bail!("{absolute}: offset {offset} has the position {position}, where the log has no batch.");
         };
         if found.last_offset() != offset {
-            problems.offset_differs(absolute, offset, found.last_offset());
+            problems.offsets.of(absolute).insert(std::cmp::Reverse(offset), found.last_offset());
         }
         if !settings.verify_index_only {
             writeln!(out, "offset: {offset} position: {position}")?;
@@ -152,15 +152,15 @@ pub(super) fn dump_times(
             Some(found) if found.last_offset() == offset => {
                 let largest = found.max_record_timestamp()?;
                 if largest != timestamp {
-                    problems.timestamp_differs(absolute, timestamp, largest);
+                    problems.timestamps.of(absolute).push((timestamp, largest));
                 }
                 if previous >= timestamp {
-                    problems.timestamp_out_of_order(absolute, timestamp, previous);
+                    problems.out_of_order.of(absolute).push((timestamp, previous));
                 }
             }
             other => {
                 let last = other.map_or(-1, |found| found.last_offset());
-                problems.offset_not_found(absolute, offset, last);
+                problems.not_found.of(absolute).push((offset, last));
             }
         }
         if !settings.verify_index_only {

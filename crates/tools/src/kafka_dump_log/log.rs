@@ -187,7 +187,7 @@ impl Records<'_> {
     /// Notes a gap before this offset.
     fn follow(&mut self, offset: i64) {
         if offset != self.last_offset.wrapping_add(1) {
-            self.problems.gap(self.file, self.last_offset, offset);
+            self.problems.gaps.of(self.file).insert(self.last_offset, offset);
         }
         self.last_offset = offset;
     }

@@ -14,8 +14,10 @@ use crate::{
     java,
 };
 
-/// Ends several errors about the configuration of a controller.
-const NO_CONTROLLER: &str = "Is this a valid controller configuration file?";
+/// Returns the error for a configuration file that does not describe a controller.
+fn no_controller(problem: &str) -> Exception {
+    Exception::terse(format!("{problem} Is this a valid controller configuration file?"))
+}
 
 /// Adds the controller that has these settings.
 pub(super) async fn add(
@@ -55,15 +57,14 @@ pub(super) async fn add(
 
 fn controller_id(properties: &Settings) -> Result<i32, Exception> {
     let Some(id) = properties.get("node.id") else {
-        return Err(Exception::terse(format!("node.id not found in configuration file. {NO_CONTROLLER}")));
+        return Err(no_controller("node.id not found in configuration file."));
     };
     let id = java::parse_int(id)?;
     if id < 0 {
-        return Err(Exception::terse(format!("node.id was negative in configuration file. {NO_CONTROLLER}")));
+        return Err(no_controller("node.id was negative in configuration file."));
     }
     if !properties.get("process.roles").unwrap_or_default().contains("controller") {
-        let problem = "process.roles did not contain 'controller' in configuration file.";
-        return Err(Exception::terse(format!("{problem} {NO_CONTROLLER}")));
+        return Err(no_controller("process.roles did not contain 'controller' in configuration file."));
     }
     Ok(id)
 }
@@ -73,9 +74,7 @@ fn directory_id(properties: &Settings) -> Result<TopicId, Exception> {
     let log_dirs =
         || properties.get("log.dirs").and_then(|dirs| java::split(dirs.trim(), ',').first().copied());
     let Some(directory) = properties.get("metadata.log.dir").or_else(log_dirs) else {
-        return Err(Exception::terse(format!(
-            "Neither metadata.log.dir nor log.dirs were found. {NO_CONTROLLER}"
-        )));
+        return Err(no_controller("Neither metadata.log.dir nor log.dirs were found."));
     };
     let file = Path::new(directory).join("meta.properties");
     let Ok(meta) = Settings::load(file.to_str()) else {
@@ -96,7 +95,7 @@ fn listeners(properties: &Settings) -> Result<Vec<Listener>, Exception> {
         }
     }
     let Some(names) = properties.get("controller.listener.names") else {
-        return Err(Exception::terse(format!("controller.listener.names was not found. {NO_CONTROLLER}")));
+        return Err(no_controller("controller.listener.names was not found."));
     };
     let find = |name: &str| {
         let name = name.to_uppercase();

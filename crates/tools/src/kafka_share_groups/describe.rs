@@ -36,10 +36,7 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
             let coordinator = client.coordinator(id).await.map_err(Exception::from_future)?;
             state(group, &coordinator, verbose).print_apart(console);
         } else {
-            let progress = client
-                .share_progress(id)
-                .await
-                .map_err(|error| Exception::from_future(error).in_runtime())?;
+            let progress = client.share_progress(id).await.map_err(Exception::unchecked)?;
             if progress.is_empty() {
                 console.line(format_args!("\nShare group '{id}' has no offset information."));
                 continue;
@@ -94,13 +91,8 @@ fn members<'a>(id: &str, group: &'a ShareGroup, verbose: bool) -> Table<&'a Memb
     table.column("HOST", Width::AtLeast(15), |member| member.client_host.to_string());
     table.column("CLIENT-ID", Width::AtLeast(15), |member| member.client_id.to_string());
     table.column("#PARTITIONS", Width::Fixed(12), |member| {
-        member
-            .assignment
-            .topic_partitions
-            .iter()
-            .map(|topic| topic.partitions.len())
-            .sum::<usize>()
-            .to_string()
+        let topics = member.assignment.topic_partitions.iter();
+        topics.map(|topic| topic.partitions.len()).sum::<usize>().to_string()
     });
     if verbose {
         table.column("MEMBER-EPOCH", Width::Fixed(13), |member| member.member_epoch.to_string());

@@ -46,14 +46,10 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
     Ok(())
 }
 
-fn wrapped(error: ottla_client::Error) -> Exception {
-    Exception::from_future(error).in_runtime()
-}
-
 /// Returns the partitions of source topics for which the group has offsets.
 async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartition>, Exception> {
-    let group = client.streams_group(id).await.map_err(wrapped)?;
-    let committed = client.committed(id).await.map_err(wrapped)?;
+    let group = client.streams_group(id).await.map_err(Exception::unchecked)?;
+    let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     Ok(committed.into_keys().filter(|at| group.has_input(&at.topic)).collect())
 }
 
@@ -70,7 +66,7 @@ async fn scope(
     }
     let partitions = named(client, given, "input-topic").await?;
     check_partitions(client, &partitions).await?;
-    let committed = client.committed(id).await.map_err(wrapped)?;
+    let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     if partitions.iter().all(|at| committed.contains_key(at)) {
         return Ok(partitions);
     }
