@@ -109,7 +109,7 @@ impl BrokerRole {
         let NodeParts { config, cluster_id, applier, image, security, .. } = node;
         let controller = controller.clone();
         let tiering = start_tiering(node, &parts.replicas, &controller)?;
-        replication::start(config, &parts.replicas, controller.clone(), security);
+        replication::start(node, &parts.replicas, controller.clone());
         let links = Links { controller, image: image.clone(), replicas: parts.replicas.clone() };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
         let listeners = advertised.clone();

@@ -197,15 +197,10 @@ fn write_line(
 ) -> fmt::Result {
     write_time(line, wall, offset)?;
     let level = *event.metadata().level();
-    let colour = match level {
-        Level::ERROR => "\u{1b}[31m",
-        Level::WARN => "\u{1b}[33m",
-        _ => "",
-    };
-    match colour {
-        "" => write!(line, " {level} ")?,
-        _ if !colours => write!(line, " {level} ")?,
-        colour => write!(line, " {colour}{level}\u{1b}[0m ")?,
+    match level {
+        Level::ERROR if colours => write!(line, " \u{1b}[31m{level}\u{1b}[0m ")?,
+        Level::WARN if colours => write!(line, " \u{1b}[33m{level}\u{1b}[0m ")?,
+        _ => write!(line, " {level} ")?,
     }
     write_message(line, event);
     limit::cut(line, event.metadata());

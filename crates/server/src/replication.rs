@@ -2,25 +2,19 @@
 
 use std::sync::Arc;
 
-use ottla_config::BrokerConfig;
 use ottla_membership::controller::ActiveController;
 use ottla_net::peer::Connections;
 use ottla_replica_manager::{ReplicaManager, ReplicationParts};
 use ottla_types::NodeId;
 
-use crate::{security::Security, settings};
+use crate::{node::NodeParts, settings};
 
 /// Maximum bytes of buffers that all fetchers together keep for large responses.
 const KEPT_BUFFERS: usize = 32 << 20;
 
 /// Starts to follow leaders. The fetchers wait until the broker is registered.
-pub(crate) fn start(
-    config: &BrokerConfig,
-    replicas: &Arc<ReplicaManager>,
-    controller: ActiveController,
-    security: &Security,
-) {
-    let options = settings::fetchers(config, &security.brokers);
+pub(crate) fn start(node: &NodeParts, replicas: &Arc<ReplicaManager>, controller: ActiveController) {
+    let options = settings::fetchers(&node.config, &node.security.brokers);
     let connections = Connections::<NodeId>::new(options, KEPT_BUFFERS);
     replicas.start_replication(ReplicationParts {
         links: Arc::new(move |host: &str, port| connections.separate(host, port)),

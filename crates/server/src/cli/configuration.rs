@@ -1,7 +1,6 @@
 //! Loads the configuration from the file, the environment and the arguments.
 
 use std::{
-    fmt::Write as _,
     fs,
     io::{self, Read as _},
     os::unix::fs::OpenOptionsExt as _,
@@ -72,10 +71,7 @@ fn read_small(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Returns the output of `--check-config` for a valid configuration: warnings, then the main settings.
 pub fn check_config(loaded: &Loaded) -> String {
-    let mut text = String::new();
-    for warning in &loaded.warnings {
-        writeln!(text, "WARN {warning}").expect("writing to a string cannot fail");
-    }
+    let mut text: String = loaded.warnings.iter().map(|warning| format!("WARN {warning}\n")).collect();
     let broker = &loaded.broker;
     let roles = [("broker", broker.is_broker), ("controller", broker.is_controller)];
     let roles: Vec<&str> = roles.iter().filter(|(_, is)| *is).map(|(role, _)| *role).collect();
@@ -89,14 +85,9 @@ pub fn check_config(loaded: &Loaded) -> String {
         ("advertised.listeners", advertised.join(",")),
         ("log.dirs", broker.dirs.log_dirs.join(",")),
     ];
-    for (key, value) in lines {
-        writeln!(text, "{key}={value}").expect("writing to a string cannot fail");
-    }
-    if let Some(store) = &broker.remote.store {
-        writeln!(text, "Tiered storage uses {store}").expect("writing to a string cannot fail");
-    }
-    text.push_str("The configuration is valid.");
-    text
+    text.extend(lines.map(|(key, value)| format!("{key}={value}\n")));
+    text.extend(broker.remote.store.iter().map(|store| format!("Tiered storage uses {store}\n")));
+    text + "The configuration is valid."
 }
 
 /// Writes, reads, lists and deletes one object in the store, for `--try-bucket`. Returns the line to print.
