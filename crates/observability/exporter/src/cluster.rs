@@ -191,13 +191,8 @@ pub(crate) fn write_applied(text: &mut Text, image: &Image, quorum: &Status, clo
 }
 
 /// Writes how far a broker has applied the metadata log, and kafka_exporter's metrics about brokers.
-pub(crate) fn write_broker(
-    text: &mut Text,
-    image: &Image,
-    node: NodeId,
-    running: &Running,
-    clock: &dyn Clock,
-) {
+pub(crate) fn write_broker(text: &mut Text, image: &Image, node: &crate::Node, running: &Running) {
+    let crate::Node { id, clock, .. } = node;
     let position = image.position;
     for (name, help, value) in [
         ("offset", "Offset of the last applied metadata record", position.offset),
@@ -209,10 +204,10 @@ pub(crate) fn write_broker(
     }
     text.gauge("kafka_brokers", "Brokers of the cluster that run").value(running.brokers(image).len());
     let mut info = text.gauge("kafka_broker_info", "Address of this broker");
-    if let Some(broker) = image.broker(node)
+    if let Some(broker) = image.broker(*id)
         && let Some(endpoint) = broker.listeners.first()
     {
         let address = format!("{}:{}", endpoint.host, endpoint.port);
-        info.sample(&Labels::new(&[("address", &address), ("id", &node)]), 1);
+        info.sample(&Labels::new(&[("address", &address), ("id", id)]), 1);
     }
 }

@@ -393,7 +393,7 @@ impl Exporter {
             text.gauge("kafka_server_kafkaserver_brokerstate", "State: 1 starting, 3 running, 6 stopping")
                 .value(state);
             self.write_idle(&mut text);
-            cluster::write_broker(&mut text, &image, *id, running, &**clock);
+            cluster::write_broker(&mut text, &image, &self.node, running);
             partitions::write(&mut text, &broker.replicas, metrics, running, detail);
             requests::write_waiting(&mut text, &metrics.requests);
             requests::write_sessions(&mut text, &metrics.fetch_sessions);

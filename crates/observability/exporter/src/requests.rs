@@ -97,11 +97,9 @@ pub(crate) fn write_software(text: &mut Text, software: &SoftwareCounts) {
 /// Writes the requests that wait, which Kafka keeps in "purgatories".
 pub(crate) fn write_waiting(text: &mut Text, requests: &RequestMetrics) {
     let waiting = WAITING.map(|name| (name, requests.api(name).waiting()));
-    for (name, help) in
-        [("purgatorysize", "Requests that wait"), ("numdelayedoperations", "Requests that wait")]
-    {
+    for name in ["purgatorysize", "numdelayedoperations"] {
         let name = format!("kafka_server_delayedoperationpurgatory_{name}");
-        let mut family = text.gauge(&name, help);
+        let mut family = text.gauge(&name, "Requests that wait");
         for (request, count) in waiting {
             family.sample(&Labels::new(&[("delayedOperation", &request)]), count);
         }
