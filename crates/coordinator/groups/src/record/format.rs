@@ -32,6 +32,9 @@ const OFFSET_VERSION: i16 = 4;
 /// Version of an offset's value with an expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 
+/// The key and the value of a record. A tombstone has no value.
+type Encoded = Result<(Bytes, Option<Bytes>), EncodeError>;
+
 impl Record {
     /// Returns key and value. A tombstone has no value.
     ///
@@ -41,7 +44,7 @@ impl Record {
         self.try_encode().map_err(|_| RecordError("a name is longer than a record can hold"))
     }
 
-    fn try_encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    fn try_encode(&self) -> Encoded {
         Ok(match self {
             Self::Offset { group, topic, partition, value } => {
                 (offset_key(group, topic, *partition)?, Some(encode_offset(value)?))

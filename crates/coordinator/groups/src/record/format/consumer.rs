@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use ottla_codec::{
-    EncodeError, StrBytes,
+    StrBytes,
     persisted::offsets::{
         Record as Stored,
         consumer_group_current_member_assignment_value::TopicPartitions,
@@ -16,7 +16,7 @@ use ottla_codec::{
 };
 use ottla_types::{TopicId, TopicPartitionId};
 
-use super::{member_state, text, with_epochs};
+use super::{Encoded, member_state, text, with_epochs};
 use crate::{
     Protocol, Record,
     types::{
@@ -25,10 +25,7 @@ use crate::{
     },
 };
 
-pub(super) fn encode(
-    group: StrBytes,
-    fact: &ModernRecord<Consumer>,
-) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Consumer>) -> Encoded {
     let stored = match fact {
         ModernRecord::Epoch(value) => Stored::ConsumerGroupMetadata(
             ConsumerGroupMetadataKey::default().with_group_id(group),

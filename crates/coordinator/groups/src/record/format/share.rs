@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use ottla_codec::{
-    EncodeError, StrBytes,
+    StrBytes,
     persisted::offsets::{
         Record as Stored,
         share_group_current_member_assignment_value::TopicPartitions,
@@ -17,7 +16,7 @@ use ottla_codec::{
 use ottla_types::{TopicId, TopicPartitionId};
 use uuid::Uuid;
 
-use super::text;
+use super::{Encoded, text};
 use crate::{
     Record,
     order::IntoTree,
@@ -27,10 +26,7 @@ use crate::{
     },
 };
 
-pub(super) fn encode(
-    group: StrBytes,
-    fact: &ModernRecord<Share>,
-) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Share>) -> Encoded {
     let stored = match fact {
         ModernRecord::Epoch(value) => Stored::ShareGroupMetadata(
             ShareGroupMetadataKey::default().with_group_id(group),

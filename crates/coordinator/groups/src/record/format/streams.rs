@@ -5,9 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
 use ottla_codec::{
-    EncodeError, StrBytes,
+    StrBytes,
     persisted::offsets::{
         Record as Stored, streams_group_current_member_assignment_value::TaskIds,
         streams_group_member_metadata_value as member, streams_group_metadata_value::LastAssignmentConfig,
@@ -16,7 +15,7 @@ use ottla_codec::{
     text::wire,
 };
 
-use super::{member_state, text, with_epochs};
+use super::{Encoded, member_state, text, with_epochs};
 use crate::{
     Record,
     order::IntoTree,
@@ -35,10 +34,7 @@ const FIRST_STATE: i8 = 1;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
-pub(super) fn encode(
-    group: StrBytes,
-    fact: &ModernRecord<Streams>,
-) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Streams>) -> Encoded {
     let stored = match fact {
         ModernRecord::Epoch(value) => Stored::StreamsGroupMetadata(
             StreamsGroupMetadataKey::default().with_group_id(group),
