@@ -99,10 +99,13 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.enable_all().thread_name("ottla-worker");
         scheduling::by_load(&mut runtime, &clock);
-        ottla_net::blocking::runtime(&mut runtime)?.block_on(async {
+        let runtime = ottla_net::blocking::runtime(&mut runtime)?;
+        let result = runtime.block_on(async {
             let stop = cli::stop()?;
             Server::run(&loaded, clock, std::pin::pin!(stop)).await
-        })
+        });
+        ottla_service::shut_down(runtime);
+        result
     };
     match run() {
         Ok(()) => ExitCode::SUCCESS,

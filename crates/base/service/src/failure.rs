@@ -2,12 +2,15 @@
 
 use std::{backtrace::Backtrace, panic, process, thread, time::Duration};
 
-use tracing::error;
+use tokio::runtime::Runtime;
+use tracing::{error, info};
 
 use crate::task::NAME;
 
 /// Longest time for logging a panic. Afterwards the process ends anyway, because its output may be blocked.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest wait for the runtime's threads after the node has stopped. Afterwards the process ends anyway.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Logs the reason and exits with code 1, as Kafka does. An orderly stop could hang on a failed disk.
 pub fn halt(why: &str) -> ! {
@@ -38,4 +41,19 @@ pub fn abort_on_panic() {
         }
         process::abort()
     }));
+}
+
+/// Drops all tasks before the process exits. They must not use RocksDB while its static destructors run.
+///
+/// tokio panics in each thread that still waits for a timer. Such a thread now sleeps until the exit.
+pub fn shut_down(runtime: Runtime) {
+    let caller = thread::current().id();
+    panic::set_hook(Box::new(move |panic| {
+        info!("A thread was interrupted by the exit: {}", panic.to_string().replace('\n', " "));
+        // A release build aborts as soon as this hook returns.
+        while thread::current().id() != caller {
+            thread::park();
+        }
+    }));
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
 }

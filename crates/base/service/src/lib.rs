@@ -13,7 +13,7 @@ mod tests;
 mod thread;
 mod worker;
 
-pub use failure::{abort_on_panic, halt};
+pub use failure::{abort_on_panic, halt, shut_down};
 pub use running::running;
 pub use task::{Task, spawn_job, spawn_job_on};
 pub use thread::Thread;

@@ -20,6 +20,14 @@ impl<S: Subscriber> Layer<S> for Print {
     }
 }
 
+fn run_child(test: &str) -> std::process::Output {
+    Command::new(std::env::current_exe().expect("this test"))
+        .args(["--exact", &format!("tests::{test}"), "--nocapture"])
+        .env(CHILD, "1")
+        .output()
+        .expect("runs")
+}
+
 /// Runs this test again in a child process, which calls `bug` and must abort. Returns the child's log.
 fn log_of_child(test: &str, bug: fn()) -> String {
     if std::env::var_os(CHILD).is_some() {
@@ -31,11 +39,7 @@ fn log_of_child(test: &str, bug: fn()) -> String {
         std::thread::sleep(Duration::from_secs(60));
         std::process::exit(0);
     }
-    let child = Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", &format!("tests::{test}"), "--nocapture"])
-        .env(CHILD, "1")
-        .output()
-        .expect("runs");
+    let child = run_child(test);
     assert_eq!(child.status.signal(), Some(6), "SIGABRT: {child:?}");
     assert!(String::from_utf8_lossy(&child.stderr).contains("a bug"));
     String::from_utf8_lossy(&child.stdout).into_owned()
@@ -90,4 +94,20 @@ async fn runs_task_when_detached() {
     let (sender, receiver) = oneshot::channel();
     Task::start("detached", async move { sender.send(7).expect("a receiver") }).detach();
     assert_eq!(receiver.await, Ok(7));
+}
+
+#[test]
+fn exits_cleanly_when_a_timer_outlives_the_runtime() {
+    if std::env::var_os(CHILD).is_some() {
+        abort_on_panic();
+        let runtime = Runtime::new().expect("a runtime");
+        let handle = runtime.handle().clone();
+        shut_down(runtime);
+        let wait = async { tokio::time::sleep(Duration::from_secs(60)).await };
+        let late = std::thread::spawn(move || handle.block_on(wait));
+        std::thread::sleep(Duration::from_millis(500));
+        std::process::exit(late.is_finished().into());
+    }
+    let child = run_child("exits_cleanly_when_a_timer_outlives_the_runtime");
+    assert!(child.status.success() && child.stderr.is_empty(), "{child:?}");
 }
