@@ -218,3 +218,19 @@ async fn closes_clients_that_take_too_long_to_log_in() {
     send(&mut fast, b"2").await;
     assert_eq!(receive(&mut fast).await, b"2", "closed a client that has logged in");
 }
+
+#[tokio::test]
+async fn serves_other_frames_when_oversized_ones_stall() {
+    use futures::FutureExt as _;
+
+    let memory = Memory::new(BufferPool::new(0), 256 << 20);
+    let [mut first, mut second, mut small, all] =
+        [0, 0, 0, usize::MAX].map(|bytes| memory.try_reserve(bytes).expect("the memory is free"));
+    assert_eq!(memory.extend(&mut first, 1 << 20, 30 << 20).now_or_never(), Some(Some(())));
+    let mut waiting = Box::pin(memory.extend(&mut second, 1 << 20, 30 << 20));
+    assert_eq!(waiting.as_mut().now_or_never(), None, "one oversized frame at a time");
+    assert_eq!(memory.extend(&mut small, 1 << 20, 1 << 20).now_or_never(), Some(Some(())));
+    assert!(memory.is_scarce());
+    drop(all);
+    assert!(!memory.is_scarce());
+}

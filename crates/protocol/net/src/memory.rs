@@ -39,7 +39,10 @@ pub(crate) struct Memory {
     /// Reserve for half-read frames that `budget` cannot extend, as large as `small`. A frame gets its whole
     /// length from here, and never waits again. So half-read frames cannot wait for each other.
     finishing: Arc<Semaphore>,
-    /// Number of frames that were finished with memory from `finishing`.
+    /// Replaces `finishing` for frames above a quarter of its size. As in Kafka, one such frame at a time may
+    /// exceed the budget.
+    oversized: Arc<Semaphore>,
+    /// Number of frames that were finished with memory from `finishing` or `oversized`.
     finished: Arc<AtomicU64>,
     /// Further budget for unfinished TLS handshakes, as large as `small`. So they take nothing from requests.
     handshakes: Arc<Semaphore>,
@@ -50,11 +53,18 @@ impl Memory {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
         let small_total = all / 8;
         let total = all - 2 * small_total;
-        let budget = Arc::new(Semaphore::new(total));
-        let small = Arc::new(Semaphore::new(small_total));
-        let finishing = Arc::new(Semaphore::new(small_total));
-        let handshakes = Arc::new(Semaphore::new(small_total));
-        Self { pool, budget, total, small, small_total, finishing, finished: Arc::default(), handshakes }
+        let reserve = || Arc::new(Semaphore::new(small_total));
+        Self {
+            pool,
+            budget: Arc::new(Semaphore::new(total)),
+            total,
+            small: reserve(),
+            small_total,
+            finishing: reserve(),
+            oversized: reserve(),
+            finished: Arc::default(),
+            handshakes: reserve(),
+        }
     }
 
     /// Reserves memory for `bytes` bytes of an unfinished TLS handshake if it is free now.
@@ -82,14 +92,15 @@ impl Memory {
         size: usize,
         len: usize,
     ) -> Option<()> {
-        if Arc::ptr_eq(held.semaphore(), &self.finishing) {
+        if self.is_finishing(held) {
             return Some(());
         }
         let more = size.min(self.total).saturating_sub(held.num_permits());
-        // As in Kafka, one very large frame at a time may exceed the budget. It does not ask for the whole
-        // reserve, because long polls keep small parts of the reserve.
-        let whole = self.permits(len.min(self.small_total / 4 * 3));
-        let finishing = async { self.finishing.clone().acquire_many_owned(whole).await };
+        let quarter = self.small_total / 4;
+        // An oversized frame does not ask for all permits, because long polls keep a few of them.
+        let (reserve, whole) =
+            if len > quarter { (&self.oversized, 3 * quarter) } else { (&self.finishing, len) };
+        let finishing = async { reserve.clone().acquire_many_owned(self.permits(whole)).await };
         tokio::select! {
             biased;
             permit = self.reserve(more) => held.merge(permit),
@@ -97,6 +108,10 @@ impl Memory {
             () = self.stalled() => return None,
         }
         Some(())
+    }
+
+    fn is_finishing(&self, held: &OwnedSemaphorePermit) -> bool {
+        Arc::ptr_eq(held.semaphore(), &self.finishing) || Arc::ptr_eq(held.semaphore(), &self.oversized)
     }
 
     /// Waits until no frame was finished from the reserve for [`MEMORY_TIMEOUT`].
@@ -112,7 +127,7 @@ impl Memory {
 
     /// Notes that the frame with this reservation is complete.
     pub(crate) fn note_finished(&self, held: &OwnedSemaphorePermit) {
-        if Arc::ptr_eq(held.semaphore(), &self.finishing) {
+        if self.is_finishing(held) {
             self.finished.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -143,8 +158,8 @@ impl Memory {
 
     /// True if little memory is left. Connections that hold memory without progress must then be closed.
     pub(crate) fn is_scarce(&self) -> bool {
+        // A frame that waits for `finishing` or `oversized` also waits for the budget, and so empties it.
         self.budget.available_permits() < self.total / 4
-            || self.finishing.available_permits() < self.small_total / 2
             || self.small.available_permits() < self.small_total / 2
     }
 
