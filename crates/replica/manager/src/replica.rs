@@ -294,9 +294,15 @@ impl Replica {
     pub(crate) fn sync(&self) {
         // Cleared first, so that a concurrent append plans the next sync.
         self.sync_planned.store(false, Ordering::Release);
-        self.with(|owned| owned.unsynced_records = 0);
         let place = self.place();
-        place.dir.fail_on_error(place.reader.sync_up_to(place.reader.log_end()));
+        if place.dir.check(place.reader.sync_up_to(place.reader.log_end())).is_some() {
+            // Appends and other syncs may have run meanwhile. So only the log knows how many records remain.
+            self.with(|owned| {
+                let reader = &self.place().reader;
+                owned.unsynced_records =
+                    owned.unsynced_records.min(reader.log_end() - reader.recovery_point());
+            });
+        }
     }
 
     /// Asks the dir's sync threads to sync all records of the log.
