@@ -127,8 +127,9 @@ impl<'a> Consumer<'a> {
                     let mut offsets = *position..i64::MAX;
                     let batches = data.records.unwrap_or_default();
                     let aborted = data.aborted_transactions.unwrap_or_default();
-                    let read = read_records(batches, &aborted, &mut offsets, &mut |one| {
-                        (one.is_aborted && self.options.is_committed) || each(&at, one)
+                    let hides_aborted = self.options.is_committed;
+                    let read = read_records(batches, &aborted, hides_aborted, &mut offsets, &mut |one| {
+                        each(&at, one)
                     });
                     *position = offsets.start;
                     if !read.map_err(|reason| Error::Corrupt { at, reason })? {

@@ -118,12 +118,14 @@ pub struct FetchedRecord<'a> {
 
 /// Passes the records within `offsets` to `each`, without transaction markers. Moves the start of `offsets`
 /// behind them. Returns false if `each` has returned false. Then `offsets` begins with that record.
+/// With `hides_aborted`, batches of aborted transactions are skipped without decoding.
 ///
 /// # Errors
 /// A batch is malformed, or its checksum is wrong.
 pub fn read_records(
     batches: Bytes,
     aborted: &[AbortedTransaction],
+    hides_aborted: bool,
     offsets: &mut Range<i64>,
     each: &mut dyn FnMut(FetchedRecord<'_>) -> bool,
 ) -> Result<bool, BatchError> {
@@ -132,17 +134,20 @@ pub fn read_records(
         let batch = &batch?;
         batch.verify_crc()?;
         let is_aborted = aborted.hides(batch)?;
-        let mut records = batch.records()?;
-        while let Some(record) = records.try_next()?
-            && record.offset < offsets.end
-        {
-            // A batch can begin before the wanted offset.
-            if record.offset >= offsets.start && !batch.header.is_control() {
-                offsets.start = record.offset;
-                if !each(FetchedRecord { record, batch, is_aborted }) {
-                    return Ok(false);
+        let is_hidden = batch.header.is_control() || (is_aborted && hides_aborted);
+        if !is_hidden {
+            let mut records = batch.records()?;
+            while let Some(record) = records.try_next()?
+                && record.offset < offsets.end
+            {
+                // A batch can begin before the wanted offset.
+                if record.offset >= offsets.start {
+                    offsets.start = record.offset;
+                    if !each(FetchedRecord { record, batch, is_aborted }) {
+                        return Ok(false);
+                    }
+                    offsets.start += 1;
                 }
-                offsets.start += 1;
             }
         }
         offsets.start = offsets.start.max(batch.header.next_offset());
@@ -175,11 +180,25 @@ mod tests {
     /// Returns the offsets that were passed, and the next position.
     fn read(log: Vec<u8>, mut offsets: Range<i64>, refused: i64) -> Result<(Vec<i64>, i64), BatchError> {
         let mut seen = Vec::new();
-        read_records(log.into(), &[], &mut offsets, &mut |one| {
+        read_records(log.into(), &[], false, &mut offsets, &mut |one| {
             seen.push(one.record.offset);
             one.record.offset != refused
         })?;
         Ok((seen, offsets.start))
+    }
+
+    #[test]
+    fn skips_aborted_batches_when_the_caller_hides_them() {
+        let producer = ottla_records::Producer { id: 7, epoch: 0, base_sequence: 0 };
+        let mut builder = BatchBuilder::new(0).producer(producer).transactional(true);
+        builder.append(0, None, Some(b"value"), &[]);
+        let log = Bytes::copy_from_slice(&builder.build());
+        let aborted = [AbortedTransaction::default().with_producer_id(7.into())];
+        for (hides, next) in [(true, 1), (false, 0)] {
+            let mut offsets = 0..9;
+            assert_eq!(read_records(log.clone(), &aborted, hides, &mut offsets, &mut |_| false), Ok(hides));
+            assert_eq!(offsets.start, next);
+        }
     }
 
     #[test]

@@ -118,7 +118,8 @@ impl Source<'_> {
 /// Passes the records of a response, and moves the start of `offsets`. False if `each` has returned false.
 fn pass(data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool, BatchError> {
     let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
-    let goes_on = read_records(data.records.clone().unwrap_or_default(), aborted, offsets, &mut |one| {
+    let batches = data.records.clone().unwrap_or_default();
+    let goes_on = read_records(batches, aborted, false, offsets, &mut |one| {
         let fate = match one.is_aborted {
             true => Fate::Aborted,
             false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => Fate::Undecided,
