@@ -96,11 +96,15 @@ impl Client {
         before: i64,
     ) -> LocalBoxFuture<'_, Result<BTreeMap<TopicPartition, i64>, Error>> {
         let mut starts = BTreeMap::new();
+        let mut ends = BTreeMap::new();
         Box::pin(self.retry(async move |left| {
-            // A second request with -1 would delete newer records.
+            // A repeated request with -1 would delete newer records. So all attempts name the same offsets.
+            if before == Spec::LATEST.0 && ends.is_empty() {
+                ends = self.offsets(&partitions, Spec::LATEST).await?;
+            }
             partitions.retain(|at| !starts.contains_key(at));
             for (leader, led) in self.leaders(&partitions).await? {
-                let request = |_| deletion(&led, before, left);
+                let request = |_| deletion(&led, &ends, before, left);
                 let (_, answer) = self.once("deleteRecords", To::Node(leader), left, request).await?;
                 let mut result = Ok(());
                 for topic in answer.topics {
@@ -171,9 +175,18 @@ fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> Offsets {
     offsets
 }
 
-fn deletion(partitions: &[TopicPartition], before: i64, timeout: Duration) -> DeleteRecordsRequest {
-    let wanted = |index| DeleteRecordsPartition::default().with_partition_index(index).with_offset(before);
+/// Returns the request. `before` applies to the partitions that `ends` lacks.
+fn deletion(
+    partitions: &[TopicPartition],
+    ends: &BTreeMap<TopicPartition, i64>,
+    before: i64,
+    timeout: Duration,
+) -> DeleteRecordsRequest {
     let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
+        let wanted = |index| {
+            let offset = *ends.get(&TopicPartition::new(topic, index)).unwrap_or(&before);
+            DeleteRecordsPartition::default().with_partition_index(index).with_offset(offset)
+        };
         let partitions = partitions.into_iter().map(wanted).collect();
         DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
     });
@@ -188,6 +201,13 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn names_the_end_offset_when_all_records_are_deleted() {
+        let at = TopicPartition::new("t", 0);
+        let ends = BTreeMap::from([(at.clone(), 9)]);
+        assert_eq!(deletion(&[at], &ends, -1, Duration::ZERO).topics[0].partitions[0].offset, 9);
+    }
 
     #[test]
     fn keeps_the_error_when_a_leader_omits_a_partition() {
