@@ -17,14 +17,14 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const VERSION: i16 = 13;
 
 /// Writes batches with acks=all. It never sends a batch twice.
-pub struct Producer {
+pub struct BatchWriter {
     replicas: Arc<ReplicaManager>,
     /// A client for these writes only, because each answer waits for the in-sync replicas.
     client: Client,
 }
 
-impl Producer {
-    /// Creates the producer. The first batch for another broker opens a connection to its `listener`.
+impl BatchWriter {
+    /// Creates the writer. The first batch for another broker opens a connection to its `listener`.
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, listener: &str) -> Self {
         let peers = PeerOptions { request_timeout: 2 * TIMEOUT, ..peers };

@@ -14,7 +14,7 @@ mod settings;
 pub mod state;
 mod stored;
 
-pub use settings::{Backoff, DeadLetterSettings, DeliverySettings, OffsetReset};
+pub use settings::{DeadLetterSettings, DeliverySettings, OffsetReset, ReleaseDelay};
 pub use stored::{RecordState, ShareKey, StateBatch, StateSummary, StateWrite, StoredState, UNKNOWN_START};
 
 /// Maximum length in bytes of a share group's id. Each stored record of each partition repeats the id.

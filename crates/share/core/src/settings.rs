@@ -28,7 +28,7 @@ pub struct DeliverySettings {
     /// `errors.deadletterqueue.*`. `None` if the group names no topic, or `share.version` is below 2.
     pub dead_letters: Option<DeadLetterSettings>,
     /// `share.release.backoff.*` (KIP-1395).
-    pub backoff: Backoff,
+    pub backoff: ReleaseDelay,
     /// `ottla.share.key.order.enable`: a record waits while an earlier record of its key is open.
     pub orders_keys: bool,
     /// `ottla.share.count.open.records.enable`: `max_locks` limits the open records, not a span of offsets.
@@ -50,7 +50,7 @@ pub enum OffsetReset {
 
 /// The wait before a record is delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Backoff {
+pub enum ReleaseDelay {
     /// No wait.
     Off,
     /// The same wait each time, in milliseconds.
@@ -132,14 +132,14 @@ impl OwnValues<'_> {
     }
 
     /// Returns the wait before a retry. No wait is longer than the broker's limit or the group's maximum.
-    fn backoff(&self, limit_ms: i32) -> Backoff {
+    fn backoff(&self, limit_ms: i32) -> ReleaseDelay {
         let longest = Bounded { value: limit_ms, min: 0, max: limit_ms };
         let max_ms = longest.or_own(self.number("share.release.backoff.max.ms"));
         let first_ms = self.number("share.release.backoff.ms").unwrap_or(DEFAULT_BACKOFF_MS).clamp(0, max_ms);
         match self.text("share.release.backoff.mode").as_str() {
-            "fixed" => Backoff::Fixed(first_ms),
-            "exponential" => Backoff::Exponential { first_ms, max_ms },
-            _ => Backoff::Off,
+            "fixed" => ReleaseDelay::Fixed(first_ms),
+            "exponential" => ReleaseDelay::Exponential { first_ms, max_ms },
+            _ => ReleaseDelay::Off,
         }
     }
 }
@@ -154,7 +154,7 @@ impl Default for DeliverySettings {
             max_locks: 2_000,
             allows_renewal: true,
             dead_letters: None,
-            backoff: Backoff::Off,
+            backoff: ReleaseDelay::Off,
             orders_keys: false,
             counts_open_records: false,
             max_lock_ms: 0,
@@ -197,7 +197,10 @@ mod tests {
     #[test]
     fn has_the_defaults_when_no_key_is_set() {
         assert_eq!(settings(2, &[]), DeliverySettings::default());
-        assert_eq!(settings(2, &[("share.release.backoff.mode", "fixed")]).backoff, Backoff::Fixed(2_000));
+        assert_eq!(
+            settings(2, &[("share.release.backoff.mode", "fixed")]).backoff,
+            ReleaseDelay::Fixed(2_000)
+        );
     }
 
     #[test]
@@ -226,7 +229,7 @@ mod tests {
             max_locks: 100,
             allows_renewal: false,
             dead_letters: Some(DeadLetterSettings { topic: "dlq.g".into(), copies_record: true }),
-            backoff: Backoff::Exponential { first_ms: 7, max_ms: 8 },
+            backoff: ReleaseDelay::Exponential { first_ms: 7, max_ms: 8 },
             orders_keys: true,
             counts_open_records: true,
             max_lock_ms: 43_200_000,
@@ -254,6 +257,6 @@ mod tests {
         }
         let found = settings(2, &[&values[..], &[("share.release.backoff.mode", "exponential")]].concat());
         assert_eq!((found.lock_ms, found.delivery_limit, found.max_locks), (15_000, 10, 4_000));
-        assert_eq!(found.backoff, Backoff::Exponential { first_ms: 60_000, max_ms: 60_000 });
+        assert_eq!(found.backoff, ReleaseDelay::Exponential { first_ms: 60_000, max_ms: 60_000 });
     }
 }

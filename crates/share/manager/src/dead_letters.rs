@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_client::new_topic;
-use ottla_membership::{controller::ActiveController, producer::Producer};
+use ottla_membership::{controller::ActiveController, producer::BatchWriter};
 use ottla_net::{blocking::block_in_place, peer::PeerOptions};
 use ottla_replica_manager::{LongPoll, ReadAs, Replica, ReplicaManager};
 use ottla_share_core::{DeadLetterSettings, ShareKey, delivery::DeadLetter};
@@ -43,7 +43,7 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct DeadLetters {
     replicas: Arc<ReplicaManager>,
     controller: OnceLock<ActiveController>,
-    producer: Producer,
+    producer: BatchWriter,
     clock: Arc<dyn Clock>,
 }
 
@@ -52,7 +52,7 @@ impl DeadLetters {
     /// another broker opens a connection.
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, clock: Arc<dyn Clock>) -> Self {
-        let producer = Producer::new(replicas.clone(), peers, &replicas.config().listeners.to_brokers);
+        let producer = BatchWriter::new(replicas.clone(), peers, &replicas.config().listeners.to_brokers);
         Self { replicas, controller: OnceLock::new(), producer, clock }
     }
 

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_membership::producer::Producer;
+use ottla_membership::producer::BatchWriter;
 use ottla_net::peer::PeerOptions;
 use ottla_records::BatchBuilder;
 use ottla_replica_manager::ReplicaManager;
@@ -46,7 +46,7 @@ pub(crate) struct MetadataLog {
     replicas: Arc<ReplicaManager>,
     listener: String,
     peers: PeerOptions,
-    producer: Producer,
+    producer: BatchWriter,
     clock: Arc<dyn Clock>,
     followed: RwLock<Arc<Followed>>,
     /// Changes with the catalogs.
@@ -136,7 +136,7 @@ impl MetadataLog {
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
-            producer: Producer::new(replicas.clone(), peers.clone(), &listener),
+            producer: BatchWriter::new(replicas.clone(), peers.clone(), &listener),
             replicas,
             listener,
             peers,

@@ -5,7 +5,7 @@ mod writes;
 use std::sync::Arc;
 
 use ottla_share_core::{
-    Backoff, DeadLetterSettings, DeliverySettings, RecordState, ShareKey, StateBatch, StoredState,
+    DeadLetterSettings, DeliverySettings, RecordState, ReleaseDelay, ShareKey, StateBatch, StoredState,
     delivery::{self, Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
     state::{Command, Read},
 };
@@ -53,7 +53,11 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
         delivery_limit: 4,
         max_locks: 40,
         dead_letters: Some(DeadLetterSettings { topic: DEAD_LETTERS.into(), copies_record: false }),
-        backoff: if backs_off { Backoff::Exponential { first_ms: 20, max_ms: 60 } } else { Backoff::Off },
+        backoff: if backs_off {
+            ReleaseDelay::Exponential { first_ms: 20, max_ms: 60 }
+        } else {
+            ReleaseDelay::Off
+        },
         orders_keys: env.variant.orders_keys,
         counts_open_records: backs_off,
         ..DeliverySettings::default()

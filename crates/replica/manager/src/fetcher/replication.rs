@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 
 use super::{
     link::{LeaderLink, LeaderLinks},
-    task::Task,
+    task::FetcherDriver,
 };
 use crate::{ControllerLink, Replica, registry::Registry, throttle::Throttles};
 
@@ -54,7 +54,7 @@ type FetcherId = (NodeId, u32);
 
 #[derive(Default)]
 struct Fetchers {
-    tasks: HashMap<FetcherId, Arc<Task>>,
+    tasks: HashMap<FetcherId, Arc<FetcherDriver>>,
     /// The fetcher of each partition.
     assigned: HashMap<TopicPartitionId, FetcherId>,
     endpoints: HashMap<NodeId, Endpoint>,
@@ -125,7 +125,7 @@ impl Replication {
         fetchers.endpoints = endpoints;
     }
 
-    fn connect(&self, task: &Task, endpoint: Option<&Endpoint>) {
+    fn connect(&self, task: &FetcherDriver, endpoint: Option<&Endpoint>) {
         let link = |parts: &ReplicationParts, endpoint: &Endpoint| {
             parts.links.link(task.leader, &endpoint.host, endpoint.port)
         };
@@ -143,7 +143,7 @@ impl Replication {
         if fetchers.stopped {
             return;
         }
-        let mut touched: HashMap<FetcherId, Arc<Task>> = HashMap::new();
+        let mut touched: HashMap<FetcherId, Arc<FetcherDriver>> = HashMap::new();
         for (replica, following) in changes {
             let key = replica.id();
             if let Some(id) = fetchers.assigned.remove(&key)
@@ -157,7 +157,7 @@ impl Replication {
             }
             let id = (following.leader, fetcher_of(&replica.name, fetchers.per_leader));
             let task = fetchers.tasks.entry(id).or_insert_with(|| {
-                let task = Arc::new(Task::new(id.0, &self.registry, Arc::clone(&self.throttles)));
+                let task = Arc::new(FetcherDriver::new(id.0, &self.registry, Arc::clone(&self.throttles)));
                 self.connect(&task, fetchers.endpoints.get(&id.0));
                 task.start(&parts.runtime);
                 task

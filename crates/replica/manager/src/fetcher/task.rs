@@ -33,7 +33,7 @@ use crate::{
 const SYNC_CHECK_MS: i64 = 500;
 
 /// One fetcher of one leader.
-pub(super) struct Task {
+pub(super) struct FetcherDriver {
     pub(super) leader: NodeId,
     pub(super) core: Mutex<Core>,
     /// Weak, so that a waiting task does not keep log dirs locked.
@@ -48,7 +48,7 @@ pub(super) struct Task {
     turn: Mutex<Arc<Turn>>,
 }
 
-impl Task {
+impl FetcherDriver {
     pub(super) fn new(leader: NodeId, registry: &Arc<Registry>, throttles: Arc<Throttles>) -> Self {
         let config = registry.config();
         let always = config.dirs.acks_all_fsync == AcksAllFsync::Always;

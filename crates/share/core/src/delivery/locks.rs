@@ -9,7 +9,7 @@ use super::{
     Cause, SharePartition,
     records::{Entry, Lock, State, Storage, length},
 };
-use crate::{Backoff, DeliverySettings, RecordState};
+use crate::{DeliverySettings, RecordState, ReleaseDelay};
 
 /// The result of [`SharePartition::expire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,9 +91,9 @@ pub(super) fn retry(entry: &Entry, settings: &DeliverySettings, now: Millis, ran
         return give_up(entry, settings, Cause::LimitReached);
     }
     let wait_ms = match settings.backoff {
-        Backoff::Off => 0,
-        Backoff::Fixed(ms) => i64::from(ms),
-        Backoff::Exponential { first_ms, max_ms } => {
+        ReleaseDelay::Off => 0,
+        ReleaseDelay::Fixed(ms) => i64::from(ms),
+        ReleaseDelay::Exponential { first_ms, max_ms } => {
             let backoff = ottla_types::Backoff::from_millis(first_ms.into(), max_ms.into());
             let retries = u32::try_from(entry.count - 1).unwrap_or(0);
             backoff.jittered_ms(retries, 20, random).min(max_ms.into())

@@ -23,7 +23,7 @@ use std::{error::Error, ops::Range, path::Path, str::FromStr, sync::Arc};
 
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_share_core::{
-    Backoff, DeadLetterSettings, DeliverySettings, RecordState, StateBatch, StateWrite,
+    DeadLetterSettings, DeliverySettings, RecordState, ReleaseDelay, StateBatch, StateWrite,
     delivery::{Acknowledgement, AcquireMode, Acquisition, Numbers, Outcome, SharePartition, WireBatch},
 };
 use ottla_state_machine::Ctx;
@@ -152,9 +152,9 @@ impl Leader {
             has_letters.then(|| DeadLetterSettings { topic: "dlq.t".into(), copies_record: false });
         it.backoff = match (named(args, "backoff", -1)?, named(args, "backoff-max", -1)?) {
             (-1, _) => it.backoff,
-            (0, _) => Backoff::Off,
-            (ms, -1) => Backoff::Fixed(ms),
-            (first_ms, max_ms) => Backoff::Exponential { first_ms, max_ms },
+            (0, _) => ReleaseDelay::Off,
+            (ms, -1) => ReleaseDelay::Fixed(ms),
+            (first_ms, max_ms) => ReleaseDelay::Exponential { first_ms, max_ms },
         };
         if let Some(core) = &mut self.core {
             core.configure(Arc::new(self.settings.clone()));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_share_core::{Backoff, DeliverySettings, RecordState, delivery::Outcome};
+use ottla_share_core::{DeliverySettings, RecordState, ReleaseDelay, delivery::Outcome};
 use ottla_types::Offset;
 
 use crate::stand_ins::{Log, Store};
@@ -55,9 +55,9 @@ impl Record {
     pub(crate) fn acknowledge(&mut self, outcome: Outcome, settings: &DeliverySettings, now: i64) {
         let given_up = if settings.dead_letters.is_some() { Phase::NeedsLetter } else { Phase::Done };
         let wait_ms = match settings.backoff {
-            Backoff::Off => 0,
-            Backoff::Fixed(ms) => ms,
-            Backoff::Exponential { first_ms, max_ms } => {
+            ReleaseDelay::Off => 0,
+            ReleaseDelay::Fixed(ms) => ms,
+            ReleaseDelay::Exponential { first_ms, max_ms } => {
                 (1..self.count).fold(first_ms, |ms, _| max_ms.min(2 * ms))
             }
         };

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_share_core::{
-    Backoff, DeadLetterSettings, DeliverySettings, StateWrite,
+    DeadLetterSettings, DeliverySettings, ReleaseDelay, StateWrite,
     delivery::{Acknowledgement, AcquireMode, Acquisition, Outcome, SharePartition},
 };
 use ottla_state_machine::Ctx;
@@ -66,8 +66,13 @@ enum Fate {
 }
 
 fn settings() -> impl Strategy<Value = DeliverySettings> {
-    let exponential = Backoff::Exponential { first_ms: 30, max_ms: 100 };
-    let backoff = prop::sample::select(vec![Backoff::Off, Backoff::Off, Backoff::Fixed(50), exponential]);
+    let exponential = ReleaseDelay::Exponential { first_ms: 30, max_ms: 100 };
+    let backoff = prop::sample::select(vec![
+        ReleaseDelay::Off,
+        ReleaseDelay::Off,
+        ReleaseDelay::Fixed(50),
+        exponential,
+    ]);
     (2..6_i16, 1..20_i64, backoff, any::<[bool; 5]>()).prop_map(|(delivery_limit, max_locks, backoff, on)| {
         DeliverySettings {
             lock_ms: 100,

@@ -6,7 +6,7 @@ use ottla_codec::messages::ListOffsetsResponse;
 use ottla_replica_core::{Event, RemoteHead, fetcher::Position};
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 
-use super::Task;
+use super::FetcherDriver;
 use crate::{
     Replica,
     fetcher::{
@@ -34,7 +34,7 @@ struct Range {
     remote_end: Option<(Offset, LeaderEpoch)>,
 }
 
-impl Task {
+impl FetcherDriver {
     /// Requests the range of the leader's logs, and brings the replicas' logs into it.
     pub(super) async fn locate(
         &self,
