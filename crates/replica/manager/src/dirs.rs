@@ -141,10 +141,10 @@ impl Dir {
                 dir.activity.probe_if_asked(|| dir.storage.probe());
             }
         };
-        worker
-            .start(&format!("log-probe-{}", self.number), work)
-            .ok()
-            .filter(|()| !worker.alarm.is_stopped())?;
+        worker.start(&format!("log-probe-{}", self.number), work).ok()?;
+        if worker.alarm.is_stopped() {
+            return None;
+        }
         let number = self.activity.ask_for_probe();
         worker.alarm.ring();
         Some(number)
