@@ -14,10 +14,16 @@ pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     cordoned(config, layers, rules);
     limits(config, layers, rules);
     groups::check(layers, rules);
-    for key in ["request.timeout.ms", "socket.connection.setup.timeout.ms"] {
+    for key in
+        ["request.timeout.ms", "socket.connection.setup.timeout.ms", "socket.connection.setup.timeout.max.ms"]
+    {
         if layers.number(key) < 1 {
             rules.push(Rule::new(key, "Each request to another node would time out", "write 1 or more"));
         }
+    }
+    if config.broker_heartbeat_interval_ms < 0 {
+        let problem = "The broker would send heartbeats without a pause";
+        rules.push(Rule::new("broker.heartbeat.interval.ms", problem, "write 1 or more"));
     }
     rules.extend(refused::rules(layers));
 }

@@ -213,3 +213,10 @@ fn refuses_a_dynamic_value_when_a_start_would() {
     );
     assert_eq!(refused, Err("Ottla supports only the default of security.providers.".into()));
 }
+
+#[test]
+fn refuses_to_start_when_a_wait_is_negative() {
+    for key in ["broker.heartbeat.interval.ms", "socket.connection.setup.timeout.max.ms"] {
+        assert!(start(&format!("{key}=-1"), &[]).is_err_and(|error| error.contains(key)), "{key}");
+    }
+}
