@@ -13,7 +13,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand, error::ErrorKind};
+use clap::{
+    Args, CommandFactory as _, Parser, Subcommand,
+    error::{ContextKind, ErrorKind},
+};
 use ottla_config::closest;
 use ottla_tools::TOOLS;
 
@@ -109,7 +112,14 @@ pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     if let Some(problem) = args.get(1).and_then(|first| unknown_command(first.to_str()?)) {
         return Err(Cli::command().error(ErrorKind::InvalidSubcommand, problem));
     }
-    Cli::try_parse_from(args)
+    Cli::try_parse_from(args).map_err(|error| {
+        match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
+            // clap calls any word after the file a subcommand.
+            (ErrorKind::ArgumentConflict, Some(word)) => Cli::command()
+                .error(ErrorKind::UnknownArgument, format!("unexpected argument '{word}' found")),
+            _ => error,
+        }
+    })
 }
 
 /// Returns the error for a first argument that only looks like a command. clap would take it for the file.

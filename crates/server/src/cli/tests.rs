@@ -64,7 +64,7 @@ fn names_wrong_arguments() {
         ("ottla clsuter status", "'clsuter' is no command and no file. Did you mean 'cluster'?"),
         ("ottla --override", "a value is required for '--override <KEY=VALUE>'"),
         ("ottla --override a", "'a' for '--override <KEY=VALUE>': expected KEY=VALUE"),
-        ("ottla a b", "'b'"),
+        ("ottla a b", "unexpected argument 'b'"),
         ("ottla -x", "unexpected argument '-x'"),
         ("ottla tools x", "unexpected argument 'x'"),
         (
