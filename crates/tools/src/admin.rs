@@ -7,14 +7,17 @@ pub(crate) use ottla_client::{
 use ottla_codec::messages::describe_configs_response::DescribeConfigsSynonym;
 use regex::Regex;
 
-use crate::{exception::Exception, java};
+use crate::{
+    exception::{Exception, Result},
+    java,
+};
 
 /// Returns the pattern for a list of topics. As in Kafka, commas separate alternatives, and blanks and
 /// surrounding quotes do not count.
 ///
 /// # Errors
 /// The text is not a regular expression.
-pub(crate) fn topic_pattern(text: &str) -> Result<Regex, Exception> {
+pub(crate) fn topic_pattern(text: &str) -> Result<Regex> {
     let plain = text.trim().replace(',', "|").replace(' ', "");
     let plain = plain.trim_matches(['"', '\'']);
     Regex::new(&format!("^(?:{plain})$"))

@@ -6,13 +6,13 @@ mod settings;
 pub(crate) use ottla_client::{Client, Cluster, Node, To};
 pub(crate) use settings::{Settings, config};
 
-use crate::exception::Exception;
+use crate::exception::{Exception, Result};
 
 /// Creates a client. It connects with the first request.
 ///
 /// # Errors
 /// The settings are wrong, or no server's name can be resolved.
-pub(crate) fn connect(settings: &Settings) -> Result<Client, Exception> {
+pub(crate) fn connect(settings: &Settings) -> Result<Client> {
     crate::hints::client_keys(settings);
     settings
         .client_options()

@@ -17,7 +17,7 @@ pub(crate) use setup::{Limits, formatter, settings};
 
 use crate::{
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::Given,
     random::random,
 };
@@ -90,7 +90,7 @@ pub(crate) fn output_closed() -> u8 {
 }
 
 /// Returns `None` for a retriable error, so that the caller tries again later.
-pub(crate) fn later<T>(result: Result<T, Exception>) -> Result<Option<T>, Exception> {
+pub(crate) fn later<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.retriable => Ok(None),
         result => result.map(Some),
@@ -98,9 +98,7 @@ pub(crate) fn later<T>(result: Result<T, Exception>) -> Result<Option<T>, Except
 }
 
 /// Same as [`later`], also if there is no result within [`REQUEST_TIMEOUT`].
-pub(crate) async fn soon<T>(
-    task: impl Future<Output = Result<T, Exception>>,
-) -> Result<Option<T>, Exception> {
+pub(crate) async fn soon<T>(task: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), later)
 }
 

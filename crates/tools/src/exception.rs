@@ -6,6 +6,9 @@ mod errors;
 use ottla_client::{Error, Failure};
 use ottla_types::ErrorCode;
 
+/// The result of a step of a tool. Most steps fail with an exception.
+pub(crate) type Result<T, E = Exception> = std::result::Result<T, E>;
+
 /// A Java exception. It is displayed as its message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

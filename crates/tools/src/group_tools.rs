@@ -15,7 +15,7 @@ pub(crate) use list::GroupType;
 use crate::{
     client::{Client, Settings},
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     options::Given,
 };
@@ -33,7 +33,7 @@ const SCENARIOS: [&str; 8] = [
 ];
 
 /// Returns a client with the settings of `--command-config` and `--timeout`.
-pub(crate) fn connect(given: &Given) -> Result<Client, Exception> {
+pub(crate) fn connect(given: &Given) -> Result<Client> {
     let mut settings = Settings::of(given)?;
     let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
     settings.set("default.api.timeout.ms", &timeout.to_string());
@@ -61,7 +61,7 @@ pub(crate) fn end(
 }
 
 /// Refuses options whose action was not given.
-pub(crate) fn check_available(given: &Given) -> Result<(), Exception> {
+pub(crate) fn check_available(given: &Given) -> Result<()> {
     let needs = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
@@ -116,7 +116,7 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Exit> {
 }
 
 /// Parses a list of states or types. Upper and lower case are the same.
-pub(crate) fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>, Exception> {
+pub(crate) fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
     let parse = |part: &str| {
         valid.iter().find(|one| one.eq_ignore_ascii_case(part.trim())).map(|one| (*one).to_owned())

@@ -13,7 +13,7 @@ use self::acl::{Acls, LITERAL, PREFIXED, pattern_type_name, show_entries};
 use crate::{
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     options::{Given, Syntax, flag, optional, value},
     wait,
@@ -150,7 +150,7 @@ async fn remove(client: &Client, given: &Given, console: &mut Console) -> Result
 }
 
 /// Asks a question. True if the answer is `y`. Like Kafka's tool, this one takes no answer from a pipe.
-fn confirm(question: &str, console: &mut Console) -> Result<bool, Exception> {
+fn confirm(question: &str, console: &mut Console) -> Result<bool> {
     console.line(question);
     console.flush();
     let failed = |reason: String| Exception::new("java.io.IOException", reason);
@@ -162,7 +162,7 @@ fn confirm(question: &str, console: &mut Console) -> Result<bool, Exception> {
     Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
-async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let filters = wanted::patterns(given)?;
     let mut principals = given.principals("principal")?;
     let mut acls = if filters.is_empty() { requests::describe(client, None).await? } else { Acls::new() };

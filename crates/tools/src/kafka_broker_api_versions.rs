@@ -11,7 +11,7 @@ use ottla_types::CollectTree as _;
 use crate::{
     client::{Client, Node, Settings, To, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::{CONFIG, SERVERS, Syntax},
     wait,
 };
@@ -39,7 +39,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     Ok(wait(print(&client, servers, console))?)
 }
 
-async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<(), Exception> {
+async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<()> {
     let Ok(cluster) = client.cluster_at_once().await else {
         let nodes: Vec<_> =
             (1..).zip(servers.split(',')).map(|(id, server)| show_node(server, -id, None)).collect();

@@ -5,7 +5,7 @@ use ottla_types::ErrorCode;
 use crate::{
     client::{Client, Cluster, Node, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     subcommands::{Arg, Call, Command, Program, setting, switch},
     wait,
@@ -103,7 +103,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
     .map_err(|exception| exception.in_execution().into())
 }
 
-async fn unregister(client: &Client, id: i32, console: &mut Console) -> Result<(), Exception> {
+async fn unregister(client: &Client, id: i32, console: &mut Console) -> Result<()> {
     match client.unregister_broker(id).await.map_err(Exception::from) {
         Ok(()) => console.line(format_args!("Broker {id} is no longer registered.")),
         Err(exception) if exception.code == ErrorCode::UNSUPPORTED_VERSION => {

@@ -9,7 +9,7 @@ mod values;
 use crate::{
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::{CONFIG, Given, Syntax, flag, value},
     wait,
 };
@@ -107,12 +107,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     Ok(())
 }
 
-async fn describe(
-    client: &Client,
-    given: &Given,
-    entities: &Entities,
-    console: &mut Console,
-) -> Result<(), Exception> {
+async fn describe(client: &Client, given: &Given, entities: &Entities, console: &mut Console) -> Result<()> {
     match entities.kinds[0] {
         "users" | "clients" => {
             quotas::describe(client, entities, console).await?;
@@ -126,7 +121,7 @@ async fn describe(
     }
 }
 
-async fn alter(client: &Client, given: &Given, entities: &Entities) -> Result<(), Exception> {
+async fn alter(client: &Client, given: &Given, entities: &Entities) -> Result<()> {
     let changes = values::Changes { added: values::added(given)?, deleted: values::deleted(given) };
     match entities.kinds[0] {
         "users" | "clients" => quotas::alter_user_or_client(client, entities, &changes).await,

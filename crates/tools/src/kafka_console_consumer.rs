@@ -18,7 +18,7 @@ use crate::{
         self, Consumed, Formatter, Limits, MAX_BYTES, MAX_WAIT, end, formatter, give_up, later, options,
         output_closed, timed_out, until_signal,
     },
-    exception::{Exception, Exit},
+    exception::{Exit, Result},
     hints,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
@@ -167,7 +167,7 @@ impl<'a> Run<'a> {
         settings: &Settings,
         start: Start,
         formatter: Formatter,
-    ) -> Result<Self, Exception> {
+    ) -> Result<Self> {
         let options = FetchOptions {
             wait_ms: MAX_WAIT,
             max_bytes: MAX_BYTES,
@@ -241,7 +241,7 @@ impl<'a> Run<'a> {
 
     /// Prints the records of a response. Returns true if there were any. Records that could not be written
     /// stay the next ones of their partitions, so that they are not committed.
-    async fn print(&mut self, fetched: Fetched, console: &mut Console) -> Result<bool, Exception> {
+    async fn print(&mut self, fetched: Fetched, console: &mut Console) -> Result<bool> {
         let before = self.printed;
         let limit = self.limits.records;
         let skips = self.given.has("skip-message-on-error");
@@ -287,7 +287,7 @@ impl<'a> Run<'a> {
     }
 
     /// Chooses the partitions to read, and where to begin.
-    async fn assign(&mut self) -> Result<(), Exception> {
+    async fn assign(&mut self) -> Result<()> {
         let topics = self.topics().await?;
         if self.member.is_some() {
             return self.subscribe(topics).await;
@@ -302,7 +302,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the topics that `--topic` and `--include` select.
-    async fn topics(&self) -> Result<Vec<String>, Exception> {
+    async fn topics(&self) -> Result<Vec<String>> {
         if let Some(topic) = self.given.value("topic")? {
             // The brokers may create the topic.
             let is_new = hints::is_missing(self.client, topic).await?;
@@ -323,7 +323,7 @@ impl<'a> Run<'a> {
         Ok(topics.filter(|name| pattern.is_match(name) && !is_internal_topic(name)).collect())
     }
 
-    async fn partitions(&self, topics: &[String]) -> Result<Vec<TopicPartition>, Exception> {
+    async fn partitions(&self, topics: &[String]) -> Result<Vec<TopicPartition>> {
         if let Some(partition) = self.given.number("partition")? {
             return Ok(topics.iter().map(|topic| TopicPartition::new(topic.as_str(), partition)).collect());
         }

@@ -11,7 +11,7 @@ use std::{
 use crate::{
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::{CONFIG, Given, SERVERS, Syntax, flag, optional, value},
     wait,
 };
@@ -101,7 +101,7 @@ fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Returns the settings of the producer. Later sources override earlier ones.
-fn settings(given: &Given) -> Result<Settings, Exception> {
+fn settings(given: &Given) -> Result<Settings> {
     let file = given.value("command-config")?.or(given.value("producer.config")?);
     let mut settings = Settings::load(file)?;
     settings.set_all(&given.values("command-property"));
@@ -126,7 +126,7 @@ fn settings(given: &Given) -> Result<Settings, Exception> {
     Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
 }
 
-fn reader(given: &Given) -> Result<LineReader, Exception> {
+fn reader(given: &Given) -> Result<LineReader> {
     const DEFAULT: &str = "org.apache.kafka.tools.LineMessageReader";
     if let Some(class) = given.value("line-reader")?.filter(|class| *class != DEFAULT) {
         return Err(Exception::new("java.lang.ClassNotFoundException", class));

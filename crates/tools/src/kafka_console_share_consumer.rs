@@ -20,7 +20,7 @@ use crate::{
         self, CLOSE_TIMEOUT, Formatter, Limits, end, formatter, give_up, options, output_closed, timed_out,
         until_signal,
     },
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
 };
@@ -127,7 +127,7 @@ async fn consume(
 }
 
 /// Returns the size of a fetch, by the settings.
-fn amount(settings: &Settings) -> Result<Amount, Exception> {
+fn amount(settings: &Settings) -> Result<Amount> {
     let records: i32 = settings.number("max.poll.records", 500)?;
     if records < 1 {
         let text = "for configuration max.poll.records: Value must be at least 1";
@@ -143,7 +143,7 @@ fn amount(settings: &Settings) -> Result<Amount, Exception> {
 }
 
 /// Refuses empty names. After the broker's error for them, the exit code would be 0.
-fn check_names(group: &str, topic: &str) -> Result<(), Exception> {
+fn check_names(group: &str, topic: &str) -> Result<()> {
     if group.is_empty() {
         let text = "You must provide a valid group.id in the consumer configuration.";
         let cause = Exception::from_code(ErrorCode::INVALID_GROUP_ID, Some(text));
@@ -201,7 +201,7 @@ impl Run<'_> {
     }
 
     /// Prints the records of a response. If a write fails, none of them is acknowledged.
-    fn print(&mut self, fetched: &Fetched, console: &mut Console) -> Result<(), Exception> {
+    fn print(&mut self, fetched: &Fetched, console: &mut Console) -> Result<()> {
         let usual = match (self.given.has("reject"), self.given.has("release")) {
             (true, _) => Outcome::Reject,
             (_, true) => Outcome::Release,

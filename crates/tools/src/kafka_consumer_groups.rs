@@ -9,7 +9,7 @@ use regex::Regex;
 use crate::{
     client::Client,
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     group_tools::{
         self, check_available, check_describe, check_mode, check_scenario, check_scope, known, options,
         selected,
@@ -123,7 +123,7 @@ fn check(given: &Given) -> Result<(), Exit> {
     given.exclude("topic", &["list", "describe"])
 }
 
-async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let with_type = given.has("type");
     let with_state = given.has("state");
     let kinds = selected(given.value("type")?, "types", &TYPES)?;
@@ -153,7 +153,7 @@ const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
 /// Returns the ids of the groups that `--group` and `--all-groups` select.
-async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>, Exception> {
+async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>> {
     if !given.has("all-groups") {
         return Ok(given.values("group").into_iter().map(str::to_owned).collect());
     }

@@ -14,7 +14,7 @@ use time::{OffsetDateTime, UtcOffset};
 use crate::{
     client::{Client, Settings, To, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     options::{Given, SERVERS, Syntax, flag, optional, value},
     wait,
@@ -103,7 +103,7 @@ struct Token {
 }
 
 impl Tool<'_> {
-    async fn create(&mut self) -> Result<(), Exception> {
+    async fn create(&mut self) -> Result<()> {
         let renewers = self.given.principals(RENEWER)?;
         let lifetime: i64 = self.given.number(LIFETIME)?.unwrap_or(-1);
         let shown = java::join(&renewers, ", ");
@@ -147,7 +147,7 @@ impl Tool<'_> {
     }
 
     /// Changes the expiry of a token. `action` is `renew` or `expire`.
-    async fn change(&mut self, action: &str) -> Result<(), Exception> {
+    async fn change(&mut self, action: &str) -> Result<()> {
         let period: i64 = self.given.number(if action == "renew" { RENEWAL } else { EXPIRY })?.unwrap_or(-1);
         let hmac = self.given.value("hmac")?.unwrap_or_default();
         self.console.line(format_args!(
@@ -180,7 +180,7 @@ impl Tool<'_> {
         Ok(())
     }
 
-    async fn describe(&mut self) -> Result<(), Exception> {
+    async fn describe(&mut self) -> Result<()> {
         let owners = self.given.principals(OWNER)?;
         self.console.line(match owners.is_empty() {
             true => "Calling describe token operation for current user.".to_owned(),

@@ -7,7 +7,7 @@ use ottla_types::TopicPartition;
 use crate::{
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::{CONFIG, SERVERS, Syntax, value},
     partition_file, wait,
 };
@@ -52,7 +52,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 async fn delete(
     client: &Client,
     wanted: BTreeMap<TopicPartition, i64>,
-) -> Vec<(TopicPartition, Result<i64, Exception>)> {
+) -> Vec<(TopicPartition, Result<i64>)> {
     let mut deleted = Vec::new();
     for (at, offset) in wanted {
         let starts = client.delete_records(vec![at.clone()], offset).await.map_err(Exception::from);

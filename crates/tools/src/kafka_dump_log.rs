@@ -14,7 +14,7 @@ use std::io;
 
 use crate::{
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     options::{Given, Syntax, flag, optional, value},
 };
@@ -89,7 +89,7 @@ fn exception(fault: anyhow::Error) -> Exception {
     fault.downcast().unwrap_or_else(|_| Exception::kafka(text))
 }
 
-fn settings(given: &Given) -> Result<Settings, Exception> {
+fn settings(given: &Given) -> Result<Settings> {
     let decoder = decoder(given)?;
     let size = |name| {
         let size = given.number::<i32>(name)?;
@@ -110,7 +110,7 @@ fn settings(given: &Given) -> Result<Settings, Exception> {
 }
 
 /// Returns the decoder, if keys and values must be printed. The order of the options does not matter.
-fn decoder(given: &Given) -> Result<Option<Decoder>, Exception> {
+fn decoder(given: &Given) -> Result<Option<Decoder>> {
     for (option, decoder) in [
         ("offsets-decoder", Decoder::Offsets),
         ("transaction-log-decoder", Decoder::Transactions),

@@ -12,7 +12,7 @@ use crate::{
     admin::text,
     client::{Client, Settings, To, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     group_tools::or_dash,
     java,
     subcommands::{Arg, Call, Command, Program, Stop, setting, switch},
@@ -73,7 +73,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     wait(execute(&call, console)).map_err(|error| Exit::refused(format!("{error}\n")))
 }
 
-async fn execute(call: &Call, console: &mut Console) -> Result<(), Exception> {
+async fn execute(call: &Call, console: &mut Console) -> Result<()> {
     let settings = Settings::load(call.value("command-config"))?;
     let settings = settings.with_nodes(call.value("bootstrap-controller"), call.value("bootstrap-server"));
     let client = connect(&settings)?;
@@ -93,7 +93,7 @@ async fn execute(call: &Call, console: &mut Console) -> Result<(), Exception> {
     }
 }
 
-async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exception> {
+async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<()> {
     let to = match call.value("node-id").map(java::parse_int).transpose()? {
         Some(id) if id < 0 => {
             return Err(Exception::terse(format!("Invalid node id {id}: must be non-negative.")));

@@ -7,7 +7,7 @@ use crate::{
     admin::{Spec, topic_pattern},
     client::{Client, Settings, connect},
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     hints, java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
@@ -87,7 +87,7 @@ fn check_servers(given: &Given, servers: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-fn spec(time: &str) -> Result<Spec, Exception> {
+fn spec(time: &str) -> Result<Spec> {
     if let Some((_, number)) = TIMES.iter().find(|(name, _)| *name == time) {
         return Ok(Spec(*number));
     }
@@ -127,7 +127,7 @@ impl Rule {
 }
 
 /// Returns the rules, of which one must select a partition.
-fn rules(given: &Given) -> Result<Vec<Rule>, Exception> {
+fn rules(given: &Given) -> Result<Vec<Rule>> {
     let Some(patterns) = given.value("topic-partitions")? else {
         let topic = topic_pattern(given.value("topic")?.unwrap_or(".*"))?;
         let partitions = match given.value("partitions")?.filter(|text| !text.is_empty()) {
@@ -149,7 +149,7 @@ fn rules(given: &Given) -> Result<Vec<Rule>, Exception> {
 }
 
 /// Parses `topic`, `topic:1`, `topic:1-3`, `topic:1-` or `topic:-3`. The topic may be missing.
-fn rule(text: &str) -> Result<Rule, Exception> {
+fn rule(text: &str) -> Result<Rule> {
     let invalid = || Exception::terse(format!("Invalid rule specification: {text}")).in_runtime();
     let (topic, partitions) = text.split_once(':').unwrap_or((text, ""));
     let number = |text: &str, missing| if text.is_empty() { Ok(missing) } else { java::parse_int(text) };
@@ -172,7 +172,7 @@ async fn offsets(
     rules: &[Rule],
     without_internal: bool,
     spec: Spec,
-) -> Result<Vec<(TopicPartition, i64)>, Exception> {
+) -> Result<Vec<(TopicPartition, i64)>> {
     let mut selected = Vec::new();
     let mut offline = Vec::new();
     for topic in client.topics().await?.iter().filter(|topic| !(without_internal && topic.internal)) {

@@ -4,7 +4,7 @@ use crate::{
     admin::GroupListing,
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     group_tools::known,
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
@@ -50,7 +50,7 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
     Ok(())
 }
 
-async fn all_groups(settings: &Settings) -> Result<Vec<GroupListing>, Exception> {
+async fn all_groups(settings: &Settings) -> Result<Vec<GroupListing>> {
     let client = connect(settings)?;
     let groups = client.groups(&[], &[]).await?;
     Ok(java::map_order(groups, |group| &group.id))

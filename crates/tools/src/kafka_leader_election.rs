@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, TopicPartition};
 use crate::{
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit, failed},
+    exception::{Exception, Exit, Result, failed},
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     partition_file, wait,
@@ -100,7 +100,7 @@ fn check(given: &Given) -> Result<(), Exit> {
     }
 }
 
-fn election(text: &str) -> Result<Election, Exception> {
+fn election(text: &str) -> Result<Election> {
     match text.to_lowercase().as_str() {
         "preferred" => Ok(Election::Preferred),
         "unclean" => Ok(Election::Unclean),
@@ -114,7 +114,7 @@ fn election(text: &str) -> Result<Election, Exception> {
 type Elected = Vec<(TopicPartition, Result<(), ottla_client::Error>)>;
 
 /// Prints the results. Fails if a partition has no new leader, although it needs one.
-fn report(kind: Election, results: Elected, console: &mut Console) -> Result<(), Exception> {
+fn report(kind: Election, results: Elected, console: &mut Console) -> Result<()> {
     let mut succeeded = Vec::new();
     let mut unneeded = Vec::new();
     let mut errors = Vec::new();

@@ -12,7 +12,7 @@ use crate::{
     admin::text,
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
@@ -43,12 +43,12 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Returns the values of a list, without empty ones.
-fn list<'a>(given: &'a Given, option: &str) -> Result<Vec<&'a str>, Exception> {
+fn list<'a>(given: &'a Given, option: &str) -> Result<Vec<&'a str>> {
     let values = given.value(option)?.unwrap_or_default().split(',');
     Ok(values.filter(|value| !value.is_empty()).collect())
 }
 
-async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let topics = list(given, "topic-list")?;
     let wanted = list(given, "broker-list")?;
     let wanted = wanted.into_iter().map(java::parse_int).collect::<Result<BTreeSet<_>, _>>()?;

@@ -6,7 +6,7 @@ mod describe;
 use crate::{
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     subcommands::{Call, Command, Program, setting, switch},
     wait,
@@ -87,7 +87,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
     })?)
 }
 
-async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exception> {
+async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<()> {
     let human_readable = call.has("human-readable");
     match (call.has("status"), call.has("replication")) {
         (true, true) => Err(Exception::terse(

@@ -10,7 +10,7 @@ mod throttles;
 use crate::{
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit, failed},
+    exception::{Exit, Result, failed},
     options::{CONFIG, Given, Syntax, flag, optional, value},
     wait,
 };
@@ -90,7 +90,7 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
     }
 }
 
-async fn run(action: &str, given: &Given, console: &mut Console) -> Result<(), Exception> {
+async fn run(action: &str, given: &Given, console: &mut Console) -> Result<()> {
     let mut settings = Settings::load(given.value("command-config")?)?;
     settings.set_default("client.id", "reassign-partitions-tool");
     let settings =

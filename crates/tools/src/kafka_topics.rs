@@ -9,7 +9,7 @@ use crate::{
     admin::{Topic, topic_pattern},
     client::{Client, Settings, connect},
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
 };
@@ -82,7 +82,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-async fn run(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+async fn run(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     if given.has("create") {
         change::create(client, given, console).await
     } else if given.has("alter") {
@@ -164,7 +164,7 @@ fn check_pairs(given: &Given) -> Result<(), Exit> {
 }
 
 /// Returns the topics that `--topic` and `--exclude-internal` select, sorted by name.
-async fn selected(client: &Client, given: &Given) -> Result<Vec<Topic>, Exception> {
+async fn selected(client: &Client, given: &Given) -> Result<Vec<Topic>> {
     let wanted = given.value("topic")?.map(topic_pattern).transpose()?;
     let mut topics = client.topics().await?;
     topics.retain(|topic| {
@@ -175,7 +175,7 @@ async fn selected(client: &Client, given: &Given) -> Result<Vec<Topic>, Exceptio
 }
 
 /// Fails if `--topic` selected no topic, unless `--if-exists` was given.
-fn ensure_found(given: &Given, found: bool) -> Result<(), Exception> {
+fn ensure_found(given: &Given, found: bool) -> Result<()> {
     match given.value("topic")? {
         Some(name) if !found && !name.is_empty() && !given.has("if-exists") => {
             Err(Exception::illegal_argument(format!("Topic '{name}' does not exist as expected")))
@@ -185,7 +185,7 @@ fn ensure_found(given: &Given, found: bool) -> Result<(), Exception> {
 }
 
 /// Parses the value of `--topic-id`. The id zero counts as no id.
-fn topic_id(given: &Given) -> Result<Option<TopicId>, Exception> {
+fn topic_id(given: &Given) -> Result<Option<TopicId>> {
     let Some(text) = given.value("topic-id")? else { return Ok(None) };
     let id: TopicId = text.parse().map_err(|fault| {
         Exception::illegal_argument(format!("Input string `{text}` is not a topic id: {fault}"))

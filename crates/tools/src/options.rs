@@ -11,7 +11,7 @@ use ottla_security_core::Principal;
 
 use crate::{
     KAFKA_VERSION,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     hints,
 };
 
@@ -95,7 +95,7 @@ impl Syntax {
         })
     }
 
-    fn detect(&'static self, args: &[String]) -> Result<Given, Exception> {
+    fn detect(&'static self, args: &[String]) -> Result<Given> {
         let mut found = Vec::new();
         let mut args = args.iter().peekable();
         while let Some(arg) = args.next() {
@@ -200,7 +200,7 @@ impl Given {
     ///
     /// # Errors
     /// The option has several values.
-    pub(crate) fn value(&self, name: &str) -> Result<Option<&str>, Exception> {
+    pub(crate) fn value(&self, name: &str) -> Result<Option<&str>> {
         match self.values(name)[..] {
             [] => Ok(None),
             [value] => Ok(Some(value)),
@@ -215,7 +215,7 @@ impl Given {
     ///
     /// # Errors
     /// The option has several values, or its value is not a number of this type.
-    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Exception> {
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let Some(text) = self.value(name)? else { return Ok(None) };
         text.parse().map(Some).map_err(|_| {
             let text = format!("Cannot parse argument '{text}' of option {name}");
@@ -227,7 +227,7 @@ impl Given {
     ///
     /// # Errors
     /// A value has no colon.
-    pub(crate) fn principals(&self, name: &str) -> Result<Vec<Principal>, Exception> {
+    pub(crate) fn principals(&self, name: &str) -> Result<Vec<Principal>> {
         let parse = |text: &str| {
             let (kind, name) = text.split_once(':').ok_or_else(|| {
                 let format = "principalType:principalName";

@@ -6,7 +6,7 @@ use ottla_types::{NodeId, SharedSort as _, TopicPartition};
 use serde_json::{Map, Value};
 
 use crate::{
-    exception::{Exception, failed},
+    exception::{Exception, Result, failed},
     java,
 };
 
@@ -19,7 +19,7 @@ fn wrong(text: impl Into<String>) -> Exception {
     Exception::new(OPERATION, text)
 }
 
-fn read(file: &str) -> Result<String, Exception> {
+fn read(file: &str) -> Result<String> {
     fs::read_to_string(file).map_err(|fault| {
         let cause = match fault.kind() {
             std::io::ErrorKind::NotFound => Exception::new("java.nio.file.NoSuchFileException", file),
@@ -33,12 +33,12 @@ fn read(file: &str) -> Result<String, Exception> {
 ///
 /// # Errors
 /// The file cannot be read, is malformed, or has a partition twice.
-pub(crate) fn offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
+pub(crate) fn offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>> {
     parse_offsets(&read(file)?)
 }
 
 /// Parses a JSON object whose version is 1 or missing.
-fn versioned(text: &str) -> Result<Map<String, Value>, Exception> {
+fn versioned(text: &str) -> Result<Map<String, Value>> {
     let file = match serde_json::from_str(text).map_err(|_| wrong("The input string is not a valid JSON"))? {
         Value::Object(file) => file,
         other => return Err(malformed(&other, "object")),
@@ -49,7 +49,7 @@ fn versioned(text: &str) -> Result<Map<String, Value>, Exception> {
     }
 }
 
-fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
+fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>> {
     let file = versioned(text)?;
     let list = file.get("partitions").ok_or_else(|| wrong("Missing partitions field"))?;
     let mut offsets = BTreeMap::new();
@@ -70,11 +70,11 @@ fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Exception>
 ///
 /// # Errors
 /// The file cannot be read, is malformed, or has a partition twice.
-pub(crate) fn elections(file: &str) -> Result<Vec<TopicPartition>, Exception> {
+pub(crate) fn elections(file: &str) -> Result<Vec<TopicPartition>> {
     parse_elections(&read(file).map_err(Exception::in_runtime)?)
 }
 
-fn parse_elections(text: &str) -> Result<Vec<TopicPartition>, Exception> {
+fn parse_elections(text: &str) -> Result<Vec<TopicPartition>> {
     let file: Value = serde_json::from_str(text).map_err(|_| wrong("Replica election data is empty"))?;
     let list = file
         .get("partitions")
@@ -104,11 +104,11 @@ pub(crate) struct Target {
 ///
 /// # Errors
 /// The file cannot be read, or is malformed.
-pub(crate) fn targets(file: &str) -> Result<Vec<Target>, Exception> {
+pub(crate) fn targets(file: &str) -> Result<Vec<Target>> {
     parse_targets(&read(file)?)
 }
 
-fn parse_targets(text: &str) -> Result<Vec<Target>, Exception> {
+fn parse_targets(text: &str) -> Result<Vec<Target>> {
     let file = versioned(text)?;
     let Some(list) = file.get("partitions") else { return Ok(Vec::new()) };
     let mut targets = Vec::new();
@@ -124,7 +124,7 @@ fn parse_targets(text: &str) -> Result<Vec<Target>, Exception> {
 ///
 /// # Errors
 /// The file cannot be read, or is malformed.
-pub(crate) fn topics(file: &str) -> Result<Vec<String>, Exception> {
+pub(crate) fn topics(file: &str) -> Result<Vec<String>> {
     let file = versioned(&read(file)?)?;
     let Some(list) = file.get("topics") else { return Ok(Vec::new()) };
     each(list, |value| string(field(object(value)?, "topic")?))
@@ -133,7 +133,7 @@ pub(crate) fn topics(file: &str) -> Result<Vec<String>, Exception> {
 /// A partition, with the JSON object that names it.
 type Entry<'a> = (TopicPartition, &'a Map<String, Value>);
 
-fn partitions(list: &Value) -> Result<Vec<Entry<'_>>, Exception> {
+fn partitions(list: &Value) -> Result<Vec<Entry<'_>>> {
     each(list, |value| {
         let entry = object(value)?;
         let topic = string(field(entry, "topic")?)?;
@@ -146,30 +146,27 @@ fn malformed(value: &Value, expected: &str) -> Exception {
 }
 
 /// Converts each element of an array.
-fn each<'a, T>(
-    list: &'a Value,
-    convert: impl Fn(&'a Value) -> Result<T, Exception>,
-) -> Result<Vec<T>, Exception> {
+fn each<'a, T>(list: &'a Value, convert: impl Fn(&'a Value) -> Result<T>) -> Result<Vec<T>> {
     list.as_array().ok_or_else(|| malformed(list, "array"))?.iter().map(convert).collect()
 }
 
-fn object(value: &Value) -> Result<&Map<String, Value>, Exception> {
+fn object(value: &Value) -> Result<&Map<String, Value>> {
     value.as_object().ok_or_else(|| malformed(value, "object"))
 }
 
-fn string(value: &Value) -> Result<String, Exception> {
+fn string(value: &Value) -> Result<String> {
     value.as_str().map(str::to_owned).ok_or_else(|| malformed(value, "string"))
 }
 
-fn integer(value: &Value) -> Result<i32, Exception> {
+fn integer(value: &Value) -> Result<i32> {
     value.as_i64().and_then(|number| number.try_into().ok()).ok_or_else(|| malformed(value, "integer"))
 }
 
-fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value, Exception> {
+fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value> {
     entry.get(name).ok_or_else(|| Exception::new(MAPPING, format!("No such field exists: `{name}`")))
 }
 
-fn number(entry: &Map<String, Value>, name: &str) -> Result<i64, Exception> {
+fn number(entry: &Map<String, Value>, name: &str) -> Result<i64> {
     let value = field(entry, name)?;
     value.as_i64().ok_or_else(|| Exception::new(MAPPING, format!("Expected `Long` value, received {value}")))
 }

@@ -13,14 +13,18 @@ use ottla_sasl_providers::SystemCredentials;
 use ottla_types::SystemClock;
 
 use super::settings::{Settings, config};
-use crate::{JAVA, exception::Exception, random::random};
+use crate::{
+    JAVA,
+    exception::{Exception, Result},
+    random::random,
+};
 
 impl Settings {
     /// Returns the protection of connections. Reads the files with keys and certificates.
     ///
     /// # Errors
     /// The setting or the file that cannot be used.
-    pub(super) fn security(&self) -> Result<PeerSecurity, Exception> {
+    pub(super) fn security(&self) -> Result<PeerSecurity> {
         let java = JAVA.get_or_init(Jvm::default);
         let name = self.get("security.protocol").unwrap_or("PLAINTEXT");
         let protocol = SecurityProtocol::parse(name).ok_or_else(|| {
@@ -46,7 +50,7 @@ impl Settings {
         Ok(PeerSecurity::new(tls, login))
     }
 
-    fn login(&self, java: &Jvm) -> Result<SaslLogin, Exception> {
+    fn login(&self, java: &Jvm) -> Result<SaslLogin> {
         let mut login = SaslLogin::of_client(&|key| self.text(key)).map_err(config)?;
         if let SaslLogin::Bearer(bearer) = &mut login
             && let TokenSource::Provider(provider) = &mut bearer.source

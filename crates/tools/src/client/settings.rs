@@ -7,7 +7,11 @@ use ottla_config::properties;
 use ottla_net::peer::{Address, PeerOptions};
 use ottla_types::CollectTree as _;
 
-use crate::{console, exception::Exception, options::Given};
+use crate::{
+    console,
+    exception::{Exception, Result},
+    options::Given,
+};
 
 /// Addresses of brokers, separated by commas.
 const SERVERS: &str = "bootstrap.servers";
@@ -23,7 +27,7 @@ impl Settings {
     ///
     /// # Errors
     /// The file cannot be read, or an option was given twice.
-    pub(crate) fn of(given: &Given) -> Result<Self, Exception> {
+    pub(crate) fn of(given: &Given) -> Result<Self> {
         let settings = Self::load(given.value("command-config")?)?;
         Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
     }
@@ -32,7 +36,7 @@ impl Settings {
     ///
     /// # Errors
     /// The file cannot be read, or has a malformed `\u` escape.
-    pub(crate) fn load(file: Option<&str>) -> Result<Self, Exception> {
+    pub(crate) fn load(file: Option<&str>) -> Result<Self> {
         let Some(file) = file else { return Ok(Self::default()) };
         let bytes = std::fs::read(file).map_err(|fault| Exception::unreadable(file, &fault))?;
         let parsed = properties::parse(&properties::decode(&bytes))
@@ -99,7 +103,7 @@ impl Settings {
     ///
     /// # Errors
     /// The value is not a number.
-    pub(crate) fn number<T: FromStr>(&self, key: &str, default: T) -> Result<T, Exception> {
+    pub(crate) fn number<T: FromStr>(&self, key: &str, default: T) -> Result<T> {
         let Some(text) = self.get(key) else { return Ok(default) };
         text.trim().parse().map_err(|_| {
             config(format!("Invalid value {text} for configuration {key}: Not a number of type INT"))
@@ -110,7 +114,7 @@ impl Settings {
     ///
     /// # Errors
     /// The value is not a number.
-    pub(crate) fn millis(&self, key: &str, default: u64) -> Result<Duration, Exception> {
+    pub(crate) fn millis(&self, key: &str, default: u64) -> Result<Duration> {
         self.number(key, default).map(Duration::from_millis)
     }
 
@@ -118,7 +122,7 @@ impl Settings {
     ///
     /// # Errors
     /// A value is wrong or not supported, or no server's name can be resolved.
-    pub(crate) fn client_options(&self) -> Result<ClientOptions, Exception> {
+    pub(crate) fn client_options(&self) -> Result<ClientOptions> {
         let (controllers, bootstrap) = self.bootstrap()?;
         Ok(ClientOptions {
             bootstrap,
@@ -133,7 +137,7 @@ impl Settings {
     ///
     /// # Errors
     /// A value is wrong or not supported.
-    fn peer_options(&self) -> Result<PeerOptions, Exception> {
+    fn peer_options(&self) -> Result<PeerOptions> {
         Ok(PeerOptions {
             client_id: self.get("client.id").unwrap_or("adminclient-1").into(),
             request_timeout: self.millis("request.timeout.ms", 30_000)?,
@@ -154,7 +158,7 @@ impl Settings {
     ///
     /// # Errors
     /// An address is malformed, or no name can be resolved.
-    fn bootstrap(&self) -> Result<(bool, Vec<Address>), Exception> {
+    fn bootstrap(&self) -> Result<(bool, Vec<Address>)> {
         let key = if self.get(CONTROLLERS).is_some() { CONTROLLERS } else { SERVERS };
         let mut found = Vec::new();
         for text in
@@ -176,7 +180,7 @@ impl Settings {
 }
 
 /// Parses `host:port`, `[IPv6]:port` or `scheme://host:port`.
-fn address(text: &str) -> Result<Address, Exception> {
+fn address(text: &str) -> Result<Address> {
     let invalid = || config(format!("Invalid url in bootstrap.servers: {text}"));
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let (host, port) = rest.rsplit_once(':').ok_or_else(invalid)?;

@@ -6,7 +6,12 @@ use ottla_codec::text;
 use ottla_records::{RecordView, TimestampType};
 use ottla_types::TopicPartition;
 
-use crate::{client::Settings, console, exception::Exception, hints, java};
+use crate::{
+    client::Settings,
+    console,
+    exception::{Exception, Result},
+    hints, java,
+};
 
 /// Keys of the formatter's settings.
 const KEYS: &[&str] = &[
@@ -94,8 +99,8 @@ impl Type {
     ///
     /// # Errors
     /// The value has another size than its type.
-    fn show(self, bytes: &[u8]) -> Result<String, Exception> {
-        fn number<const N: usize>(kind: Type, bytes: &[u8]) -> Result<[u8; N], Exception> {
+    fn show(self, bytes: &[u8]) -> Result<String> {
+        fn number<const N: usize>(kind: Type, bytes: &[u8]) -> Result<[u8; N]> {
             bytes.try_into().map_err(|_| {
                 let text = format!("Size of data received by {kind:?}Deserializer is not {N}");
                 Exception::new("org.apache.kafka.common.errors.SerializationException", text)
@@ -148,7 +153,7 @@ impl Formatter {
     ///
     /// # Errors
     /// A key or value does not fit its deserializer.
-    pub(crate) fn write(&mut self, consumed: &Consumed<'_>) -> Result<&[u8], Exception> {
+    pub(crate) fn write(&mut self, consumed: &Consumed<'_>) -> Result<&[u8]> {
         let mut out = std::mem::take(&mut self.out);
         out.clear();
         let written = self.write_to(&mut out, consumed);
@@ -156,7 +161,7 @@ impl Formatter {
         written.map(|()| &self.out[..])
     }
 
-    fn write_to(&self, out: &mut Vec<u8>, consumed: &Consumed<'_>) -> Result<(), Exception> {
+    fn write_to(&self, out: &mut Vec<u8>, consumed: &Consumed<'_>) -> Result<()> {
         let record = &consumed.record;
         let kind = match consumed.timestamp_type {
             TimestampType::CreateTime => "CreateTime",
@@ -215,7 +220,7 @@ impl Formatter {
     }
 
     /// Writes a key, value or header. As in Kafka, the deserializer also gets the text for null.
-    fn bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Type>) -> Result<(), Exception> {
+    fn bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Type>) -> Result<()> {
         let bytes = bytes.unwrap_or(self.null.as_bytes());
         match kind {
             Some(kind) => out.extend_from_slice(kind.show(bytes)?.as_bytes()),

@@ -6,7 +6,7 @@ use super::Formatter;
 use crate::{
     client::Settings,
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exit, Result},
     options::Given,
 };
 
@@ -21,7 +21,7 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// Reads `--max-messages` and `--timeout-ms`. A negative number is no limit.
-    pub(crate) fn of(given: &Given) -> Result<Self, Exception> {
+    pub(crate) fn of(given: &Given) -> Result<Self> {
         let limit = |option| given.number::<i64>(option).map(|found| u64::try_from(found?).ok());
         Ok(Self { records: limit("max-messages")?, silence: limit("timeout-ms")?.map(Duration::from_millis) })
     }

@@ -6,12 +6,12 @@ use super::{print_error, reset::partitions_of};
 use crate::{
     client::Client,
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     table::{Table, Width},
 };
 
 /// Prints the outcome for each group that was to be deleted. `kind` is `consumer` or `share`.
-pub(crate) fn show_deleted(kind: &str, outcomes: &[(String, Result<(), Exception>)], console: &mut Console) {
+pub(crate) fn show_deleted(kind: &str, outcomes: &[(String, Result<()>)], console: &mut Console) {
     let deleted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
     let deleted = deleted.map(|(id, _)| format!("'{id}'")).collect::<Vec<_>>().join(", ");
     if outcomes.iter().all(|(_, outcome)| outcome.is_ok()) {
@@ -34,7 +34,7 @@ pub(crate) async fn delete_offsets(
     group: &str,
     topics: &[&str],
     console: &mut Console,
-) -> Result<(), Exception> {
+) -> Result<()> {
     let mut results: Vec<(TopicPartition, Option<Exception>)> = Vec::new();
     let mut partitions = Vec::new();
     for &topic in topics {

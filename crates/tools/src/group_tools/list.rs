@@ -5,7 +5,7 @@ use crate::{
     admin::GroupListing,
     client::Client,
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     java,
     options::Given,
     table::{Table, Width},
@@ -22,12 +22,7 @@ pub(crate) struct GroupType {
 
 impl GroupType {
     /// Prints the groups for `--list`.
-    pub(crate) async fn list(
-        self,
-        client: &Client,
-        given: &Given,
-        console: &mut Console,
-    ) -> Result<(), Exception> {
+    pub(crate) async fn list(self, client: &Client, given: &Given, console: &mut Console) -> Result<()> {
         if !given.has("state") {
             self.all(client).await?.iter().for_each(|group| console.line(&group.id));
             return Ok(());
@@ -41,12 +36,12 @@ impl GroupType {
     }
 
     /// Returns all groups of this type.
-    pub(crate) async fn all(self, client: &Client) -> Result<Vec<GroupListing>, Exception> {
+    pub(crate) async fn all(self, client: &Client) -> Result<Vec<GroupListing>> {
         self.in_states(client, &[]).await.map_err(Exception::in_runtime)
     }
 
     /// Returns the ids of the groups that `--group` and `--all-groups` select.
-    pub(crate) async fn ids(self, client: &Client, given: &Given) -> Result<Vec<String>, Exception> {
+    pub(crate) async fn ids(self, client: &Client, given: &Given) -> Result<Vec<String>> {
         if !given.has("all-groups") {
             return Ok(given.values("group").into_iter().map(str::to_owned).collect());
         }
@@ -54,7 +49,7 @@ impl GroupType {
     }
 
     /// Returns the groups with these states. Without states, these are all.
-    async fn in_states(self, client: &Client, states: &[String]) -> Result<Vec<GroupListing>, Exception> {
+    async fn in_states(self, client: &Client, states: &[String]) -> Result<Vec<GroupListing>> {
         let mut groups =
             client.groups(&[self.name.to_owned()], states).await.map_err(Exception::from_future)?;
         // Brokers before Kafka 3.8 cannot filter by type.

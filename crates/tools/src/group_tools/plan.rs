@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_types::TopicPartition;
 
 use super::reset::Offsets;
-use crate::exception::Exception;
+use crate::exception::{Exception, Result};
 
 /// Returns the lines for new offsets. `order` sorts the partitions of a group.
 pub(super) fn write(
@@ -39,7 +39,7 @@ fn quoted(text: &str) -> String {
 ///
 /// # Errors
 /// The file cannot be read, or a line is malformed.
-pub(super) fn read(file: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>, Exception> {
+pub(super) fn read(file: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>> {
     let text =
         std::fs::read_to_string(file).map_err(|fault| Exception::unreadable(file, &fault).in_runtime())?;
     parse(&text, groups).map_err(|line| {

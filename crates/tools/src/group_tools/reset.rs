@@ -9,7 +9,7 @@ use crate::{
     admin::{Spec, by_topic},
     client::Client,
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     java,
     options::Given,
     table::{Table, Width},
@@ -45,11 +45,7 @@ pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, widths: [Width; 
 
 /// True if the group's offsets can be reset, because it has no members. Otherwise prints an error. `state`
 /// is the group's state, or the reason why it has none.
-pub(crate) fn is_inactive(
-    id: &str,
-    state: Result<String, Exception>,
-    console: &mut Console,
-) -> Result<bool, Exception> {
+pub(crate) fn is_inactive(id: &str, state: Result<String>, console: &mut Console) -> Result<bool> {
     match state {
         Ok(state) if ["Empty", "Dead"].contains(&state.as_str()) => Ok(true),
         Ok(state) => {
@@ -83,7 +79,7 @@ pub(crate) async fn named(client: &Client, given: &Given, option: &str) -> Resul
 }
 
 /// Returns the partitions of `name` or `name:0,1`.
-pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<TopicPartition>, Exception> {
+pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<TopicPartition>> {
     if !topic.contains(':') {
         let topics = client.describe_topics(&[topic.to_owned()], LIMIT).await?;
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
@@ -103,10 +99,7 @@ pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<To
 }
 
 /// Fails if a partition does not exist or has no leader.
-pub(crate) async fn check_partitions(
-    client: &Client,
-    partitions: &[TopicPartition],
-) -> Result<(), Exception> {
+pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartition]) -> Result<()> {
     let topics: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
     if topics.is_empty() {
         return Ok(());
@@ -175,12 +168,12 @@ impl Reset<'_> {
         Ok(offsets?)
     }
 
-    async fn at(&self, spec: Spec) -> Result<Offsets, Exception> {
+    async fn at(&self, spec: Spec) -> Result<Offsets> {
         offsets(self.client, self.partitions, spec).await
     }
 
     /// Returns the offsets of the first records since a time. A partition without such a record gets its end.
-    async fn since(&mut self, millis: i64) -> Result<Offsets, Exception> {
+    async fn since(&mut self, millis: i64) -> Result<Offsets> {
         let mut found = self.at(Spec(millis)).await?;
         let without: Vec<TopicPartition> =
             found.iter().filter(|(_, offset)| **offset < 0).map(|(at, _)| at.clone()).collect();
@@ -194,12 +187,12 @@ impl Reset<'_> {
         Ok(found)
     }
 
-    async fn committed(&self) -> Result<Offsets, Exception> {
+    async fn committed(&self) -> Result<Offsets> {
         let committed = self.client.committed(self.id).await.map_err(Exception::unchecked)?;
         Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect_tree())
     }
 
-    async fn shifted(&self) -> Result<Offsets, Exception> {
+    async fn shifted(&self) -> Result<Offsets> {
         let by: i64 = self.given.number("shift-by")?.unwrap_or(0);
         let committed = self.committed().await?;
         let shift = |at: &TopicPartition| match committed.get(at) {
@@ -213,7 +206,7 @@ impl Reset<'_> {
     }
 
     /// Returns the committed offsets. Partitions without one get their end.
-    async fn current(&self) -> Result<Offsets, Exception> {
+    async fn current(&self) -> Result<Offsets> {
         let mut committed = self.committed().await?;
         committed.retain(|at, _| self.partitions.contains(at));
         let without: Vec<_> =
@@ -222,7 +215,7 @@ impl Reset<'_> {
         Ok(committed)
     }
 
-    async fn planned(&mut self) -> Result<Offsets, Exception> {
+    async fn planned(&mut self) -> Result<Offsets> {
         let file = self.given.values("from-file").first().copied().unwrap_or_default();
         let groups = self.given.values("group");
         let mut plans = plan::read(file, &groups)?;
@@ -236,7 +229,7 @@ impl Reset<'_> {
     }
 
     /// Replaces offsets outside of the log by its first or last offset.
-    async fn within_range(&self, wanted: Offsets) -> Result<Offsets, Exception> {
+    async fn within_range(&self, wanted: Offsets) -> Result<Offsets> {
         let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
         let first = offsets(self.client, &partitions, Spec::EARLIEST).await?;
         let last = offsets(self.client, &partitions, Spec::LATEST).await?;
@@ -257,6 +250,6 @@ impl Reset<'_> {
     }
 }
 
-async fn offsets(client: &Client, partitions: &[TopicPartition], spec: Spec) -> Result<Offsets, Exception> {
+async fn offsets(client: &Client, partitions: &[TopicPartition], spec: Spec) -> Result<Offsets> {
     client.offsets(partitions, spec).await.map_err(Exception::unchecked)
 }

@@ -2,14 +2,17 @@
 
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-use crate::{exception::Exception, hints};
+use crate::{
+    exception::{Exception, Result},
+    hints,
+};
 
 /// Parses `2026-01-31T00:00:00.000` with an optional zone, such as `Z`, `+01` or `+01:30`. Without a zone,
 /// the time is in UTC. Returns milliseconds since 1970.
 ///
 /// # Errors
 /// Java's exception for a malformed time.
-pub(super) fn datetime(text: &str) -> Result<i64, Exception> {
+pub(super) fn datetime(text: &str) -> Result<i64> {
     let wrong = |text: String| {
         hints::at_end("Write the time as 2026-01-31T14:30:00.000, which is UTC. A zone may follow: +01:00.");
         Exception::new("java.text.ParseException", text)
@@ -58,7 +61,7 @@ fn offset(text: &str) -> Option<UtcOffset> {
 ///
 /// # Errors
 /// Java's exception for a malformed duration.
-pub(super) fn duration(text: &str) -> Result<i64, Exception> {
+pub(super) fn duration(text: &str) -> Result<i64> {
     ottla_config::java_duration_ms(text).ok_or_else(|| {
         hints::at_end("Write the duration as PT30M for 30 minutes, or as P1DT2H for a day and two hours.");
         Exception::new("java.time.format.DateTimeParseException", "Text cannot be parsed to a Duration")

@@ -6,10 +6,13 @@ use ottla_client::text;
 use ottla_codec::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
 
 use super::acl::{ANY, Acls, Entry, Pattern};
-use crate::{client::Client, exception::Exception};
+use crate::{
+    client::Client,
+    exception::{Exception, Result},
+};
 
 /// Returns the ACLs of the resources that match a filter, or all ACLs.
-pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Result<Acls, Exception> {
+pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Result<Acls> {
     let filter = filter.map(|filter| (filter.kind, filter.name.as_str(), filter.matching));
     let mut acls = Acls::new();
     for found in client.acls(filter).await.map_err(Exception::from_future)? {
@@ -26,11 +29,7 @@ pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Resul
 }
 
 /// Adds entries to a resource.
-pub(super) async fn create(
-    client: &Client,
-    to: &Pattern,
-    entries: &BTreeSet<Entry>,
-) -> Result<(), Exception> {
+pub(super) async fn create(client: &Client, to: &Pattern, entries: &BTreeSet<Entry>) -> Result<()> {
     let creation = |entry: &Entry| {
         AclCreation::default()
             .with_resource_type(to.kind)
@@ -45,11 +44,7 @@ pub(super) async fn create(
 }
 
 /// Removes entries from the resources that match a filter. Without entries, it removes all of them.
-pub(super) async fn delete(
-    client: &Client,
-    from: &Pattern,
-    entries: &BTreeSet<Entry>,
-) -> Result<(), Exception> {
+pub(super) async fn delete(client: &Client, from: &Pattern, entries: &BTreeSet<Entry>) -> Result<()> {
     let filter = |entry: Option<&Entry>| {
         DeleteAclsFilter::default()
             .with_resource_type_filter(from.kind)

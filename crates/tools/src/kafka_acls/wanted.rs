@@ -6,7 +6,7 @@ use ottla_security_core::acl::{Operation, Resource, ResourceKind};
 
 use super::acl::{ALL, ALLOW, Acls, DENY, Entry, LITERAL, PATTERN_TYPES, Pattern, kind_name, operation_name};
 use crate::{
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     options::Given,
 };
 
@@ -23,7 +23,7 @@ const RESOURCES: [(&str, ResourceKind); 5] = [
 ///
 /// # Errors
 /// The value is not a pattern type.
-pub(super) fn pattern_type(given: &Given) -> Result<i8, Exception> {
+pub(super) fn pattern_type(given: &Given) -> Result<i8> {
     let Some(text) = given.value("resource-pattern-type")? else { return Ok(LITERAL) };
     let found = PATTERN_TYPES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
     found.map(|(code, _)| *code).ok_or_else(|| {
@@ -40,7 +40,7 @@ fn cluster() -> Pattern {
 ///
 /// # Errors
 /// The pattern type is unknown.
-pub(super) fn patterns(given: &Given) -> Result<BTreeSet<Pattern>, Exception> {
+pub(super) fn patterns(given: &Given) -> Result<BTreeSet<Pattern>> {
     let matching = pattern_type(given)?;
     let mut patterns = BTreeSet::new();
     for (option, kind) in RESOURCES {
@@ -149,7 +149,7 @@ fn supported(kind: i8) -> Vec<i8> {
 }
 
 /// Returns an entry for each principal, host and operation.
-fn entries(given: &Given, operations: &[i8]) -> Result<BTreeSet<Entry>, Exception> {
+fn entries(given: &Given, operations: &[i8]) -> Result<BTreeSet<Entry>> {
     let mut entries = BTreeSet::new();
     for (permission, principals, hosts) in
         [(ALLOW, "allow-principal", "allow-host"), (DENY, "deny-principal", "deny-host")]

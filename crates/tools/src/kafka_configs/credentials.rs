@@ -14,7 +14,13 @@ use ottla_types::ErrorCode;
 use regex::Regex;
 
 use super::{entities::Entities, values::Changes};
-use crate::{admin::text, client::Client, console::Console, exception::Exception, random::random};
+use crate::{
+    admin::text,
+    client::Client,
+    console::Console,
+    exception::{Exception, Result},
+    random::random,
+};
 
 /// Value of a credential. The iterations are optional.
 static VALUE: LazyLock<Regex> =
@@ -27,11 +33,7 @@ pub(super) fn mechanism(name: &str) -> Option<Hash> {
     MECHANISMS.iter().find(|(known, _)| *known == name).map(|(_, hash)| *hash)
 }
 
-pub(super) async fn describe(
-    client: &Client,
-    entities: &Entities,
-    console: &mut Console,
-) -> Result<(), Exception> {
+pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut Console) -> Result<()> {
     if entities.kinds.contains(&"clients") || entities.names.iter().any(String::is_empty) {
         return Ok(());
     }
@@ -55,7 +57,7 @@ pub(super) async fn describe(
 
 /// Sets and removes credentials of a user. All keys must be names of mechanisms. The password stays here: the
 /// cluster only gets a hash.
-pub(super) async fn alter(client: &Client, user: &str, changes: &Changes) -> Result<(), Exception> {
+pub(super) async fn alter(client: &Client, user: &str, changes: &Changes) -> Result<()> {
     let mut random = random();
     let mut upsertions = Vec::new();
     for (name, value) in &changes.added {
@@ -84,7 +86,7 @@ pub(super) async fn alter(client: &Client, user: &str, changes: &Changes) -> Res
 }
 
 /// Returns the iterations and the password of a value.
-fn parse<'a>(name: &str, value: &'a str) -> Result<(i32, &'a str), Exception> {
+fn parse<'a>(name: &str, value: &'a str) -> Result<(i32, &'a str)> {
     let found = VALUE.captures(value).ok_or_else(|| {
         let name = name.replace('-', "_");
         Exception::illegal_argument(format!("Invalid credential property {name}={value}"))

@@ -1,6 +1,9 @@
 //! Entities on the command line: their types and names.
 
-use crate::{exception::Exception, options::Given};
+use crate::{
+    exception::{Exception, Result},
+    options::Given,
+};
 
 /// Types that Kafka knows, in the order of its error message.
 const KINDS: [&str; 8] =
@@ -42,7 +45,7 @@ pub(super) fn singular(kind: &str) -> &str {
 
 impl Entities {
     /// Reads and checks the options for entities and servers.
-    pub(super) fn new(given: &Given) -> Result<Self, Exception> {
+    pub(super) fn new(given: &Given) -> Result<Self> {
         let refuse = |text: String| Err(Exception::illegal_argument(text));
         let mut kinds = given.values("entity-type");
         let short = || NAMED.iter().chain(&DEFAULTS).filter(|(option, _)| given.has(option));
@@ -107,7 +110,7 @@ impl Entities {
         self.kinds.iter().any(|kind| kinds.contains(kind))
     }
 
-    fn check_names(&self) -> Result<(), Exception> {
+    fn check_names(&self) -> Result<()> {
         let kind = self.kinds[0];
         for name in self.names.iter().filter(|name| !name.is_empty()) {
             let wrong = match kind {
@@ -123,7 +126,7 @@ impl Entities {
         Ok(())
     }
 
-    fn check_describe(&self, given: &Given) -> Result<(), Exception> {
+    fn check_describe(&self, given: &Given) -> Result<()> {
         let kinds = self.kinds.join(",");
         if given.has("entity-default") && !self.is_any(&["users", "clients", "brokers", "ips"]) {
             let text = format!("--entity-default must not be specified with --describe of {kinds}");
@@ -136,7 +139,7 @@ impl Entities {
         Ok(())
     }
 
-    fn check_alter(&self, given: &Given) -> Result<(), Exception> {
+    fn check_alter(&self, given: &Given) -> Result<()> {
         let wrong = if self.is_any(&["users", "clients", "brokers", "ips"]) {
             let text = "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips";
             self.names.is_empty().then(|| text.to_owned())
@@ -159,7 +162,7 @@ impl Entities {
 }
 
 /// Returns the names: those of `--entity-name` and `--entity-default` in their order, then the others.
-fn names(given: &Given) -> Result<Vec<String>, Exception> {
+fn names(given: &Given) -> Result<Vec<String>> {
     let long = given.in_order(&["entity-name", "entity-default"]);
     let mut names: Vec<String> = long.map(|(_, name)| name.unwrap_or_default().to_owned()).collect();
     for (option, _) in NAMED {

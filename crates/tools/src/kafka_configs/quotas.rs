@@ -7,7 +7,13 @@ use ottla_codec::messages::{
 use ottla_types::{ErrorCode, java_string_hash};
 
 use super::{credentials, entities::Entities, values::Changes};
-use crate::{admin::text, client::Client, console::Console, exception::Exception, java};
+use crate::{
+    admin::text,
+    client::Client,
+    console::Console,
+    exception::{Exception, Result},
+    java,
+};
 
 /// Quotas that users and clients can have.
 const QUOTAS: [&str; 4] =
@@ -30,11 +36,7 @@ fn entity_type(kind: &str) -> (&'static str, &'static str) {
     }
 }
 
-pub(super) async fn describe(
-    client: &Client,
-    entities: &Entities,
-    console: &mut Console,
-) -> Result<(), Exception> {
+pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut Console) -> Result<()> {
     for entry in quotas(client, entities).await? {
         let entity: Vec<String> = ["users", "clients", "ips"]
             .into_iter()
@@ -59,7 +61,7 @@ pub(super) async fn describe(
 }
 
 /// Returns the quotas of the entities, in the order of Kafka's tool.
-async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>, Exception> {
+async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>> {
     if entities.names.len() > entities.kinds.len() {
         return Err(Exception::illegal_argument("More entity names specified than entity types"));
     }
@@ -90,7 +92,7 @@ pub(super) async fn alter_user_or_client(
     client: &Client,
     entities: &Entities,
     changes: &Changes,
-) -> Result<(), Exception> {
+) -> Result<()> {
     let is_client = entities.kinds.contains(&"clients");
     let keys: Vec<&str> = changes.added.iter().map(|(key, _)| key.as_str()).collect();
     let removed: Vec<&str> = changes.deleted.iter().map(String::as_str).collect();
@@ -124,11 +126,7 @@ pub(super) async fn alter_user_or_client(
     credentials::alter(client, &entities.names[0], changes).await
 }
 
-pub(super) async fn alter_ip(
-    client: &Client,
-    entities: &Entities,
-    changes: &Changes,
-) -> Result<(), Exception> {
+pub(super) async fn alter_ip(client: &Client, entities: &Entities, changes: &Changes) -> Result<()> {
     let keys = changes.added.iter().map(|(key, _)| key).chain(&changes.deleted);
     let unknown: Vec<&String> = keys.filter(|key| *key != "connection_creation_rate").collect();
     if !unknown.is_empty() {
@@ -140,7 +138,7 @@ pub(super) async fn alter_ip(
     alter(client, entities, changes).await
 }
 
-async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Exception> {
+async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> Result<()> {
     let old = quotas(client, entities).await?;
     let is_set = |key: &&String| {
         old.first().is_some_and(|entry| entry.values.iter().any(|value| *value.key == ***key))

@@ -11,7 +11,7 @@ use crate::{
     admin::{ConfigScope, Resource, show_synonym},
     client::Client,
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     hints, java,
 };
 
@@ -33,7 +33,7 @@ pub(super) async fn describe(
     name: Option<&str>,
     all: bool,
     console: &mut Console,
-) -> Result<(), Exception> {
+) -> Result<()> {
     if !all
         && let Some(name) = name
         && !exists(client, kind, name).await?
@@ -73,7 +73,7 @@ pub(super) async fn describe(
 }
 
 /// True if there is such a resource, or a configuration for it.
-async fn exists(client: &Client, kind: &str, name: &str) -> Result<bool, Exception> {
+async fn exists(client: &Client, kind: &str, name: &str) -> Result<bool> {
     if kind == "topics" {
         check_topic_name(name)
             .map_err(|text| Exception::from_code(ErrorCode::INVALID_TOPIC_EXCEPTION, Some(&text)))?;
@@ -83,7 +83,7 @@ async fn exists(client: &Client, kind: &str, name: &str) -> Result<bool, Excepti
 }
 
 /// Returns all resources of a type. For brokers, the empty name stands for their defaults.
-async fn names(client: &Client, kind: &str) -> Result<Vec<String>, Exception> {
+async fn names(client: &Client, kind: &str) -> Result<Vec<String>> {
     let names = match kind {
         "topics" => {
             let topics = client.topics().await.map_err(Exception::from_future)?;
@@ -112,12 +112,7 @@ async fn names(client: &Client, kind: &str) -> Result<Vec<String>, Exception> {
     Ok(names)
 }
 
-pub(super) async fn alter(
-    client: &Client,
-    kind: &str,
-    name: &str,
-    changes: &Changes,
-) -> Result<(), Exception> {
+pub(super) async fn alter(client: &Client, kind: &str, name: &str, changes: &Changes) -> Result<()> {
     let Changes { added, deleted } = changes;
     let resource = Resource::new(kind_of(kind, name).0, name);
     for key in deleted.iter().chain(added.iter().map(|(key, _)| key)) {

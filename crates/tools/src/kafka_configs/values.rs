@@ -1,6 +1,11 @@
 //! Values of `--add-config`, `--add-config-file` and `--delete-config`.
 
-use crate::{client::Settings, exception::Exception, java, options::Given};
+use crate::{
+    client::Settings,
+    exception::{Exception, Result},
+    java,
+    options::Given,
+};
 
 /// The values that `--alter` sets, and the keys that it removes.
 pub(super) struct Changes {
@@ -9,7 +14,7 @@ pub(super) struct Changes {
 }
 
 /// Returns the keys and values to set, in the order of Kafka's tool.
-pub(super) fn added(given: &Given) -> Result<Vec<(String, String)>, Exception> {
+pub(super) fn added(given: &Given) -> Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     if let Some(file) = given.value("add-config-file")? {
         found = Settings::load(Some(file))?.into_pairs();
@@ -28,7 +33,7 @@ pub(super) fn added(given: &Given) -> Result<Vec<(String, String)>, Exception> {
 }
 
 /// Splits `k1=v1,k2=[v2,v3]`. The last value of a key counts.
-fn pairs(text: &str) -> Result<Vec<(String, String)>, Exception> {
+fn pairs(text: &str) -> Result<Vec<(String, String)>> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut parts = split_outside(text, ',');
     while parts.len() > 1 && parts.last().is_some_and(|last| last.is_empty()) {

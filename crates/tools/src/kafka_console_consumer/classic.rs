@@ -19,7 +19,7 @@ use super::REBALANCE_TIMEOUT;
 use crate::{
     admin::{assigned, by_topic, text, topic_name},
     client::{Client, To},
-    exception::Exception,
+    exception::{Exception, Result},
 };
 
 /// The assignor that all of Kafka's clients have.
@@ -47,7 +47,7 @@ impl<'a> Member<'a> {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(super) async fn join(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>, Exception> {
+    pub(super) async fn join(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
         loop {
             match self.attempt(topics).await {
                 Ok(partitions) => return Ok(partitions),
@@ -64,7 +64,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    async fn attempt(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>, Exception> {
+    async fn attempt(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
         let subscription = ConsumerProtocolSubscription::default();
         let subscription =
             encoded(&subscription.with_topics(topics.iter().map(|topic| text(topic)).collect()))?;
@@ -109,10 +109,7 @@ impl<'a> Member<'a> {
     }
 
     /// Assigns partitions to all members. The leader of the group does this.
-    async fn assignments(
-        &self,
-        joined: &JoinGroupResponse,
-    ) -> Result<Vec<SyncGroupRequestAssignment>, Exception> {
+    async fn assignments(&self, joined: &JoinGroupResponse) -> Result<Vec<SyncGroupRequestAssignment>> {
         let members = joined.members.iter().map(|member| {
             let subscription = decoded(member.metadata.clone()).unwrap_or_default();
             let topics = subscription.topics.iter().map(ToString::to_string).collect();
@@ -138,7 +135,7 @@ impl<'a> Member<'a> {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(super) async fn heartbeat(&mut self) -> Result<bool, Exception> {
+    pub(super) async fn heartbeat(&mut self) -> Result<bool> {
         let request = |_| {
             let request = HeartbeatRequest::default().with_group_id(text(&self.group).into());
             request.with_generation_id(self.generation).with_member_id(text(&self.id))
@@ -163,7 +160,7 @@ impl<'a> Member<'a> {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Exception> {
+    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         Ok(self.client.commit(&self.group, Some((&self.id, self.generation)), offsets).await?)
     }
 
@@ -180,13 +177,13 @@ impl<'a> Member<'a> {
                 _ => request.with_members(vec![MemberIdentity::default().with_member_id(text(&self.id))]),
             }
         };
-        let _: Result<(), Exception> =
+        let _: Result<()> =
             self.client.call("leaveGroup", To::Group(&self.group), request, |_, _| Ok(())).await;
     }
 }
 
 /// Encodes a subscription or an assignment, with its version before it.
-fn encoded<T: Encodable>(message: &T) -> Result<Bytes, Exception> {
+fn encoded<T: Encodable>(message: &T) -> Result<Bytes> {
     let mut bytes = Vec::new();
     bytes.put_i16(VERSION);
     let written = message.encode(&mut bytes, VERSION);

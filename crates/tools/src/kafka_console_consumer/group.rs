@@ -13,7 +13,7 @@ use crate::{
     client::{Client, Settings, To, config},
     console,
     console_consumers::{CLOSE_TIMEOUT, later, soon},
-    exception::Exception,
+    exception::Result,
 };
 
 /// Interval between heartbeats of the classic protocol, and after a heartbeat without a response.
@@ -30,7 +30,7 @@ impl<'a> Membership<'a> {
     ///
     /// # Errors
     /// The protocol is unknown, or a setting belongs to the other protocol.
-    pub(super) fn of(client: &'a Client, settings: &Settings) -> Result<Option<Self>, Exception> {
+    pub(super) fn of(client: &'a Client, settings: &Settings) -> Result<Option<Self>> {
         let given = settings.get("group.protocol").unwrap_or("classic");
         let protocol = given.to_ascii_uppercase();
         let foreign: &[&str] = match protocol.as_str() {
@@ -64,7 +64,7 @@ impl<'a> Membership<'a> {
 
 impl Run<'_> {
     /// Subscribes to topics. A classic member joins now, and the other kind with its next heartbeat.
-    pub(super) async fn subscribe(&mut self, topics: Vec<String>) -> Result<(), Exception> {
+    pub(super) async fn subscribe(&mut self, topics: Vec<String>) -> Result<()> {
         match &mut self.member {
             Some(Membership::Classic(member)) => {
                 let partitions = member.join(&topics).await?;
@@ -79,7 +79,7 @@ impl Run<'_> {
     }
 
     /// Reads exactly these partitions. Those that the consumer has already go on at their positions.
-    async fn read_only(&mut self, partitions: Vec<TopicPartition>) -> Result<(), Exception> {
+    async fn read_only(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         let Some(member) = &self.member else { return Ok(()) };
         let committed = self.client.committed(member.group()).await?;
         let known = |at: &TopicPartition| {
@@ -102,7 +102,7 @@ impl Run<'_> {
 
     /// Tells the coordinator that this consumer is alive, and follows a rebalance. After a retriable error,
     /// the next heartbeat goes on.
-    pub(super) async fn heartbeat(&mut self) -> Result<(), Exception> {
+    pub(super) async fn heartbeat(&mut self) -> Result<()> {
         self.next_heartbeat = Instant::now() + HEARTBEAT;
         match &mut self.member {
             Some(Membership::Classic(member)) => {
@@ -128,7 +128,7 @@ impl Run<'_> {
     }
 
     /// Follows the coordinator's assignment. The next heartbeat confirms a change at once.
-    async fn reconcile(&mut self, beat: Beat) -> Result<(), Exception> {
+    async fn reconcile(&mut self, beat: Beat) -> Result<()> {
         match beat {
             Beat::Fenced => self.consumer.clear(),
             Beat::Assigned { partitions, interval } => {

@@ -16,7 +16,7 @@ use crate::{
     admin::{by_topic, text, topic_name},
     client::{Client, Settings, To},
     console_consumers::{JOIN, LEAVE, heartbeat_interval, is_fenced, member_id},
-    exception::Exception,
+    exception::{Exception, Result},
 };
 
 /// Epoch with which a static member leaves. Its partitions wait for it until the session timeout.
@@ -66,10 +66,7 @@ impl<'a> Member<'a> {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(super) async fn heartbeat(
-        &mut self,
-        owned: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<Beat, Exception> {
+    pub(super) async fn heartbeat(&mut self, owned: &BTreeMap<TopicPartition, i64>) -> Result<Beat> {
         // Every request has all fields. Then every response has the assignment, so a lost one does no harm.
         let request = self
             .request(self.epoch)
@@ -104,7 +101,7 @@ impl<'a> Member<'a> {
     }
 
     /// Returns the assignment by topic names. Leaves out topics that the broker does not know yet.
-    async fn assigned(&mut self) -> Result<BTreeSet<TopicPartition>, Exception> {
+    async fn assigned(&mut self) -> Result<BTreeSet<TopicPartition>> {
         if self.assignment.iter().any(|(id, _)| !self.names.contains_key(id)) {
             self.names =
                 self.client.topics().await?.into_iter().map(|topic| (topic.id, topic.name)).collect_tree();
@@ -121,7 +118,7 @@ impl<'a> Member<'a> {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Exception> {
+    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         Ok(self.client.commit(&self.group, Some((&self.id, self.epoch)), offsets).await?)
     }
 
@@ -139,10 +136,7 @@ impl<'a> Member<'a> {
             .with_instance_id(self.instance.as_deref().map(text))
     }
 
-    async fn send(
-        &self,
-        request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Exception> {
+    async fn send(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<ConsumerGroupHeartbeatResponse> {
         let request = |_| request.clone();
         self.client
             .call("consumerGroupHeartbeat", To::Group(&self.group), request, |_, answer| {

@@ -1,6 +1,10 @@
 //! Turns lines into records, by the rules of Kafka's `LineMessageReader`.
 
-use crate::{client::Settings, exception::Exception, hints};
+use crate::{
+    client::Settings,
+    exception::{Exception, Result},
+    hints,
+};
 
 /// Keys of the reader's settings.
 const KEYS: &[&str] = &[
@@ -52,7 +56,7 @@ impl LineReader {
     ///
     /// # Errors
     /// Two separators are the same.
-    pub(super) fn new(settings: &Settings) -> Result<Self, Exception> {
+    pub(super) fn new(settings: &Settings) -> Result<Self> {
         hints::keys(settings, KEYS);
         let is_true =
             |key: &str| settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
@@ -92,7 +96,7 @@ impl LineReader {
     ///
     /// # Errors
     /// The line lacks a separator, unless `ignore.error` is true.
-    pub(super) fn record(&mut self, line: &str) -> Result<Record, Exception> {
+    pub(super) fn record(&mut self, line: &str) -> Result<Record> {
         self.line += 1;
         let (headers, rest) =
             self.part(self.parse_headers, line, line, &self.headers_delimiter, "headers delimiter")?;
@@ -111,7 +115,7 @@ impl LineReader {
         rest: &'a str,
         separator: &str,
         name: &str,
-    ) -> Result<(Option<&'a str>, &'a str), Exception> {
+    ) -> Result<(Option<&'a str>, &'a str)> {
         let parts = if is_enabled { rest.split_once(separator) } else { None };
         match parts {
             Some((part, rest)) => Ok((Some(part), rest)),
@@ -122,7 +126,7 @@ impl LineReader {
         }
     }
 
-    fn headers(&self, text: &str) -> Result<Vec<(String, Option<String>)>, Exception> {
+    fn headers(&self, text: &str) -> Result<Vec<(String, Option<String>)>> {
         let mut parts: Vec<&str> = text.split(&self.headers_separator).collect();
         while parts.len() > 1 && parts.last().is_some_and(|last| last.is_empty()) {
             parts.pop();

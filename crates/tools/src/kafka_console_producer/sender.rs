@@ -9,7 +9,7 @@ use super::lines::Record;
 use crate::{
     client::{Client, Settings, config},
     console,
-    exception::Exception,
+    exception::{Exception, Result},
     hints,
 };
 
@@ -38,7 +38,7 @@ impl<'a> Sender<'a> {
         topic: &'a str,
         settings: &Settings,
         is_sync: bool,
-    ) -> Result<Self, Exception> {
+    ) -> Result<Self> {
         let refuse = |key: &str, value: &str, text: &str| {
             Err(config(format!("Invalid value {value} for configuration {key}: {text}")))
         };
@@ -65,7 +65,7 @@ impl<'a> Sender<'a> {
     /// # Errors
     /// The topic is not available. With `--sync`, also the first error of a record. Otherwise, errors of
     /// records are only printed.
-    pub(super) async fn send(&mut self, records: Vec<Record>) -> Result<(), Exception> {
+    pub(super) async fn send(&mut self, records: Vec<Record>) -> Result<()> {
         if records.is_empty() {
             return Ok(());
         }
@@ -89,7 +89,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Looks up the topic, which the brokers may create.
-    async fn start(&mut self) -> Result<(), Exception> {
+    async fn start(&mut self) -> Result<()> {
         let is_new = hints::is_missing(self.client, self.topic).await?;
         let leaders = self.client.leaders_for_writing(self.topic).await?;
         if is_new {
@@ -105,7 +105,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Returns the error with `--sync`. Otherwise prints it for each record.
-    fn failed(&self, records: &[Record], error: Exception) -> Result<(), Exception> {
+    fn failed(&self, records: &[Record], error: Exception) -> Result<()> {
         if self.is_sync {
             return Err(error.in_execution());
         }
@@ -125,7 +125,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Writes records to a partition. If the broker refuses the batch as too large, it is halved.
-    async fn send_to(&self, producer: &mut Producer<'_>, records: Vec<Record>) -> Result<(), Exception> {
+    async fn send_to(&self, producer: &mut Producer<'_>, records: Vec<Record>) -> Result<()> {
         let mut left = vec![records];
         while let Some(mut records) = left.pop() {
             let Err(error) = producer.send(self.batch(&records)).await else { continue };

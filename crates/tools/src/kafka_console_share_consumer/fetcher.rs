@@ -20,12 +20,12 @@ use super::{
 };
 use crate::{
     console_consumers::{PAUSE, REQUEST_TIMEOUT, later},
-    exception::Exception,
+    exception::{Exception, Result},
     hints,
 };
 
 /// A session that has returned from its leader.
-type Returned<'a> = (Session<'a>, Result<Fetched, Exception>);
+type Returned<'a> = (Session<'a>, Result<Fetched>);
 
 /// The sessions with all leaders. Each session has one request at a time.
 pub(super) struct Fetcher<'a> {
@@ -61,7 +61,7 @@ impl<'a> Fetcher<'a> {
     ///
     /// # Errors
     /// An error that is not retriable.
-    pub(super) async fn fetched(&mut self, amount: Amount) -> Result<Fetched, Exception> {
+    pub(super) async fn fetched(&mut self, amount: Amount) -> Result<Fetched> {
         loop {
             self.send(amount);
             let lookup = self.lookup;
@@ -117,7 +117,7 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Asks for the leaders of the assigned partitions. Plans another lookup if some are still unknown.
-    async fn find_leaders(&mut self) -> Result<(), Exception> {
+    async fn find_leaders(&mut self) -> Result<()> {
         let Member { client, topic: name, .. } = *self.member;
         if self.is_new.is_none() {
             self.is_new = Some(hints::is_missing(client, name).await.unwrap_or(false));

@@ -13,7 +13,7 @@ use crate::{
     admin::{text, topic_name},
     client::{Client, To},
     console_consumers::{CLOSE_TIMEOUT, JOIN, LEAVE, PAUSE, heartbeat_interval, is_fenced, member_id},
-    exception::Exception,
+    exception::{Exception, Result},
 };
 
 /// The partitions of a member.
@@ -80,10 +80,7 @@ impl<'a> Member<'a> {
             .with_member_epoch(epoch)
     }
 
-    async fn send(
-        &self,
-        request: &ShareGroupHeartbeatRequest,
-    ) -> Result<ShareGroupHeartbeatResponse, Exception> {
+    async fn send(&self, request: &ShareGroupHeartbeatRequest) -> Result<ShareGroupHeartbeatResponse> {
         let request = |_| request.clone();
         self.client
             .call("shareGroupHeartbeat", To::Group(self.group), request, |_, answer| {

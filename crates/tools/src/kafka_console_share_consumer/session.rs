@@ -18,7 +18,7 @@ use crate::{
     client::To,
     console,
     console_consumers::{MAX_BYTES, MAX_WAIT, PAUSE},
-    exception::Exception,
+    exception::{Exception, Result},
 };
 
 /// Epoch of a request that opens a session.
@@ -77,7 +77,7 @@ impl<'a> Session<'a> {
     ///
     /// # Errors
     /// An error that is not retriable.
-    pub(super) async fn next(&mut self, wanted: Partitions, amount: Amount) -> Result<Fetched, Exception> {
+    pub(super) async fn next(&mut self, wanted: Partitions, amount: Amount) -> Result<Fetched> {
         if wanted != self.partitions {
             // The member holds no other records, so a new session loses nothing.
             self.close().await;
@@ -112,7 +112,7 @@ impl<'a> Session<'a> {
     }
 
     /// Notes a retriable error, and replaces it by an empty result.
-    fn unless_retriable<T: Default>(&mut self, result: Result<T, Exception>) -> Result<T, Exception> {
+    fn unless_retriable<T: Default>(&mut self, result: Result<T>) -> Result<T> {
         match result {
             // Java's consumer tries again after an unknown error, too.
             Err(error) if error.retriable || error.code == ErrorCode::UNKNOWN_SERVER_ERROR => {
@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn fetch(&self, amount: Amount) -> Result<Vec<PartitionData>, Exception> {
+    async fn fetch(&self, amount: Amount) -> Result<Vec<PartitionData>> {
         let mut request = ShareFetchRequest::default()
             .with_group_id(Some(text(self.member.group).into()))
             .with_member_id(Some(text(&self.member.id)))
@@ -184,6 +184,6 @@ fn following(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-fn check(code: i16, message: Option<&str>) -> Result<(), Exception> {
+fn check(code: i16, message: Option<&str>) -> Result<()> {
     Ok(Error::check(code, message).map_err(Error::retriable_if_temporary)?)
 }

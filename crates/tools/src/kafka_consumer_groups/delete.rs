@@ -2,10 +2,10 @@
 
 use super::group_ids;
 use crate::{
-    client::Client, console::Console, exception::Exception, group_tools::show_deleted, java, options::Given,
+    client::Client, console::Console, exception::Result, group_tools::show_deleted, java, options::Given,
 };
 
-pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let mut outcomes = Vec::new();
     for id in java::map_order(group_ids(client, given).await?, |id| id) {
         let outcome = client.delete_group(&id).await.map_err(Into::into);

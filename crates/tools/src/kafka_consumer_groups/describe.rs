@@ -9,14 +9,14 @@ use crate::{
     admin::{Committed, Group, Member, Spec, by_topic},
     client::Client,
     console::{self, Console},
-    exception::Exception,
+    exception::{Exception, Result},
     group_tools::{or_dash, print_error},
     java,
     options::Given,
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let mut groups = BTreeMap::new();
     for id in group_ids(client, given).await? {
         let group = client.consumer_group(&id).await.map_err(Exception::from_future)?;
@@ -41,7 +41,7 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
 }
 
 /// Tells about groups without active members. Returns true if the group has something to show.
-fn has_rows(group: &Group, rows: usize, console: &mut Console) -> Result<bool, Exception> {
+fn has_rows(group: &Group, rows: usize, console: &mut Console) -> Result<bool> {
     let id = &group.id;
     match group.state.as_str() {
         "Dead" => print_error(console, format_args!("Consumer group '{id}' does not exist.")),
@@ -67,7 +67,7 @@ struct Row<'a> {
 }
 
 /// Returns the rows of members first, those with the most partitions first.
-async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a>>, Exception> {
+async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a>>> {
     let wrapped = |error: Exception| error.in_execution().in_runtime();
     let committed = client.committed(&group.id).await.map_err(|error| wrapped(error.into()))?;
     let mut members: Vec<&Member> =
@@ -94,10 +94,7 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
 }
 
 /// Returns the log end offsets of partitions with a leader.
-async fn ends(
-    client: &Client,
-    partitions: &[TopicPartition],
-) -> Result<BTreeMap<TopicPartition, i64>, Exception> {
+async fn ends(client: &Client, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>> {
     let topics: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
     if topics.is_empty() {
         return Ok(BTreeMap::new());
@@ -113,12 +110,7 @@ async fn ends(
     Ok(client.offsets(&led, Spec::LATEST).await?)
 }
 
-fn show_offsets(
-    group: &Group,
-    rows: &[Row<'_>],
-    verbose: bool,
-    console: &mut Console,
-) -> Result<(), Exception> {
+fn show_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, console: &mut Console) -> Result<()> {
     if !has_rows(group, rows.len(), console)? {
         return Ok(());
     }
@@ -152,7 +144,7 @@ fn short(partitions: &[TopicPartition]) -> String {
     if text.is_empty() { "-".into() } else { text }
 }
 
-fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(), Exception> {
+fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<()> {
     has_rows(group, group.members.len(), console)?;
     let with_instance = group.members.iter().any(|member| member.instance.is_some());
     let is_upgrading =
@@ -182,7 +174,7 @@ fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(
     Ok(())
 }
 
-fn show_state(group: &Group, verbose: bool, console: &mut Console) -> Result<(), Exception> {
+fn show_state(group: &Group, verbose: bool, console: &mut Console) -> Result<()> {
     if !has_rows(group, 1, console)? {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use crate::{
     admin::text,
     client::{Client, Settings, To},
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     java,
 };
 
@@ -25,7 +25,7 @@ pub(super) async fn add(
     properties: &Settings,
     dry_run: bool,
     console: &mut Console,
-) -> Result<(), Exception> {
+) -> Result<()> {
     let id = controller_id(properties)?;
     let directory = directory_id(properties)?;
     let listeners = listeners(properties)?;
@@ -55,7 +55,7 @@ pub(super) async fn add(
     Ok(())
 }
 
-fn controller_id(properties: &Settings) -> Result<i32, Exception> {
+fn controller_id(properties: &Settings) -> Result<i32> {
     let Some(id) = properties.get("node.id") else {
         return Err(no_controller("node.id not found in configuration file."));
     };
@@ -70,7 +70,7 @@ fn controller_id(properties: &Settings) -> Result<i32, Exception> {
 }
 
 /// Reads the id of the metadata directory from its `meta.properties`.
-fn directory_id(properties: &Settings) -> Result<TopicId, Exception> {
+fn directory_id(properties: &Settings) -> Result<TopicId> {
     let log_dirs =
         || properties.get("log.dirs").and_then(|dirs| java::split(dirs.trim(), ',').first().copied());
     let Some(directory) = properties.get("metadata.log.dir").or_else(log_dirs) else {
@@ -85,7 +85,7 @@ fn directory_id(properties: &Settings) -> Result<TopicId, Exception> {
 }
 
 /// Returns the controller's listeners, with their advertised addresses if they have some.
-fn listeners(properties: &Settings) -> Result<Vec<Listener>, Exception> {
+fn listeners(properties: &Settings) -> Result<Vec<Listener>> {
     let mut known = Vec::new();
     for key in ["advertised.listeners", "listeners"] {
         for listener in
@@ -108,7 +108,7 @@ fn listeners(properties: &Settings) -> Result<Vec<Listener>, Exception> {
 }
 
 /// Parses `NAME://host:port`. A listener without a host is reached as localhost.
-fn parse_listener(listener: &str) -> Result<Listener, Exception> {
+fn parse_listener(listener: &str) -> Result<Listener> {
     let invalid = || Exception::illegal_argument(format!("Unable to parse {listener} to a broker endpoint"));
     let (name, address) = listener.split_once("://").ok_or_else(invalid)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
@@ -125,7 +125,7 @@ pub(super) async fn remove(
     directory: &str,
     dry_run: bool,
     console: &mut Console,
-) -> Result<(), Exception> {
+) -> Result<()> {
     if id < 0 {
         return Err(Exception::terse(format!("Invalid negative --controller-id: {id}")));
     }

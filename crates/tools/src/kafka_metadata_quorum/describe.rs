@@ -6,7 +6,12 @@ use ottla_client::Quorum;
 use ottla_codec::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use ottla_types::{Clock, SystemClock, show_id};
 
-use crate::{client::Client, console::Console, exception::Exception, table};
+use crate::{
+    client::Client,
+    console::Console,
+    exception::{Exception, Result},
+    table,
+};
 
 /// Returns replicas as a list of JSON objects.
 fn show(quorum: &Quorum, replicas: &[ReplicaState]) -> String {
@@ -37,7 +42,7 @@ pub(super) fn show_address(name: &str, host: &str, port: u16) -> String {
 }
 
 /// Prints a summary.
-pub(super) async fn status(client: &Client, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn status(client: &Client, console: &mut Console) -> Result<()> {
     let cluster = client.cluster().await.map_err(Exception::from_future)?;
     let quorum = client.quorum().await.map_err(Exception::from_future)?;
     let PartitionData { leader_id, leader_epoch, high_watermark, current_voters, observers, .. } =
@@ -74,11 +79,7 @@ fn largest_lag(voters: &[ReplicaState], ahead: &ReplicaState) -> (i64, i64) {
 }
 
 /// Prints a table with the progress of each node.
-pub(super) async fn replication(
-    client: &Client,
-    human_readable: bool,
-    console: &mut Console,
-) -> Result<(), Exception> {
+pub(super) async fn replication(client: &Client, human_readable: bool, console: &mut Console) -> Result<()> {
     let quorum = client.quorum().await.map_err(Exception::from_future)?;
     let leader = &quorum.leader;
     let followers = quorum.state.current_voters.iter().filter(|voter| voter.replica_id != leader.replica_id);
@@ -113,7 +114,7 @@ pub(super) async fn replication(
 }
 
 /// Returns how long ago a time in milliseconds was. -1 is an unknown time.
-fn ago(time: i64, name: &str) -> Result<String, Exception> {
+fn ago(time: i64, name: &str) -> Result<String> {
     if time == -1 {
         return Ok("-1".to_owned());
     }

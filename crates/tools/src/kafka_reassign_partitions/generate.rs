@@ -12,7 +12,7 @@ use super::{
 use crate::{
     client::{Client, Node},
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     java,
     options::Given,
     partition_file,
@@ -23,7 +23,7 @@ use crate::{
 ///
 /// # Errors
 /// The lists are malformed, a topic does not exist, or the brokers are too few.
-pub(super) async fn generate(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn generate(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let topics = partition_file::topics(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
     let ids = java::split(given.value("broker-list")?.unwrap_or_default(), ',');
     let ids = ids.into_iter().map(java::parse_int).collect::<Result<Vec<_>, _>>()?;
@@ -47,7 +47,7 @@ pub(super) async fn generate(client: &Client, given: &Given, console: &mut Conso
 }
 
 /// Returns the running brokers with these ids. Racks count only if all of these brokers have one.
-fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBroker>, Exception> {
+fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBroker>> {
     let usable = |node: &Node| {
         let rack = if by_rack { node.rack.as_deref().map(Into::into) } else { None };
         UsableBroker { id: node.id, rack, fenced: false }
@@ -64,7 +64,7 @@ fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBro
 }
 
 /// Places each topic anew. All its partitions get as many replicas as the first one has.
-fn propose(now: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
+fn propose(now: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment> {
     let refused = |text: &str| Exception::from_code(ErrorCode::INVALID_REPLICATION_FACTOR, Some(text));
     let mut proposed = Assignment::new();
     let mut rng = random();

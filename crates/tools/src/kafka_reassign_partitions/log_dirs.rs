@@ -14,7 +14,11 @@ use super::{
     plan::{Assignment, Dirs, Replica},
     plural, requests,
 };
-use crate::{client::Client, console::Console, exception::Exception};
+use crate::{
+    client::Client,
+    console::Console,
+    exception::{Exception, Result},
+};
 
 /// Wait before a broker is asked again to move a replica that it does not have yet.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -36,7 +40,7 @@ impl Places {
     pub(super) async fn of<'a>(
         client: &Client,
         replicas: impl IntoIterator<Item = &'a Replica>,
-    ) -> Result<Self, Exception> {
+    ) -> Result<Self> {
         let mut brokers: BTreeMap<NodeId, Vec<&TopicPartition>> = BTreeMap::new();
         for replica in replicas {
             brokers.entry(replica.broker).or_default().push(&replica.at);
@@ -103,7 +107,7 @@ impl Places {
 ///
 /// # Errors
 /// The cluster's error.
-pub(super) async fn current(client: &Client, assignment: &Assignment) -> Result<Dirs, Exception> {
+pub(super) async fn current(client: &Client, assignment: &Assignment) -> Result<Dirs> {
     let running = requests::brokers(client).await?;
     let all =
         assignment.iter().flat_map(|(at, ids)| ids.iter().map(|&broker| Replica { broker, at: at.clone() }));
@@ -120,7 +124,7 @@ pub(super) async fn start(
     mut pending: Dirs,
     timeout: Duration,
     console: &mut Console,
-) -> Result<(), Exception> {
+) -> Result<()> {
     let begin = Instant::now();
     loop {
         for broker in pending.keys().map(|replica| replica.broker).collect::<BTreeSet<_>>() {
@@ -148,7 +152,7 @@ pub(super) async fn start(
 }
 
 /// Asks one broker to move its replicas. Returns those that it has accepted.
-async fn start_on(client: &Client, broker: NodeId, wanted: &Dirs) -> Result<BTreeSet<Replica>, Exception> {
+async fn start_on(client: &Client, broker: NodeId, wanted: &Dirs) -> Result<BTreeSet<Replica>> {
     let own: Vec<_> = wanted.iter().filter(|(replica, _)| replica.broker == broker).collect();
     let Some((first, _)) = own.first() else { return Ok(BTreeSet::new()) };
     let dirs: Vec<_> = own.iter().map(|(replica, dir)| (&replica.at, dir.as_str())).collect();

@@ -10,13 +10,19 @@ use super::{
     plan::{Assignment, Dirs, Plan, to_json},
     plural, requests, throttles,
 };
-use crate::{client::Client, console::Console, exception::Exception, java, options::Given};
+use crate::{
+    client::Client,
+    console::Console,
+    exception::{Exception, Result},
+    java,
+    options::Given,
+};
 
 /// The option that keeps the number of replicas.
 pub(super) const SAME_FACTOR: &str = "disallow-replication-factor-change";
 
 /// Returns the longest wait for moves between log dirs to begin.
-fn timeout(given: &Given) -> Result<Duration, Exception> {
+fn timeout(given: &Given) -> Result<Duration> {
     let millis: i64 = given.number("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
@@ -25,7 +31,7 @@ fn timeout(given: &Given) -> Result<Duration, Exception> {
 ///
 /// # Errors
 /// The plan does not fit the cluster, other reassignments run, or the cluster's error.
-pub(super) async fn execute(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn execute(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let limit = |name| given.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
     let rate = limit("throttle")?;
     let dir_rate = limit("replica-alter-log-dirs-throttle")?;
@@ -72,7 +78,7 @@ pub(super) async fn execute(client: &Client, given: &Given, console: &mut Consol
 }
 
 /// Returns the replicas that `wanted` replaces. All its brokers must run, and all its partitions must exist.
-async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment, Exception> {
+async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment> {
     let brokers = requests::brokers(client).await?;
     if let Some(id) = wanted.values().flatten().filter(|id| !brokers.contains(id)).min() {
         return Err(failed(format!("Unknown broker id {id}")));
@@ -91,7 +97,7 @@ async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment, Ex
 ///
 /// # Errors
 /// The plan is malformed, or the cluster's error.
-pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let plan = Plan::read(given)?;
     let wanted = plan.assignment();
     let running = requests::running(client).await?;
@@ -129,7 +135,7 @@ pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console
 ///
 /// # Errors
 /// The plan is malformed, or the cluster's error.
-pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let timeout = timeout(given)?;
     let plan = Plan::read(given)?;
     let wanted = plan.assignment();
@@ -170,7 +176,7 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
 ///
 /// # Errors
 /// The cluster's error.
-pub(super) async fn list(client: &Client, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn list(client: &Client, console: &mut Console) -> Result<()> {
     let running = requests::running(client).await?;
     console.line(match running.is_empty() {
         true => "No partition reassignments found.",

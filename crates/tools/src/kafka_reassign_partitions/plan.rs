@@ -11,7 +11,7 @@ use ottla_types::{CollectTree as _, NodeId, TopicPartition};
 
 use super::{PLAN, commas, failed};
 use crate::{
-    exception::Exception,
+    exception::Result,
     java,
     options::Given,
     partition_file::{self, Target},
@@ -54,7 +54,7 @@ impl Plan {
     ///
     /// # Errors
     /// The file cannot be read, or is malformed.
-    pub(super) fn read(given: &Given) -> Result<Self, Exception> {
+    pub(super) fn read(given: &Given) -> Result<Self> {
         let targets = partition_file::targets(given.value(PLAN)?.unwrap_or_default())?;
         let mut dirs = Dirs::new();
         for Target { at, replicas, log_dirs } in &targets {
@@ -81,7 +81,7 @@ impl Plan {
     ///
     /// # Errors
     /// A list is empty, or has an element twice.
-    pub(super) fn check(&self) -> Result<(), Exception> {
+    pub(super) fn check(&self) -> Result<()> {
         if self.targets.is_empty() {
             return Err(failed("Partition reassignment list cannot be empty"));
         }

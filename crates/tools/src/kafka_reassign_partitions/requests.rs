@@ -7,7 +7,10 @@ use ottla_client::{Error, Reassignment, Refuse};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 use super::plan::Assignment;
-use crate::{client::Client, exception::Exception};
+use crate::{
+    client::Client,
+    exception::{Exception, Result},
+};
 
 /// Number of requests that run at the same time. Further requests wait.
 const AT_ONCE: usize = 16;
@@ -18,12 +21,12 @@ const PARTITIONS_PER_RESPONSE: i32 = 2000;
 pub(super) type Moves = BTreeMap<TopicPartition, Reassignment>;
 
 /// Returns the ids of the running brokers. A client of controllers gets the ids of the controllers.
-pub(super) async fn brokers(client: &Client) -> Result<BTreeSet<NodeId>, Exception> {
+pub(super) async fn brokers(client: &Client) -> Result<BTreeSet<NodeId>> {
     Ok(client.cluster().await.map_err(Exception::from_future)?.nodes.iter().map(|node| node.id).collect())
 }
 
 /// Returns all running reassignments.
-pub(super) async fn running(client: &Client) -> Result<Moves, Exception> {
+pub(super) async fn running(client: &Client) -> Result<Moves> {
     client.reassignments().await.map_err(Exception::from_future)
 }
 
@@ -31,7 +34,7 @@ pub(super) async fn running(client: &Client) -> Result<Moves, Exception> {
 pub(super) async fn replicas<'a>(
     client: &Client,
     topics: BTreeSet<&'a str>,
-) -> Result<(Assignment, Option<&'a str>), Exception> {
+) -> Result<(Assignment, Option<&'a str>)> {
     // One unknown topic fails a whole description, so each topic has its own.
     let describe = |name: &'a str| async move {
         (name, client.describe_topics(&[name.to_owned()], PARTITIONS_PER_RESPONSE).await)
@@ -55,10 +58,7 @@ pub(super) async fn replicas<'a>(
 }
 
 /// Same as [`replicas`], but fails if a topic does not exist.
-pub(super) async fn existing_replicas(
-    client: &Client,
-    topics: BTreeSet<&str>,
-) -> Result<Assignment, Exception> {
+pub(super) async fn existing_replicas(client: &Client, topics: BTreeSet<&str>) -> Result<Assignment> {
     match replicas(client, topics).await? {
         (found, None) => Ok(found),
         (_, Some(name)) => Err(unknown(&format!("Topic {name} not found."))),

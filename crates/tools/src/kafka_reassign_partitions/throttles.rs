@@ -11,7 +11,12 @@ use super::{
     plural,
     requests::{self, Moves},
 };
-use crate::{client::Client, console::Console, exception::Exception, java};
+use crate::{
+    client::Client,
+    console::Console,
+    exception::{Exception, Result},
+    java,
+};
 
 /// Keys of a topic: the replicas that send, and those that receive.
 const REPLICAS: [&str; 2] =
@@ -65,7 +70,7 @@ pub(super) async fn limit_brokers(
     wanted: &Assignment,
     now: &Assignment,
     rate: i64,
-) -> Result<(), Exception> {
+) -> Result<()> {
     let sides = sides(running, wanted, now);
     let topics = lists(&sides).into_iter().map(|(topic, lists)| {
         let values = REPLICAS.into_iter().map(str::to_owned).zip(lists.map(Some));
@@ -80,7 +85,7 @@ pub(super) async fn limit_brokers(
 ///
 /// # Errors
 /// The cluster's error.
-pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Result<(), Exception> {
+pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Result<()> {
     let brokers: BTreeSet<_> = wanted.keys().map(|replica| replica.broker).collect();
     apply(client, changes(ConfigScope::Broker, brokers, &[DIR_RATE], Some(rate))).await
 }
@@ -89,11 +94,7 @@ pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Res
 ///
 /// # Errors
 /// The cluster's error.
-pub(super) async fn clear(
-    client: &Client,
-    wanted: &Assignment,
-    console: &mut Console,
-) -> Result<(), Exception> {
+pub(super) async fn clear(client: &Client, wanted: &Assignment, console: &mut Console) -> Result<()> {
     let mut brokers = requests::brokers(client).await?;
     brokers.extend(wanted.values().flatten());
     let brokers = java::hash_order(brokers.into_iter().collect(), java::DEFAULT_CAPACITY, |id| *id);
@@ -122,7 +123,7 @@ fn changes<T: ToString>(
 }
 
 /// Makes all changes, and then returns the first error. So a deleted topic leaves no other one throttled.
-async fn apply(client: &Client, changes: Vec<ConfigChange>) -> Result<(), Exception> {
+async fn apply(client: &Client, changes: Vec<ConfigChange>) -> Result<()> {
     let results = client.alter_all_configs(&changes).await;
     results.into_iter().collect::<Result<(), _>>().map_err(Exception::from_future)
 }

@@ -8,7 +8,7 @@ use super::SHARE;
 use crate::{
     client::Client,
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     group_tools::{
         print_error,
         reset::{Reset, WIDTHS, check_partitions, named, show},
@@ -19,7 +19,7 @@ use crate::{
     table::{Table, Width},
 };
 
-pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let ids: BTreeSet<String> = SHARE.ids(client, given).await?.into_iter().collect();
     // DeleteGroups would delete groups of other types, too.
     let listed = SHARE.all(client).await?;
@@ -39,11 +39,7 @@ pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console
     Ok(())
 }
 
-pub(super) async fn delete_offsets(
-    client: &Client,
-    given: &Given,
-    console: &mut Console,
-) -> Result<(), Exception> {
+pub(super) async fn delete_offsets(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let id = given.value("group")?.unwrap_or_default();
     let mut topics = given.values("topic");
     topics.sort_unstable();

@@ -10,14 +10,14 @@ use crate::{
     admin::{Progress, ShareGroup},
     client::{Client, Node},
     console::{self, Console},
-    exception::Exception,
+    exception::{Exception, Result},
     group_tools::{or_dash, print_error},
     java,
     options::Given,
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     // Nothing is printed if one of the groups does not exist.
     let mut groups = BTreeMap::new();
     for id in SHARE.ids(client, given).await? {

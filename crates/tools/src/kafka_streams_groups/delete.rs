@@ -9,13 +9,13 @@ use crate::{
     admin::GroupListing,
     client::Client,
     console::{self, Console},
-    exception::Exception,
+    exception::{Exception, Result},
     group_tools::print_error,
     java,
     options::Given,
 };
 
-pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let ids: BTreeSet<String> = STREAMS.ids(client, given).await?.into_iter().collect();
     let listed = STREAMS.all(client).await?;
     let mut deleted = Vec::new();
@@ -47,7 +47,7 @@ pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console
 }
 
 /// Fails unless the group is a Streams group without members. DeleteGroups would delete other types, too.
-fn check_empty(id: &str, listed: &[GroupListing]) -> Result<(), Exception> {
+fn check_empty(id: &str, listed: &[GroupListing]) -> Result<()> {
     match listed.iter().find(|group| group.id == id).map(|group| group.state.as_str()) {
         Some("Empty") => Ok(()),
         Some(_) => {
@@ -108,7 +108,7 @@ fn has_internal_name(topic: &str, application: &str) -> bool {
 }
 
 /// Deletes topics and names those that failed. Returns the first error.
-async fn delete_topics(client: &Client, topics: &[String], console: &mut Console) -> Result<(), Exception> {
+async fn delete_topics(client: &Client, topics: &[String], console: &mut Console) -> Result<()> {
     let failed = java::map_order(client.delete_topics(topics).await?, |(name, _)| name);
     for (name, _) in &failed {
         console.line(format_args!("Failed to delete internal topic: {name}"));
@@ -131,7 +131,7 @@ fn show_groups(deleted: &[String], failed: &[(String, Exception)], console: &mut
     }
 }
 
-fn show_topics(outcomes: &[(String, Result<(), Exception>)], console: &mut Console) {
+fn show_topics(outcomes: &[(String, Result<()>)], console: &mut Console) {
     if outcomes.iter().any(|(_, outcome)| outcome.is_err()) {
         console.line("Deletion of some associated internal topics failed:");
         for (id, outcome) in outcomes {

@@ -10,14 +10,14 @@ use crate::{
     admin::{Spec, StreamsGroup},
     client::{Client, Node},
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     group_tools::{or_dash, print_error},
     java,
     options::Given,
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let verbose = given.has("verbose");
     for id in STREAMS.ids(client, given).await? {
         let group = client.streams_group(&id).await.map_err(Exception::from_future)?;
@@ -113,11 +113,7 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     java::partition_order(partitions, |at| at)
 }
 
-async fn offsets(
-    client: &Client,
-    group: &StreamsGroup,
-    verbose: bool,
-) -> Result<Table<TopicPartition>, Exception> {
+async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result<Table<TopicPartition>> {
     let partitions = active_partitions(group);
     let starts = client.offsets(&partitions, Spec::EARLIEST).await?;
     let ends = client.offsets(&partitions, Spec::LATEST).await?;

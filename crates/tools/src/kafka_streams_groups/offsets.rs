@@ -6,7 +6,7 @@ use super::{STREAMS, delete::internal_topics};
 use crate::{
     client::Client,
     console::{self, Console},
-    exception::{Exception, Exit},
+    exception::{Exception, Exit, Result},
     group_tools::{
         delete_offsets, print_error,
         reset::{Offsets, Reset, check_partitions, is_inactive, named, show},
@@ -16,7 +16,7 @@ use crate::{
     table::Width,
 };
 
-pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let id = given.value("group")?.unwrap_or_default();
     if !given.has("all-input-topics") {
         return delete_offsets(client, id, &given.values("input-topic"), console).await;
@@ -47,7 +47,7 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
 }
 
 /// Returns the partitions of source topics for which the group has offsets.
-async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartition>, Exception> {
+async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartition>> {
     let group = client.streams_group(id).await.map_err(Exception::unchecked)?;
     let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     Ok(committed.into_keys().filter(|at| group.has_input(&at.topic)).collect())

@@ -12,7 +12,7 @@ use crate::{
     admin::topic_name,
     client::Client,
     console::Console,
-    exception::{Exception, failed},
+    exception::{Exception, Result, failed},
     java,
     options::Given,
 };
@@ -20,7 +20,7 @@ use crate::{
 /// Milliseconds that the controller may take for a change.
 const TIMEOUT: i32 = 30_000;
 
-pub(super) async fn create(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn create(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let name = given.value("topic")?.unwrap_or_default();
     let topic = new_topic(given, name)?;
     if name.contains(['.', '_']) {
@@ -41,7 +41,7 @@ pub(super) async fn create(client: &Client, given: &Given, console: &mut Console
     Ok(())
 }
 
-fn new_topic(given: &Given, name: &str) -> Result<CreatableTopic, Exception> {
+fn new_topic(given: &Given, name: &str) -> Result<CreatableTopic> {
     let partitions: Option<i32> = given.number("partitions")?;
     let factor: Option<i32> = given.number("replication-factor")?;
     let assignments = assignments(given)?;
@@ -64,7 +64,7 @@ fn new_topic(given: &Given, name: &str) -> Result<CreatableTopic, Exception> {
 }
 
 /// Parses the values of `--config`. The last value of a key counts.
-fn configs(values: &[&str]) -> Result<Vec<(String, String)>, Exception> {
+fn configs(values: &[&str]) -> Result<Vec<(String, String)>> {
     let mut configs: Vec<(String, String)> = Vec::new();
     for value in values {
         let [key, value] = java::split(value, '=')[..] else {
@@ -91,7 +91,7 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>, Exception> {
 }
 
 /// Parses `--replica-assignment`: the brokers of each partition.
-fn assignments(given: &Given) -> Result<Vec<Vec<NodeId>>, Exception> {
+fn assignments(given: &Given) -> Result<Vec<Vec<NodeId>>> {
     let Some(text) = given.value("replica-assignment")?.filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
     };
@@ -122,7 +122,7 @@ fn assignments(given: &Given) -> Result<Vec<Vec<NodeId>>, Exception> {
     Ok(all)
 }
 
-pub(super) async fn alter(client: &Client, given: &Given) -> Result<(), Exception> {
+pub(super) async fn alter(client: &Client, given: &Given) -> Result<()> {
     let count: i32 = given.number("partitions")?.unwrap_or_default();
     let assignments = assignments(given)?;
     configs(&given.values("config"))?;
@@ -148,7 +148,7 @@ pub(super) async fn alter(client: &Client, given: &Given) -> Result<(), Exceptio
     Ok(client.create_partitions(topics, TIMEOUT).await?)
 }
 
-pub(super) async fn delete(client: &Client, given: &Given) -> Result<(), Exception> {
+pub(super) async fn delete(client: &Client, given: &Given) -> Result<()> {
     let topics = selected(client, given).await?;
     ensure_found(given, !topics.is_empty())?;
     if topics.is_empty() {

@@ -10,7 +10,7 @@ use crate::{
     admin::{Config, ConfigScope, Partition, Resource, Topic, in_printed_order},
     client::Client,
     console::Console,
-    exception::Exception,
+    exception::{Exception, Result},
     java,
     options::Given,
 };
@@ -21,7 +21,7 @@ const LIMIT: i32 = 2000;
 /// Replicas that are being added and removed, by topic and partition.
 type Moves = BTreeMap<TopicPartition, Reassignment>;
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exception> {
+pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let topics = wanted(client, given).await?;
     let resources: Vec<_> =
         topics.iter().map(|topic| Resource::new(ConfigScope::Topic, &*topic.name)).collect();
@@ -35,7 +35,7 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
 }
 
 /// Returns the selected topics in the order in which Kafka's tool prints them.
-async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>, Exception> {
+async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>> {
     if let Some(id) = topic_id(given)? {
         if client.topics().await?.iter().any(|topic| topic.id == id) {
             return Ok(vec![client.topic_by_id(id).await?]);
@@ -60,7 +60,7 @@ async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>, Exception>
 }
 
 /// Asks for replicas that are being moved. Without the right to see them, there are none.
-async fn moves(client: &Client) -> Result<Moves, Exception> {
+async fn moves(client: &Client) -> Result<Moves> {
     match client.reassignments().await.map_err(Exception::from) {
         Err(error)
             if [ErrorCode::UNSUPPORTED_VERSION, ErrorCode::CLUSTER_AUTHORIZATION_FAILED]
