@@ -15,12 +15,11 @@ use std::{
 
 use bytes::Bytes;
 use ottla_metadata::{Image, Topic};
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{CollectTree, TopicId, TopicPartitionId};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     modern::{self, Assigned, Keys, MemberView, ModernGroup, ModernRecord, Profile, Rules},
-    order::IntoTree,
     turn::Turn,
 };
 use assignor::Subscriber;
@@ -50,7 +49,7 @@ impl Subscriptions {
         let named = existing(&self.topics, image);
         let matched =
             self.resolved.values().flat_map(|regex| &regex.topics).filter_map(|name| image.topic(name));
-        named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).into_tree()
+        named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).collect_tree()
     }
 
     /// Returns the hash of the topics of all members.
@@ -205,7 +204,7 @@ fn assign(
     let mut ids_of = |subscription: &Subscription| {
         let matched = resolved.get(&subscription.regex).into_iter().flat_map(|regex| &regex.topics);
         let topics = subscription.topics.iter().chain(matched).filter_map(|name| image.topic(name));
-        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.partition_count())).into_tree();
+        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.partition_count())).collect_tree();
         partitions.extend(&topics);
         topics.into_keys().collect()
     };

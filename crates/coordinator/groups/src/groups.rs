@@ -19,7 +19,7 @@ use ottla_metadata::Image;
 use ottla_state_machine::{
     Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token, Transactional,
 };
-use ottla_types::{ApiError, ErrorCode, Millis, ProducerId};
+use ottla_types::{ApiError, ErrorCode, Millis, ProducerId, SharedSort};
 
 use crate::{
     Answer, Command, GroupsConfig, ListGroups, ListedGroup, MetadataChange, OffsetsCommand, Record, Timer,
@@ -28,7 +28,6 @@ use crate::{
     consumer::{ConsumerCommand, ConsumerHeartbeat},
     group::{Group, Members},
     modern::ModernTimer,
-    order::sort_by,
     share::ShareCommand,
     streams::StreamsCommand,
     turn::{GroupsContext, Turn, Undo},
@@ -152,7 +151,7 @@ impl Groups {
         let mut turn = self.shared.turn(ctx);
         if !change.deleted.is_empty() {
             let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
-            sort_by(&mut groups, |a, b| a.id.cmp(&b.id));
+            groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
             let ids: HashMap<&str, _> = change.deleted.iter().map(|topic| (&*topic.name, topic.id)).collect();
             for group in groups {
                 group.delete_topics(&mut turn, &ids);
@@ -356,7 +355,7 @@ impl Coordinator for Groups {
         }
         // Sorted, so that a simulation is repeatable.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
-        sort_by(&mut groups, |a, b| a.id.cmp(&b.id));
+        groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
         for group in groups {
             group.members.start_timers(&mut turn);
             match &mut group.members {
@@ -397,7 +396,7 @@ fn list<'a>(groups: impl Iterator<Item = &'a Group>, filter: &ListGroups) -> Vec
         .map(|group| group.members.listed(&group.id))
         .filter(|group| matches(&filter.states, group.state))
         .collect();
-    sort_by(&mut listed, |a, b| a.group_id.cmp(&b.group_id));
+    listed.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
     listed
 }
 

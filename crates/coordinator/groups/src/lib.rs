@@ -25,7 +25,6 @@ mod group;
 mod groups;
 pub mod modern;
 mod offsets;
-mod order;
 mod record;
 pub mod share;
 pub mod streams;

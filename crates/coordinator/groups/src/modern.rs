@@ -24,12 +24,11 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::Millis;
+use ottla_types::{CollectTree, Millis};
 use smallvec::SmallVec;
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    order::IntoTree,
     turn::{Turn, Undo},
 };
 
@@ -230,7 +229,7 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Returns the ids of all members. After damage to the log, a member may lack some of its records.
     fn ids(&self) -> BTreeSet<&Arc<str>> {
-        self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).into_tree()
+        self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).collect_tree()
     }
 
     pub(crate) fn has_records(&self) -> bool {

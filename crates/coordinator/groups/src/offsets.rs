@@ -5,11 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::{CollectTree, ErrorCode, TopicId};
 
 use crate::{
     CommitTopic, CommittedOffset, FetchTopic, FetchedPartition, FetchedTopic, OffsetCommit, Record,
-    order::IntoTree, turn::Turn,
+    turn::Turn,
 };
 
 /// Length in bytes above which a group id is long.
@@ -77,12 +77,12 @@ impl OffsetTable {
     /// Returns all partitions with a committed offset, or with one in an open transaction.
     pub(crate) fn stored(&self) -> BTreeSet<(Arc<str>, i32)> {
         let committed = self.iter().map(|(topic, partition, _)| (topic.clone(), partition));
-        committed.chain(self.unstable.keys().cloned()).into_tree()
+        committed.chain(self.unstable.keys().cloned()).collect_tree()
     }
 
     /// Returns all topics with a committed offset, or with one in an open transaction.
     pub(crate) fn topic_names(&self) -> BTreeSet<&Arc<str>> {
-        self.topics.keys().chain(self.unstable.keys().map(|(topic, _)| topic)).into_tree()
+        self.topics.keys().chain(self.unstable.keys().map(|(topic, _)| topic)).collect_tree()
     }
 
     /// Returns the partitions of a topic that have a committed offset, or one in an open transaction.
@@ -91,7 +91,7 @@ impl OffsetTable {
         let committed =
             committed.filter(|(_, value)| is_of_topic(value.topic_id, id)).map(|(index, _)| *index);
         let unstable = self.unstable.range((topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX));
-        committed.chain(unstable.map(|((_, index), _)| *index)).into_tree()
+        committed.chain(unstable.map(|((_, index), _)| *index)).collect_tree()
     }
 
     /// Returns the requested offsets in the order of the request. A partition without an offset gets -1 and

@@ -16,13 +16,12 @@ use std::{
 
 use ottla_metadata::{Image, Topic};
 use ottla_state_machine::Token;
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{SharedSort, TopicId, TopicPartitionId};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     consumer::{count, existing},
     modern::{self, Assigned, GroupState, Keys, ModernGroup, ModernRecord, Profile, Rules},
-    order::sort_by,
     turn::Turn,
 };
 use jobs::{Asked, Job};
@@ -53,7 +52,7 @@ impl Sharing {
     /// Returns the topics of all members, sorted by name, without those that do not exist.
     fn existing_topics<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
         let mut topics = existing(&self.topics, image);
-        sort_by(&mut topics, |a, b| a.name.cmp(&b.name));
+        topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
         topics
     }
 

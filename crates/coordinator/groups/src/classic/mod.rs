@@ -29,11 +29,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_types::ErrorCode;
+use ottla_types::{CollectTree, ErrorCode};
 
 use crate::{
     ClassicTimer, DescribedGroup, DescribedMember, GroupSnapshot, JoinedMember, MemberSnapshot, Protocol,
-    State, Timer, order::IntoTree,
+    State, Timer,
 };
 use rebalance::InitialDelay;
 use statics::Replaced;
@@ -275,7 +275,7 @@ impl ClassicGroup {
     }
 
     fn count_offers(&mut self, protocols: &[Protocol], more: bool) {
-        let distinct: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).into_tree();
+        let distinct: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect_tree();
         for name in distinct {
             let count = self.offers.entry(name.clone()).or_default();
             *count = if more { *count + 1 } else { count.saturating_sub(1) };

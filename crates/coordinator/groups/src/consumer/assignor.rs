@@ -4,10 +4,9 @@ mod uniform;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{SharedSort, TopicId, TopicPartitionId};
 
 use super::Assignor;
-use crate::order::sort_by_key;
 
 /// A member, as an assignor sees it.
 #[derive(Clone, Debug)]
@@ -42,7 +41,7 @@ fn assign_ranges(
 ) -> Vec<BTreeSet<TopicPartitionId>> {
     // Static members come first, by instance id. So they keep their ranges when their member ids change.
     let mut order: Vec<usize> = (0..members.len()).collect();
-    sort_by_key(&mut order, |&member| (members[member].instance_id.is_none(), members[member].instance_id));
+    order.shared_sort_by_key(|&member| (members[member].instance_id.is_none(), members[member].instance_id));
     let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for member in order {
         for &topic in members[member].topics {

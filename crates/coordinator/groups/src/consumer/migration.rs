@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::TopicPartitionId;
+use ottla_types::{CollectTree, TopicPartitionId};
 
 use super::{
     ClassicDetails, Consumer, ConsumerGroup, Subscription,
@@ -16,7 +16,6 @@ use crate::{
     Member, MemberSnapshot,
     classic::ClassicGroup,
     modern::{Current, GroupEpoch, GroupState, MemberState, MemberView, ModernRecord, Profile, TargetEpoch},
-    order::IntoTree,
     turn::Turn,
 };
 
@@ -102,7 +101,7 @@ pub(crate) fn upgraded(
     let mut group = ConsumerGroup::new(classic.id.clone());
     let epoch = classic.generation;
     for (id, Upgraded { profile, partitions, .. }) in classic.members.keys().zip(members) {
-        let assigned = partitions.iter().map(|partition| (*partition, epoch)).into_tree();
+        let assigned = partitions.iter().map(|partition| (*partition, epoch)).collect_tree();
         let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
         group.apply(ModernRecord::Member(id.clone(), Some(Arc::new(profile))));
         group.apply(ModernRecord::Target(id.clone(), Some(Arc::new(partitions))));

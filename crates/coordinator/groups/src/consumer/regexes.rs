@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_config::Pattern;
 use ottla_metadata::Image;
-use ottla_types::Millis;
+use ottla_types::{CollectTree, Millis};
 
 use super::{ConsumerCommand, ConsumerFact, ConsumerGroup, Resolved, ResolvedRegex, TopicFilter};
-use crate::{Command, Work, modern::ModernRecord, order::IntoTree, turn::Turn};
+use crate::{Command, Work, modern::ModernRecord, turn::Turn};
 
 /// Shortest and longest pause in milliseconds between two refreshes after changes of topics or ACLs. Between
 /// these, the pause is a millisecond per topic. So a refresh takes a fixed share of the time.
@@ -90,8 +90,11 @@ impl ConsumerGroup {
         }
         // A member that has changed to an expression without topics may still have a target.
         let members = self.members();
-        let with_target: BTreeSet<&Arc<str>> =
-            members.iter().filter(|it| !it.target.is_empty()).map(|it| &it.profile.details.regex).into_tree();
+        let with_target: BTreeSet<&Arc<str>> = members
+            .iter()
+            .filter(|it| !it.target.is_empty())
+            .map(|it| &it.profile.details.regex)
+            .collect_tree();
         let mut needs_epoch = false;
         let mut bytes = 0;
         for (regex, new) in resolved.regexes {

@@ -7,9 +7,10 @@ use std::{
 };
 
 use ottla_metadata::Image;
+use ottla_types::CollectTree;
 
 use super::{Current, JOIN_EPOCH, MemberState, ModernGroup, ModernRecord, Profile, Rules, SMALL};
-use crate::{order::IntoTree, turn::Turn};
+use crate::turn::Turn;
 
 /// One member with its last report.
 struct Step<'a, K: Rules> {
@@ -119,7 +120,7 @@ impl<K: Rules> Step<'_, K> {
             !K::is_exclusive(item) && K::other_copies(item).any(|copy| in_target(&copy))
         };
         let revoking: BTreeMap<_, _> =
-            assigned.extract_if(.., |item, _| !in_target(item) && !is_bridge(item)).into_tree();
+            assigned.extract_if(.., |item, _| !in_target(item) && !is_bridge(item)).collect_tree();
         let missing = target.iter().copied().filter(|item| !assigned.contains_key(item));
         let (blocked, free): (Vec<_>, Vec<_>) =
             missing.partition(|item| K::must_wait(self.group, self.id, item));

@@ -10,10 +10,10 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{SharedSort, TopicId, TopicPartitionId};
 
 use super::{Share, StatePartitions};
-use crate::{modern::MemberView, order::sort_by_key};
+use crate::modern::MemberView;
 
 type Partitions = BTreeSet<TopicPartitionId>;
 
@@ -65,7 +65,7 @@ fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartit
     }
     for (mut members, tps) in pools {
         // Members with few partitions of other topics get the leftover partitions of this topic.
-        sort_by_key(&mut members, |member| targets[*member].len());
+        members.shared_sort_by_key(|member| targets[*member].len());
         let previous: Vec<&Partitions> = members.iter().map(|member| readers[*member].previous).collect();
         for (member, indexes) in members.iter().zip(spread(&tps, &previous)) {
             targets[*member].extend(indexes.into_iter().map(|index| tps[index]));

@@ -17,7 +17,7 @@ use std::{
 };
 
 use ottla_state_machine::Token;
-use ottla_types::{ApiError, Backoff, ErrorCode, Offset, TopicId, TopicPartitionId};
+use ottla_types::{ApiError, Backoff, CollectTree, ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::{
     ShareGroup, Sharing, StartOffsets, StateChange, StateChanged, StatePartitions, StateWork,
@@ -26,7 +26,6 @@ use super::{
 use crate::{
     Answer, DeletedTopic, Record, Work,
     modern::{GroupEpoch, ModernRecord, ModernTimer},
-    order::IntoTree,
     turn::Turn,
 };
 
@@ -155,7 +154,7 @@ impl ShareGroup {
             Request::DeleteOffsets(topics) => {
                 (job.deletes, job.unknown) = topics.iter().copied().partition(|topic| state.has(topic));
             }
-            Request::DeleteGroup => job.deletes = state.topics().into_tree(),
+            Request::DeleteGroup => job.deletes = state.topics().collect_tree(),
         }
         job.deletes.iter().for_each(|topic| state.begin_deleting(*topic));
         job.asked = Some(asked);
@@ -172,7 +171,7 @@ impl ShareGroup {
             return;
         }
         let before = self.own.state_partitions();
-        let mut job = Job { deletes: before.deleting.keys().copied().into_tree(), ..Job::default() };
+        let mut job = Job { deletes: before.deleting.keys().copied().collect_tree(), ..Job::default() };
         let mut state = StatePartitions::clone(&before);
         let topics = self.own.existing_topics(&turn.cluster.image);
         for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
@@ -202,7 +201,7 @@ impl ShareGroup {
         // The record does not have the partitions of a deleting topic, so every partition gets a request.
         let topics = job.deletes.iter().filter_map(|id| turn.cluster.image.topic_by_id(*id));
         let deletes = topics.flat_map(|topic| partition_ids(topic)).map(|tp| (tp, StateChange::Delete));
-        let changes: BTreeMap<_, _> = starts.chain(deletes).into_tree();
+        let changes: BTreeMap<_, _> = starts.chain(deletes).collect_tree();
         let group_id = self.id.clone();
         let id = (turn.ctx.rng)();
         self.own.job = Some(Job { id, ..job });
@@ -225,7 +224,7 @@ impl ShareGroup {
         let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.own.state_partitions();
-        let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).into_tree();
+        let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
         // New partitions of a topic succeed together. Else later ones would count as added, and start at 0.
@@ -271,7 +270,7 @@ impl ShareGroup {
                 let unknown = (job.unknown.into_iter())
                     .map(|topic| (topic, ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)));
                 let failed = errors.into_iter().map(|(tp, error)| (tp.topic, error));
-                turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).into_tree())));
+                turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).collect_tree())));
             }
             Request::DeleteGroup => match errors.into_values().next() {
                 Some(error) => asked.refuse(turn, error),

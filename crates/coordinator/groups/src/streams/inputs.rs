@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use ottla_types::{ApiError, ErrorCode};
+use ottla_types::{ApiError, CollectTree, ErrorCode};
 
 use super::{
     AssignorSettings, ConfiguredTopology, MAX_SUBTOPOLOGY_ID, OffsetsByTask, StreamsGroup, StreamsHeartbeat,
     StreamsMetadata, Task, Topology, heartbeat::invalid,
 };
-use crate::{modern::ModernRecord, order::IntoTree, turn::Turn};
+use crate::{modern::ModernRecord, turn::Turn};
 
 /// Number of offsets that a member may report beyond the number of tasks. Further ones are ignored.
 const SPARE_OFFSETS: usize = 100;
@@ -17,7 +17,7 @@ const SPARE_OFFSETS: usize = 100;
 /// them.
 fn bounded(offsets: &OffsetsByTask, most: usize) -> Arc<OffsetsByTask> {
     let possible = offsets.iter().filter(|((id, _), _)| id.len() <= MAX_SUBTOPOLOGY_ID);
-    Arc::new(possible.take(most).map(|(task, offset)| (task.clone(), *offset)).into_tree())
+    Arc::new(possible.take(most).map(|(task, offset)| (task.clone(), *offset)).collect_tree())
 }
 
 impl StreamsGroup {

@@ -10,10 +10,9 @@ use std::{
     mem,
 };
 
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{CollectTree, SharedSort, TopicId, TopicPartitionId};
 
 use super::Subscriber;
-use crate::order::{IntoTree, sort_by_key};
 
 /// The partitions of all topics that have the same subscribers. Members are indexes.
 #[derive(Default)]
@@ -42,7 +41,7 @@ pub(super) fn assign(
         loads[member] += held.len();
     }
     // Partitions with few possible owners go first. The other partitions can then fill the gaps.
-    sort_by_key(&mut pools, |pool| pool.subscribers.len());
+    pools.shared_sort_by_key(|pool| pool.subscribers.len());
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);
     }
@@ -87,7 +86,7 @@ fn make_pools(members: &[Subscriber<'_>], partitions: &BTreeMap<TopicId, i32>) -
     }
     // Topics differ in traffic. With this order, an owner gives up a part of each topic.
     for held in pools.values_mut().flat_map(|pool| pool.held.values_mut()) {
-        sort_by_key(held, |id| id.partition);
+        held.shared_sort_by_key(|id| id.partition);
     }
     pools.into_values().collect()
 }
@@ -100,7 +99,7 @@ fn last_owners(
     let mut owners: BTreeMap<TopicId, Vec<Option<usize>>> = partitions
         .iter()
         .map(|(&topic, &count)| (topic, vec![None; usize::try_from(count).unwrap_or(0)]))
-        .into_tree();
+        .collect_tree();
     for (member, subscriber) in members.iter().enumerate() {
         for id in subscriber.previous {
             if subscriber.topics.binary_search(&id.topic).is_ok()

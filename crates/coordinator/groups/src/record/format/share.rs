@@ -13,13 +13,12 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{CollectTree, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
 use super::{Encoded, text};
 use crate::{
     Record,
-    order::IntoTree,
     types::{
         modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
         share::{Share, StatePartitions, StateTopic},
@@ -153,7 +152,7 @@ fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> Current<Sha
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        assigned: assigned.map(|tp| (tp, 0)).into_tree(),
+        assigned: assigned.map(|tp| (tp, 0)).collect_tree(),
         ..Current::default()
     }
 }
@@ -177,16 +176,16 @@ fn encode_partitions(state: &StatePartitions) -> ShareGroupStatePartitionMetadat
 
 fn decode_partitions(value: &ShareGroupStatePartitionMetadataValue) -> StatePartitions {
     let topic = |it: &TopicPartitionsInfo| {
-        let partitions = it.partitions.iter().copied().into_tree();
+        let partitions = it.partitions.iter().copied().collect_tree();
         (TopicId(it.topic_id), StateTopic { name: text(&it.topic_name), partitions })
     };
     StatePartitions {
-        initializing: value.initializing_topics.iter().map(topic).into_tree(),
-        initialized: value.initialized_topics.iter().map(topic).into_tree(),
+        initializing: value.initializing_topics.iter().map(topic).collect_tree(),
+        initialized: value.initialized_topics.iter().map(topic).collect_tree(),
         deleting: value
             .deleting_topics
             .iter()
             .map(|it| (TopicId(it.topic_id), text(&it.topic_name)))
-            .into_tree(),
+            .collect_tree(),
     }
 }

@@ -14,11 +14,11 @@ use ottla_codec::{
     },
     text::wire,
 };
+use ottla_types::CollectTree;
 
 use super::{Encoded, member_state, text, with_epochs};
 use crate::{
     Record,
-    order::IntoTree,
     types::{
         modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
         streams::{
@@ -165,7 +165,7 @@ fn decode_member(value: &StreamsGroupMemberMetadataValue) -> Profile<Streams> {
             process_id: text(&value.process_id),
             endpoint: value.user_endpoint.as_ref().map(|it| Endpoint { host: text(&it.host), port: it.port }),
             tags: Arc::new(
-                value.client_tags.iter().map(|tag| (text(&tag.key), text(&tag.value))).into_tree(),
+                value.client_tags.iter().map(|tag| (text(&tag.key), text(&tag.value))).collect_tree(),
             ),
         },
     }
@@ -310,6 +310,6 @@ fn decode_topology(value: &StreamsGroupTopologyValue) -> Topology {
         copartition_groups: it.copartition_groups.iter().map(group).collect(),
     };
     let subtopologies =
-        value.subtopologies.iter().map(|it| (text(&it.subtopology_id), subtopology(it))).into_tree();
+        value.subtopologies.iter().map(|it| (text(&it.subtopology_id), subtopology(it))).collect_tree();
     Topology { epoch: value.epoch, subtopologies }
 }

@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 
+use ottla_types::SharedSort;
+
 use super::{Loads, Placement, Source};
-use crate::order::sort_by_key;
 
 /// The loads that members have in the end. They differ by at most one.
 struct Quota {
@@ -49,7 +50,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     // Tasks without an owner choose first. High partitions follow, so owners give up a part of each
     // subtopology.
     let mut order: Vec<usize> = (0..tasks.len()).collect();
-    sort_by_key(&mut order, |&index| (tasks[index].copies.len(), Reverse(tasks[index].partition)));
+    order.shared_sort_by_key(|&index| (tasks[index].copies.len(), Reverse(tasks[index].partition)));
 
     for &index in &order {
         let task = &mut tasks[index];

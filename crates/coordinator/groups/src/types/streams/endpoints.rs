@@ -3,9 +3,10 @@
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
+use ottla_types::CollectTree;
 
 use super::{ConfiguredTopology, Endpoint, Role, Streams, Subtopology, Task};
-use crate::{order::IntoTree, types::modern::Current};
+use crate::types::modern::Current;
 
 /// The members with an endpoint, at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +30,8 @@ impl Endpoints {
     /// Returns one entry per member. The caller computes this without the shard's lock.
     pub fn partitions(&self, image: &Image) -> Vec<EndpointPartitions> {
         let subtopologies = self.topology.subtopologies.iter();
-        let inputs: Inputs<'_> = subtopologies.map(|(id, it)| (id, inputs_of(&it.topics, image))).into_tree();
+        let inputs: Inputs<'_> =
+            subtopologies.map(|(id, it)| (id, inputs_of(&it.topics, image))).collect_tree();
         let describe = |(endpoint, current): &(Endpoint, Arc<Current<Streams>>)| {
             let tasks = || current.assigned.keys();
             EndpointPartitions {

@@ -11,10 +11,9 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::{ApiError, ErrorCode, MAX_TOPIC_NAME};
+use ottla_types::{ApiError, CollectTree, ErrorCode, MAX_TOPIC_NAME};
 
 use super::{Status, StatusCode};
-use crate::order::IntoTree;
 
 /// The topology of an application, as its members send it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +101,7 @@ impl Topology {
 
     /// Returns the topics that must exist: source topics, repartition source topics and changelog topics.
     pub(crate) fn required_topics(&self) -> BTreeSet<&Arc<str>> {
-        self.subtopologies.values().flat_map(Subtopology::required_topics).into_tree()
+        self.subtopologies.values().flat_map(Subtopology::required_topics).collect_tree()
     }
 
     /// Derives the partition counts from the topics of `image`.

@@ -6,15 +6,13 @@ use std::{
 };
 
 use ottla_metadata::Image;
+use ottla_types::CollectTree;
 
 use super::{
     ConfiguredSubtopology, ConfiguredTopology, Obstacle, Subtopology, TopicInfo, Topology, counts::Counts,
     existing_count, short,
 };
-use crate::{
-    order::IntoTree,
-    types::streams::{Status, StatusCode},
-};
+use crate::types::streams::{Status, StatusCode};
 
 /// Most tasks of a topology. A larger topology gets a status instead of tasks.
 const MAX_TASKS: i64 = 100_000;
@@ -29,14 +27,14 @@ type Subtopologies = BTreeMap<Arc<str>, ConfiguredSubtopology>;
 pub(super) fn configure(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Obstacle> {
     let sources = topology.subtopologies.values().flat_map(|it| &it.source_topics);
     let missing: BTreeSet<&Arc<str>> =
-        sources.filter(|name| existing_count(image, name).is_none()).into_tree();
+        sources.filter(|name| existing_count(image, name).is_none()).collect_tree();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(missing.into_iter())).into();
         return Err(Obstacle::Topics(Status { code: StatusCode::MissingSourceTopics, detail }));
     }
     let counts = Counts::derive(topology, image)?;
     let subtopologies: Subtopologies =
-        topology.subtopologies.iter().map(|(id, it)| (id.clone(), with_counts(it, &counts))).into_tree();
+        topology.subtopologies.iter().map(|(id, it)| (id.clone(), with_counts(it, &counts))).collect_tree();
     let missing_topics = missing_internal_topics(&subtopologies, image)?;
     check_size(&subtopologies, image)?;
     let problem = (!missing_topics.is_empty()).then(|| {
@@ -60,7 +58,7 @@ fn with_counts(subtopology: &Subtopology, counts: &Counts<'_>) -> ConfiguredSubt
 /// Returns the internal topics that do not exist, sorted by name. The others must have the right counts.
 fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Result<Vec<TopicInfo>, Obstacle> {
     let internal = subtopologies.values().flat_map(|it| it.topics.internal_topics());
-    let internal: BTreeMap<&str, &TopicInfo> = internal.map(|topic| (&*topic.name, topic)).into_tree();
+    let internal: BTreeMap<&str, &TopicInfo> = internal.map(|topic| (&*topic.name, topic)).collect_tree();
     let mut missing = Vec::new();
     for (name, topic) in internal {
         match existing_count(image, name) {

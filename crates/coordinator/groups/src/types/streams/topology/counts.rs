@@ -6,10 +6,9 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_types::java_string_hash;
+use ottla_types::{CollectTree, java_string_hash};
 
 use super::{CopartitionGroup, Obstacle, Subtopology, Topology, existing_count, invalid, short};
-use crate::order::IntoTree;
 
 /// Most topics in the text about unequal partition counts. Further topics are left out.
 const MAX_LISTED_TOPICS: usize = 20;
@@ -92,7 +91,7 @@ impl<'a> Counts<'a> {
             }
         }
         let mut queue: BTreeSet<(usize, usize)> =
-            (0..subtopologies.len()).map(|index| (0, index)).into_tree();
+            (0..subtopologies.len()).map(|index| (0, index)).collect_tree();
         let mut is_done = vec![false; subtopologies.len()];
         while let Some((round, index)) = queue.pop_first() {
             if is_done[index] {
