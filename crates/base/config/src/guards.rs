@@ -1,0 +1,138 @@
+//! The settings that guard a cluster's data, and that no metadata record can bring back.
+//!
+//! A backup stores them without secrets. A restore refuses a configuration that guards less.
+
+use crate::{BrokerConfig, ClientAuth, REVOCATION_LISTS, SecurityProtocol, kept::Values};
+
+const AUTHORIZER: &str = "authorizer.class.name";
+const WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
+const SUPER_USERS: &str = "super.users";
+const CONSOLE: &str = "ottla.console.mode";
+const DELETIONS: &str = "delete.topic.enable";
+/// The guards of a listener. Their keys are `<guard>:<listener>`.
+const LOGINS: &str = "logins";
+const TLS: &str = "TLS";
+
+/// Keys whose defaults may admit more clients, or delete earlier. Any new value counts as a decision.
+const DECISIONS: &[&str] = &[
+    "offsets.retention.minutes",
+    "ottla.remote.delete.grace.ms",
+    "sasl.kerberos.principal.to.local.rules",
+    "sasl.oauthbearer.expected.audience",
+    "sasl.oauthbearer.expected.issuer",
+    "ssl.principal.mapping.rules",
+    REVOCATION_LISTS,
+];
+
+/// Returns the guards of a node.
+pub fn of(config: &BrokerConfig) -> Values {
+    let BrokerConfig { authorizer, layers, listeners, .. } = config;
+    let mut guards = Values::new();
+    guards.insert(AUTHORIZER.into(), authorizer.is_enabled.to_string());
+    guards.insert(WITHOUT_ACLS.into(), authorizer.allows_without_acls.to_string());
+    guards.insert(SUPER_USERS.into(), authorizer.super_users.join(";"));
+    guards.insert(CONSOLE.into(), layers.text(CONSOLE).unwrap_or_default());
+    guards.insert(DELETIONS.into(), layers.flag(DELETIONS).to_string());
+    let own = listeners.listeners.iter().map(|one| (&one.endpoint.name, one.protocol));
+    let controllers = listeners.protocols.iter().filter(|(name, _)| listeners.controllers.contains(name));
+    for (name, protocol) in own.chain(controllers.map(|(name, protocol)| (name, *protocol))) {
+        let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
+        let needs_certificate =
+            has_tls && layers.tls_config(name, protocol).client_auth == ClientAuth::Required;
+        let needs_login = protocol.sasl() && !accepts_unsigned_tokens(config, name);
+        guards.insert(format!("{TLS}:{name}"), has_tls.to_string());
+        guards.insert(format!("{LOGINS}:{name}"), (needs_certificate || needs_login).to_string());
+    }
+    for key in DECISIONS {
+        // A listener's prefix may come before the key.
+        let name = layers.set_names().find(|name| name.ends_with(key));
+        if let Some(text) = name.and_then(|name| layers.set_text(name)) {
+            guards.insert((*key).to_owned(), text.to_owned());
+        }
+    }
+    guards
+}
+
+fn accepts_unsigned_tokens(config: &BrokerConfig, listener: &str) -> bool {
+    let mechanisms = config.sasl.listeners.get(listener).into_iter().flat_map(|one| &one.mechanisms);
+    mechanisms.filter_map(|rules| rules.bearer.as_ref()).any(|bearer| bearer.keys.is_none())
+}
+
+/// Returns one sentence for each way in which the `new` guards are weaker than those of the `lost` cluster.
+pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
+    let mut found = weaker_authorizer(lost, new);
+    for (key, _) in new.iter().filter(|(_, value)| *value == "false") {
+        let Some((guard, listener)) = key.split_once(':') else { continue };
+        // A listener with a new name may replace any of the lost ones.
+        let any_had = || lost.iter().any(|(key, value)| key.starts_with(guard) && value == "true");
+        if lost.get(key).map_or_else(any_had, |value| value == "true") {
+            found.push(format!("listener {listener} does not require {guard}, but the lost cluster did"));
+        }
+    }
+    let opens_console = matches!(
+        (text(lost, CONSOLE), text(new, CONSOLE)),
+        ("off", "on" | "read-only") | ("read-only", "on")
+    );
+    let allows_deletions = text(lost, DELETIONS) == "false" && text(new, DELETIONS) == "true";
+    let forgotten =
+        DECISIONS.iter().copied().filter(|key| lost.contains_key(*key) && !new.contains_key(*key));
+    let keys = forgotten.chain(opens_console.then_some(CONSOLE)).chain(allows_deletions.then_some(DELETIONS));
+    found.extend(keys.map(|key| format!("the lost cluster had {key}={}", text(lost, key))));
+    found
+}
+
+fn weaker_authorizer(lost: &Values, new: &Values) -> Vec<String> {
+    let mut found = Vec::new();
+    if text(lost, AUTHORIZER) != "true" {
+        return found;
+    }
+    if text(new, AUTHORIZER) != "true" {
+        found.push(format!("{AUTHORIZER} is not set, but the lost cluster enforced ACLs"));
+    }
+    if text(lost, WITHOUT_ACLS) != "true" && text(new, WITHOUT_ACLS) == "true" {
+        found.push(format!("the lost cluster had {WITHOUT_ACLS}=false"));
+    }
+    for user in text(new, SUPER_USERS).split_terminator(';') {
+        if !text(lost, SUPER_USERS).split(';').any(|known| known == user) {
+            found.push(format!("{user} was not among the lost cluster's {SUPER_USERS}"));
+        }
+    }
+    found
+}
+
+fn text<'a>(guards: &'a Values, key: &str) -> &'a str {
+    guards.get(key).map_or("", String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(lost: &str, new: &str) -> usize {
+        let parse = |line: &str| -> Values {
+            let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
+            pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        };
+        weakened(&parse(lost), &parse(new)).len()
+    }
+
+    #[test]
+    fn objects_only_when_the_new_guard_is_weaker() {
+        for (strong, weak) in [
+            ("authorizer.class.name=true", "authorizer.class.name=false"),
+            ("authorizer.class.name=true", "authorizer.class.name=true allow.everyone.if.no.acl.found=true"),
+            ("authorizer.class.name=true super.users=a", "authorizer.class.name=true super.users=b;a"),
+            ("logins:A=true logins:B=false", "logins:A=false logins:B=false"),
+            ("TLS:A=true TLS:B=false", "TLS:RENAMED=false"),
+            ("ottla.console.mode=read-only", "ottla.console.mode=on"),
+            ("delete.topic.enable=false", "delete.topic.enable=true"),
+            ("sasl.oauthbearer.expected.audience=kafka", ""),
+        ] {
+            assert_eq!(
+                [count(strong, weak), count(weak, strong), count(strong, strong)],
+                [1, 0, 0],
+                "{weak}"
+            );
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Settings of topics that must outlive a broker's `server.properties`.
+//!
+//! A topic inherits most values from its broker. Other defaults could delete the records of a restored topic.
+
+use std::collections::BTreeMap;
+
+use crate::{Layers, Overrides, Scope, Value, table, topic::effective};
+
+/// Values by key.
+pub type Values = BTreeMap<String, String>;
+
+/// Returns the values that topics inherit from a broker, by topic key.
+pub fn inherited(layers: &Layers) -> Values {
+    let mut values = Values::new();
+    for key in table::of(Scope::Topic).filter(|key| key.broker_key.is_some()) {
+        if let Some(value) = effective(key, &Overrides::new(), layers) {
+            values.insert(key.name.to_owned(), value.to_string());
+        }
+    }
+    values
+}
+
+/// Returns the configs with which a topic behaves as before, on a broker with `layers`. They are its `own`
+/// values, and the `inherited` ones that this broker would change. Leaves out invalid inherited values.
+pub fn topic_configs(own: &Values, inherited: &Values, layers: &Layers) -> Values {
+    let mut configs = own.clone();
+    for (name, text) in inherited {
+        let Some(key) = table::find(Scope::Topic, name) else { continue };
+        let present = effective(key, &Overrides::new(), layers);
+        if Value::parse(key, text).is_ok_and(|earlier| Some(earlier) != present) {
+            configs.entry(name.clone()).or_insert_with(|| text.clone());
+        }
+    }
+    configs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Origin, Settings};
+
+    #[test]
+    fn pins_value_only_when_the_new_default_differs() {
+        let mut settings = Settings::default();
+        settings.set("log.retention.hours", "-1", Origin::Argument);
+        settings.set("log.cleanup.policy", "compact,delete", Origin::Argument);
+        settings.set("message.max.bytes", "5", Origin::Argument);
+        let old = Layers::fixed_only(settings);
+        let own = Values::from([("max.message.bytes".to_owned(), "7".to_owned())]);
+        assert_eq!(topic_configs(&own, &inherited(&old), &old), own);
+
+        let configs = topic_configs(&own, &inherited(&old), &Layers::fixed_only(Settings::default()));
+        let lines: Vec<String> = configs.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        assert_eq!(lines, ["cleanup.policy=compact,delete", "max.message.bytes=7", "retention.ms=-1"]);
+    }
+}
