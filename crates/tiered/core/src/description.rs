@@ -1,0 +1,157 @@
+//! The description of a tiered topic: an object with all that is needed to create the topic again.
+//!
+//! The object is JSON, `{"crc32c":N,"topic":{...}}`. The checksum covers the bytes of the inner object.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_types::{
+    LeaderEpoch, METADATA_TOPIC, Offset, REMOTE_METADATA_TOPIC, TopicId, is_internal_topic, is_topic_name,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{FormatError, require};
+
+/// Maximum size of a description in bytes. A larger object is damaged.
+pub const MAX_DESCRIPTION_BYTES: u64 = 4 << 20;
+/// Maximum number of replicas of all partitions. A description with more is damaged.
+const MAX_REPLICAS: i64 = 3_000_000;
+
+const HEAD: &str = r#"{"crc32c":"#;
+const MIDDLE: &str = r#","topic":"#;
+
+/// Returns the common beginning of the names of all descriptions, with the final slash.
+pub fn directory(prefix: &str) -> String {
+    format!("{prefix}ottla-topics/")
+}
+
+/// Returns the name of a topic's description.
+pub fn name(prefix: &str, id: TopicId) -> String {
+    format!("{}{id}.json", directory(prefix))
+}
+
+/// A tiered topic, and the cluster that has described it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Description {
+    /// Name of the topic.
+    pub name: String,
+    /// Id of the topic.
+    #[serde(with = "id_as_text")]
+    pub id: TopicId,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// The replication factor.
+    pub replicas: i16,
+    /// Greatest leader epoch at the time of the write. An election causes no new description.
+    pub leader_epoch: LeaderEpoch,
+    /// The configs that are set on the topic.
+    pub own: BTreeMap<String, String>,
+    /// The broker's defaults, by topic key.
+    pub inherited: BTreeMap<String, String>,
+    /// Id of the cluster.
+    pub cluster_id: String,
+    /// Topic id of that cluster's `__remote_log_metadata`.
+    #[serde(with = "id_as_text")]
+    pub incarnation: TopicId,
+    /// Offset in that cluster's metadata log. It tells whether a backup is newer.
+    pub metadata_offset: Offset,
+    /// The cluster's feature levels, for a restore without a backup.
+    pub features: BTreeMap<String, i16>,
+    /// The broker's settings that guard the data, for a restore without a backup.
+    pub guards: BTreeMap<String, String>,
+}
+
+impl Description {
+    /// Returns the object.
+    pub fn encode(&self) -> Bytes {
+        let topic = serde_json::to_string(self).expect("all keys are texts");
+        format!("{HEAD}{}{MIDDLE}{topic}}}", crc32c::crc32c(topic.as_bytes())).into()
+    }
+
+    /// Parses the description of the topic `id`. Its names are safe to use in files.
+    ///
+    /// # Errors
+    /// If the object is damaged, or describes another topic.
+    pub fn decode(id: TopicId, object: &[u8]) -> Result<Self, FormatError> {
+        let split = || str::from_utf8(object).ok()?.strip_prefix(HEAD)?.strip_suffix('}')?.split_once(MIDDLE);
+        let (checksum, topic) = split().ok_or_else(|| FormatError("it is malformed".to_owned()))?;
+        require(checksum.parse() == Ok(crc32c::crc32c(topic.as_bytes())), "its checksum is wrong")?;
+        let found: Self =
+            serde_json::from_str(topic).map_err(|fault| FormatError(format!("it is malformed: {fault}")))?;
+        require(found.id == id && id != found.incarnation, "it describes another topic")?;
+        let name = found.name.as_str();
+        let is_reserved = is_internal_topic(name) || name == METADATA_TOPIC || name == REMOTE_METADATA_TOPIC;
+        require(is_topic_name(name) && !is_reserved, "the name of its topic is invalid")?;
+        let is_id = !found.cluster_id.is_empty() && !found.cluster_id.contains(char::is_control);
+        require(is_id, "its cluster id is invalid")?;
+        let replicas = i64::from(found.partitions) * i64::from(found.replicas);
+        require(found.partitions > 0 && (1..=MAX_REPLICAS).contains(&replicas), "its size is invalid")?;
+        Ok(found)
+    }
+
+    /// True if the two differ at most in the moment of their making.
+    pub fn says_the_same(&self, other: &Self) -> bool {
+        let Self { leader_epoch, metadata_offset, .. } = *self;
+        *self == Self { leader_epoch, metadata_offset, ..other.clone() }
+    }
+}
+
+mod id_as_text {
+    use ottla_types::TopicId;
+    use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
+
+    pub(super) fn serialize<S: Serializer>(id: &TopicId, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(id)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<TopicId, D::Error> {
+        String::deserialize(from)?.parse().map_err(|_| D::Error::custom("an id is invalid"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    const ID: TopicId = TopicId(Uuid::from_u128(9));
+
+    fn orders() -> Description {
+        Description {
+            name: "orders".into(),
+            id: ID,
+            partitions: 2,
+            replicas: 3,
+            cluster_id: "cluster".into(),
+            incarnation: TopicId(Uuid::from_u128(7)),
+            ..Description::default()
+        }
+    }
+
+    #[test]
+    fn refuses_description_when_any_byte_has_changed() {
+        let object = orders().encode();
+        assert!(serde_json::from_slice::<serde_json::Value>(&object).is_ok());
+        assert_eq!(Description::decode(ID, &object), Ok(orders()));
+        for at in 0..object.len() {
+            let mut changed = object.to_vec();
+            changed[at] ^= 1;
+            assert!(Description::decode(ID, &changed).is_err(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn refuses_description_when_its_facts_could_do_harm() {
+        for hostile in [
+            Description { name: "../orders".into(), ..orders() },
+            Description { name: REMOTE_METADATA_TOPIC.into(), ..orders() },
+            Description { id: TopicId(Uuid::from_u128(8)), ..orders() },
+            Description { cluster_id: "a\nnode.id=2".into(), ..orders() },
+            Description { partitions: i32::MAX, ..orders() },
+        ] {
+            assert!(Description::decode(ID, &hostile.encode()).is_err(), "{hostile:?}");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The segments of a partition as the bucket shows them, without the catalog.
+
+mod chain;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use ottla_types::{Millis, Offset};
+
+pub use self::chain::Chain;
+use crate::{
+    FormatError, RemoteSegment, SegmentId,
+    manifest::Manifest,
+    names::{ObjectNames, parse_manifest_name},
+    owner::History,
+    require,
+};
+
+/// End of the name of the empty object that marks a segment as deleted.
+pub const MARKER: &str = ".deleted";
+
+/// The listed objects of one segment. Any of them may be missing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SegmentObjects {
+    /// The whole name of the objects, without the suffix.
+    pub stem: String,
+    /// The segment's base offset.
+    pub base: Offset,
+    /// The segment's id.
+    pub id: SegmentId,
+    /// Size of the batches in bytes.
+    pub log: Option<u64>,
+    /// Size of the indexes in bytes.
+    pub indexes: Option<u64>,
+    /// Size of the manifest in bytes.
+    pub manifest: Option<u64>,
+    /// The store's clock at which the segment was marked as deleted.
+    pub marked: Option<Millis>,
+    /// The store's clock at the last write of the batches, the indexes or the manifest.
+    pub modified: Millis,
+}
+
+impl SegmentObjects {
+    /// True if batches, indexes and manifest exist.
+    pub fn is_complete(&self) -> bool {
+        self.log.is_some() && self.indexes.is_some() && self.manifest.is_some()
+    }
+
+    /// Returns the names of the objects.
+    pub fn names(&self) -> ObjectNames {
+        ObjectNames::with_stem(&self.stem)
+    }
+
+    /// Checks that the objects are those that a manifest describes.
+    fn check(&self, prefix: &str, manifest: &Manifest, segment: &RemoteSegment) -> Result<(), FormatError> {
+        let names = ObjectNames::of(prefix, segment)?;
+        let is_own = names == self.names() && segment.id == self.id && segment.offsets.start == self.base;
+        let directory = format!("-{}/{}/", segment.partition.topic, segment.partition.partition);
+        require(is_own && self.stem.contains(&directory), "its manifest describes another segment")?;
+        check_size(&names.log, self.log, manifest.stored_range(0..manifest.log_bytes()).end)?;
+        check_size(&names.indexes, self.indexes, manifest.indexes_bytes())
+    }
+}
+
+fn check_size(name: &str, listed: Option<u64>, expected: u64) -> Result<(), FormatError> {
+    match listed {
+        None => Err(FormatError(format!("{name} is missing"))),
+        Some(size) if size == expected => Ok(()),
+        Some(size) => Err(FormatError(format!("{name} has {size} bytes instead of {expected}"))),
+    }
+}
+
+/// Groups the objects in a partition's directory by segment.
+#[derive(Debug, Default)]
+pub struct Listing(BTreeMap<String, SegmentObjects>);
+
+impl Listing {
+    /// Adds an object with its size in bytes and the store's clock. Ignores names that no segment has.
+    pub fn add(&mut self, name: &str, size: u64, modified: Millis) {
+        let Some((stem, _)) = name.rsplit_once('.') else { return };
+        let names = ObjectNames::with_stem(stem);
+        let Some((_, base, id)) = parse_manifest_name(&names.manifest) else { return };
+        let is_marker = name.ends_with(MARKER);
+        if !is_marker && name != names.log && name != names.indexes && name != names.manifest {
+            return;
+        }
+        let new = || SegmentObjects { stem: stem.to_owned(), base, id, ..SegmentObjects::default() };
+        let objects = self.0.entry(stem.to_owned()).or_insert_with(new);
+        if is_marker {
+            objects.marked = Some(modified);
+            return;
+        }
+        objects.modified = objects.modified.max(modified);
+        if name == names.log {
+            objects.log = Some(size);
+        } else if name == names.indexes {
+            objects.indexes = Some(size);
+        } else {
+            objects.manifest = Some(size);
+        }
+    }
+
+    /// Returns the segments, sorted by base offset.
+    pub fn finish(self) -> Vec<SegmentObjects> {
+        self.0.into_values().collect()
+    }
+}
+
+/// Segments whose manifests were read. A marked segment that is partly deleted is in none of the lists.
+#[derive(Debug, Default)]
+pub struct Scan {
+    /// Whole segments of this cluster's history.
+    pub intact: Vec<RemoteSegment>,
+    /// Whole segments of this history that are marked as deleted.
+    pub marked: Vec<RemoteSegment>,
+    /// Segments that a cluster outside of this history has written.
+    pub foreign: Vec<RemoteSegment>,
+    /// Segments that cannot be read, each with a sentence that names the object.
+    pub damaged: Vec<(SegmentObjects, String)>,
+}
+
+impl Scan {
+    /// Adds a segment, given the bytes of its manifest. `prefix` is that of the bucket.
+    pub fn add(&mut self, prefix: &str, history: &History, objects: &SegmentObjects, json: &[u8]) {
+        let added = Manifest::decode(json).and_then(|manifest| {
+            let segment = manifest.segment()?;
+            if !history.admits(manifest.generation()) {
+                self.foreign.push(segment);
+                return Ok(());
+            }
+            objects.check(prefix, &manifest, &segment)?;
+            let list = if objects.marked.is_some() { &mut self.marked } else { &mut self.intact };
+            list.push(segment);
+            Ok(())
+        });
+        if let Err(why) = added {
+            self.add_damaged(objects, &why.0);
+        }
+    }
+
+    /// Adds a segment that cannot be read, unless it is marked as deleted.
+    pub fn add_damaged(&mut self, objects: &SegmentObjects, why: &str) {
+        if objects.marked.is_none() {
+            let text = format!("the segment of {} is damaged: {why}", objects.names().manifest);
+            self.damaged.push((objects.clone(), text));
+        }
+    }
+
+    /// Returns the log start after the marked segments at the head of a log that has begun at `log_start`.
+    /// Failed copies are marked too, so the result hides no record of an intact segment.
+    pub fn start_after_marked(&self, log_start: Offset) -> Offset {
+        let live = self.intact.iter().filter(|one| one.offsets.end > log_start);
+        let limit = live.map(|one| one.offsets.start).min().unwrap_or(Offset::MAX);
+        let mut marked: Vec<_> = self.marked.iter().map(|one| &one.offsets).collect();
+        marked.sort_by_key(|offsets| offsets.start);
+        let mut start = log_start;
+        for offsets in marked {
+            if offsets.start <= start {
+                start = start.max(offsets.end.min(limit));
+            }
+        }
+        start
+    }
+}

@@ -1,0 +1,128 @@
+//! Decides which remote segments make up the log of a partition.
+
+use std::ops::Range;
+
+use ottla_replica_core::{
+    LeaderEpochs, Lineage, ProducerTable, RemoteHead,
+    retention::{RetentionLimits, StoredLog, StoredSegment},
+};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use crate::{Catalog, Record, RemoteSegment, SegmentState};
+
+/// The log of a tiered partition, as far as the bucket has it.
+#[derive(Debug, Default)]
+pub struct Chain {
+    /// All intact segments, also replaced and expired ones. The new leader deletes those.
+    pub segments: Vec<RemoteSegment>,
+    /// The remote part of the new log. Its local start is the end of the restored records.
+    pub head: RemoteHead,
+    /// Offsets between the log start and the end that no segment has.
+    pub gaps: Vec<Range<Offset>>,
+    /// Offsets at the beginning that no segment has, although the backup has not seen their deletion.
+    pub absent: Range<Offset>,
+    /// Bytes of the segments that have the log's records.
+    pub bytes: u64,
+    /// Greatest timestamp in these segments. `None` if there are none.
+    pub newest_record: Option<Millis>,
+    /// Greatest leader epoch in the segments.
+    pub newest_epoch: LeaderEpoch,
+    /// The log's segments, as retention sees them.
+    stored: Vec<StoredSegment>,
+}
+
+impl Chain {
+    /// Sorts segments so that the last one ends the log. A later leader wins over a longer log, as after an
+    /// unclean election.
+    pub fn sort(segments: &mut [RemoteSegment]) {
+        segments
+            .sort_by_key(|one| (one.epochs.last().map(|(epoch, _)| *epoch), one.offsets.end, one.started));
+    }
+
+    /// Returns the log that ends with the last of the sorted `segments`. `epochs` and `producers` are from
+    /// that segment's indexes. `remote` has the log start and the local start in the backup.
+    pub fn new(
+        segments: Vec<RemoteSegment>,
+        epochs: &[(LeaderEpoch, Offset)],
+        producers: ProducerTable,
+        remote: Range<Offset>,
+    ) -> Self {
+        // The epochs begin at the log start at the time of the copy, which may be later than the backup.
+        let log_start = epochs.first().map_or(remote.start, |(_, start)| remote.start.max(*start));
+        let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
+        let head = RemoteHead { log_start: end, local_start: end, ..RemoteHead::default() };
+        let mut chain = Self { segments, head, absent: log_start..remote.end, ..Self::default() };
+        if log_start >= end {
+            return chain;
+        }
+        let Some(last) = chain.segments.last() else { return chain };
+
+        let mut epochs = LeaderEpochs::new(epochs.iter().chain(&last.epochs).copied());
+        epochs.truncate_to(end);
+        let mut lineage = Lineage { epochs, log_start, local_start: end, log_end: end };
+        let mut catalog = Catalog::default();
+        chain.records().for_each(|record| catalog.apply(record));
+        let links: Vec<_> = catalog.of(last.partition).chain(&lineage, log_start).collect();
+
+        // Missing segments at the beginning may have expired since the backup.
+        chain.absent.end = links.first().map_or(log_start, |first| first.offsets.start);
+        let log_start = chain.absent.end;
+        let mut next = log_start;
+        for link in &links {
+            chain.gaps.extend((next < link.offsets.start).then_some(next..link.offsets.start));
+            let size = u64::from(link.segment.size);
+            let newest = Millis(link.segment.max_timestamp);
+            chain.stored.push(StoredSegment { base: link.offsets.start, size, newest });
+            chain.bytes += size;
+            chain.newest_record = chain.newest_record.max(Some(newest));
+            next = link.offsets.end;
+        }
+        chain.gaps.extend((next < end).then_some(next..end));
+        lineage.epochs.advance_start(log_start);
+        chain.head = RemoteHead { log_start, local_start: end, epochs: lineage.epochs, producers };
+        chain
+    }
+
+    /// Moves the log start back, as far as the segments reach without a gap.
+    #[must_use]
+    pub fn with_deleted_records(self) -> Self {
+        let mut backwards: Vec<_> = self.head.epochs.entries().iter().rev().copied().collect();
+        for segment in self.segments.iter().rev() {
+            let (epoch, start) = backwards.last().copied().unwrap_or((LeaderEpoch::MAX, self.head.log_start));
+            if segment.epoch_of(start - 1).is_some_and(|before| before <= epoch) {
+                backwards.extend(segment.epochs.iter().rev().filter(|(_, first)| *first < start));
+            }
+        }
+        let mut epochs: Vec<_> = backwards.into_iter().rev().collect();
+        epochs.dedup_by_key(|(epoch, _)| *epoch);
+        Self {
+            newest_epoch: self.newest_epoch,
+            ..Self::new(self.segments, &epochs, self.head.producers, 0..0)
+        }
+    }
+
+    /// Returns the number of segments with records that a later leader has replaced.
+    pub fn replaced(&self) -> usize {
+        let RemoteHead { log_start, local_start, .. } = self.head;
+        let log = Lineage { epochs: self.head.epochs.clone(), log_start, local_start, log_end: local_start };
+        self.segments.iter().filter(|one| one.offsets.end > log_start.max(one.shared_end(&log))).count()
+    }
+
+    /// Returns the offsets that retention deletes at the wall clock `now`. They may be none.
+    pub fn expiring(&self, limits: RetentionLimits, now: Millis) -> Range<Offset> {
+        let RemoteHead { log_start, local_start: end, .. } = self.head;
+        let active = StoredSegment { base: end, size: 0, newest: Millis(i64::MAX) };
+        let segments = [&self.stored[..], &[active]].concat();
+        let log = StoredLog { segments: &segments, log_start, log_end: end, high_watermark: end };
+        log_start..log.expired(limits, now).map_or(log_start, |expired| expired.log_start)
+    }
+
+    /// Returns the records of `__remote_log_metadata` that describe the segments.
+    pub fn records(&self) -> impl Iterator<Item = Record> {
+        self.segments.iter().flat_map(|segment| {
+            let finished =
+                Record::change(segment, SegmentState::CopyFinished, segment.broker, segment.started);
+            [Record::Added(segment.clone()), finished]
+        })
+    }
+}

@@ -1,0 +1,214 @@
+//! Keeps a description of each tiered topic in the bucket, for a restore and for `ottla remote undelete`.
+//!
+//! Each leader makes sure that a description exists before it copies. Only the topic's first leader updates
+//! the description, because the defaults of brokers may differ.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use futures::future::BoxFuture;
+use ottla_bucket::{Bucket, BucketError};
+use ottla_config::{BrokerConfig, guards, kept};
+use ottla_metadata::{Image, Topic};
+use ottla_tiered_core::{
+    FormatError,
+    description::{self, Description, MAX_DESCRIPTION_BYTES},
+    scan::MARKER,
+};
+use ottla_types::{Millis, NO_LEADER, TopicId, WarnEachMinute, millis};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::shared::JobContext;
+
+/// Time in ms for which a stored description is trusted. Then it is read back.
+const READ_BACK_MS: i64 = 3_600_000;
+/// Pause in ms after a pass over the topics. Changes of the metadata wait that long.
+const PAUSE_MS: i64 = 500;
+
+/// Reads the description of a topic, or returns its damage. `None` if it does not exist.
+///
+/// # Errors
+/// If the store fails.
+#[must_use]
+pub fn read(
+    bucket: &Bucket,
+    id: TopicId,
+) -> BoxFuture<'_, Result<Option<Result<Description, FormatError>>, BucketError>> {
+    Box::pin(async move {
+        let name = description::name(bucket.prefix(), id);
+        let decoded = match bucket.get(&name, MAX_DESCRIPTION_BYTES).await {
+            Ok(object) => Description::decode(id, &object),
+            Err(error) if error.is_missing => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(decoded.map_err(|why| FormatError(format!("{name} is damaged: {why}")))))
+    })
+}
+
+/// Lists the topics that have a description or a notice of deletion, with the store's clock of that notice.
+///
+/// # Errors
+/// If the store fails.
+#[must_use]
+pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeMap<TopicId, Option<Millis>>, BucketError>> {
+    Box::pin(async move {
+        let directory = description::directory(bucket.prefix());
+        let mut topics = BTreeMap::new();
+        for object in bucket.list(&directory).await? {
+            let id = |suffix| object.name.strip_prefix(&directory)?.strip_suffix(suffix)?.parse().ok();
+            if let Some(id) = id(MARKER) {
+                topics.insert(id, Some(object.modified));
+            } else if let Some(id) = id(".json") {
+                topics.entry(id).or_default();
+            }
+        }
+        Ok(topics)
+    })
+}
+
+/// The topics whose descriptions this broker has checked, with the monotonic time of each check.
+#[derive(Default)]
+pub(crate) struct Descriptions(Mutex<HashMap<TopicId, (Inputs, Millis)>>);
+
+/// The facts behind a description, in a form that is cheap to compare.
+struct Inputs {
+    config: Arc<BrokerConfig>,
+    own: Arc<ottla_config::Overrides>,
+    partitions: i32,
+    replicas: i16,
+    is_first_leader: bool,
+}
+
+impl Inputs {
+    fn of(shared: &JobContext, image: &Image, topic: &Topic) -> Self {
+        let replicas =
+            topic.partition(0).map_or(1, |one| one.replicas.len().saturating_sub(one.adding_replicas.len()));
+        Self {
+            config: Arc::clone(&shared.replicas.config()),
+            own: Arc::clone(image.topic_config(&topic.name)),
+            partitions: topic.partition_count(),
+            replicas: i16::try_from(replicas.max(1)).unwrap_or(i16::MAX),
+            is_first_leader: is_first_leader(shared, topic),
+        }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.config, &other.config)
+            && self.own == other.own
+            && self.partitions == other.partitions
+            && self.replicas == other.replicas
+            && self.is_first_leader == other.is_first_leader
+    }
+
+    fn describe(&self, shared: &JobContext, image: &Image, topic: &Topic) -> Option<Description> {
+        let identity = shared.owner.identity()?;
+        Some(Description {
+            name: topic.name.to_string(),
+            id: topic.id,
+            partitions: self.partitions,
+            replicas: self.replicas,
+            leader_epoch: topic.partitions.iter().map(|one| one.leader_epoch).max().unwrap_or(0),
+            own: self.own.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            inherited: kept::inherited(&self.config.layers),
+            cluster_id: identity.cluster_id,
+            incarnation: identity.incarnation,
+            metadata_offset: image.position.offset,
+            features: image.features.iter().map(|(name, level)| (name.to_owned(), level)).collect(),
+            guards: guards::of(&self.config),
+        })
+    }
+}
+
+/// True if this broker leads the first partition that has a leader.
+fn is_first_leader(shared: &JobContext, topic: &Topic) -> bool {
+    let mut leaders = topic.partitions.iter().map(|one| one.leader);
+    leaders.find(|leader| *leader != NO_LEADER) == Some(shared.replicas.node())
+}
+
+/// Makes sure that the bucket describes a topic. Makes no request if that is known.
+///
+/// # Errors
+/// If the store fails, or this cluster does not own it.
+pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), String> {
+    let image = shared.replicas.image();
+    let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
+    let inputs = Inputs::of(shared, &image, topic);
+    let now = shared.clock.ticks();
+    let is_current = |(known, at): &(Inputs, Millis)| known.is_same(&inputs) && now.since(*at) < READ_BACK_MS;
+    if shared.descriptions.0.lock().get(&id).is_some_and(is_current) {
+        return Ok(());
+    }
+    let wanted = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
+    let stored = read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
+    let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. It is written again")).ok());
+    if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.says_the_same(&wanted)) {
+        shared.owner.confirm().await?;
+        // Metadata that went back must not replace newer settings.
+        let is_held = stored.is_some() && shared.owner.hold().is_some();
+        if is_held || shared.replicas.image().topic_by_id(id).is_none() {
+            return Ok(());
+        }
+        let name = description::name(shared.bucket.prefix(), id);
+        shared.bucket.put(&name, wanted.encode()).await.map_err(|error| error.to_string())?;
+    }
+    shared.descriptions.0.lock().insert(id, (inputs, now));
+    Ok(())
+}
+
+/// Updates the descriptions after changes of the metadata. Never returns.
+pub(crate) async fn run(shared: &JobContext) {
+    let trouble = WarnEachMinute::default();
+    let mut images = shared.image.watch();
+    let mut failures = 0_u32;
+    loop {
+        if let Err(reason) = update_all(shared).await {
+            if trouble.warns(shared.clock.ticks()) {
+                warn!("Cannot describe a tiered topic, so it could come back with older settings: {reason}");
+            }
+            failures = failures.saturating_add(1);
+            sleep(millis(shared.backoff_ms(failures).max(PAUSE_MS))).await;
+            continue;
+        }
+        failures = 0;
+        sleep(millis(PAUSE_MS)).await;
+        let _ = timeout(millis(READ_BACK_MS), images.changed()).await;
+    }
+}
+
+async fn update_all(shared: &JobContext) -> Result<(), String> {
+    while shared.owner.identity().is_some()
+        && (shared.owner.generation().is_none() || shared.owner.hold().is_some())
+    {
+        sleep(millis(PAUSE_MS)).await;
+    }
+    if shared.owner.identity().is_none() {
+        return Ok(());
+    }
+    let image = shared.replicas.image();
+    let mut due = Vec::new();
+    {
+        let mut known = shared.descriptions.0.lock();
+        // Another first leader may change a description, so its check must not outlive the role.
+        known.retain(|id, (inputs, _)| {
+            image
+                .topic_by_id(*id)
+                .is_some_and(|topic| inputs.is_first_leader == is_first_leader(shared, topic))
+        });
+        for topic in image.topics.iter().filter(|topic| is_first_leader(shared, topic)) {
+            let switch = image.configs.topic_value(&topic.name, "remote.storage.enable");
+            if known.contains_key(&topic.id)
+                || switch.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+            {
+                due.push(topic.id);
+            }
+        }
+    }
+    for id in due {
+        ensure(shared, id).await?;
+    }
+    Ok(())
+}

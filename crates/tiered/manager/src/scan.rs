@@ -1,0 +1,157 @@
+//! Reads the segments of one partition from the bucket, for a restore or a repair of the catalog.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, future::BoxFuture, stream};
+use ottla_bucket::{Bucket, BucketError};
+pub use ottla_tiered_core::scan::{Chain, MARKER, Scan, SegmentObjects};
+use ottla_tiered_core::{
+    FormatError, RemoteSegment,
+    indexes::Indexes,
+    manifest::{MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest},
+    names::{ObjectNames, topic_prefix},
+    owner::History,
+    scan::Listing,
+};
+use ottla_types::{Offset, TopicId, TopicPartitionId};
+
+/// Number of manifests of one partition that are read at a time. Further reads wait.
+const PARALLEL_READS: usize = 16;
+/// Number of attempts of one request. The scan fails after the last one, and its other reads are wasted.
+const ATTEMPTS: usize = 3;
+
+type Answer<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
+
+/// Returns the partitions of a topic that have a directory in the bucket, in any order.
+///
+/// # Errors
+/// If the store fails.
+#[must_use]
+pub fn partitions<'a>(bucket: &'a Bucket, topic: &str, id: TopicId) -> Answer<'a, Vec<i32>> {
+    let directory = topic_prefix(bucket.prefix(), topic, id);
+    Box::pin(async move {
+        let names = repeated(&|| bucket.list_directories(&directory)).await?;
+        let number = |name: &String| name.strip_prefix(&directory)?.strip_suffix('/')?.parse::<i32>().ok();
+        Ok(names.iter().filter_map(number).filter(|partition| *partition >= 0).collect())
+    })
+}
+
+/// Lists the objects of a partition's segments, sorted by base offset.
+///
+/// # Errors
+/// If the store fails.
+#[must_use]
+pub fn list<'a>(bucket: &'a Bucket, topic: &str, id: TopicPartitionId) -> Answer<'a, Vec<SegmentObjects>> {
+    let directory = format!("{}{}/", topic_prefix(bucket.prefix(), topic, id.topic), id.partition);
+    Box::pin(async move {
+        let mut listing = Listing::default();
+        for object in repeated(&|| bucket.list(&directory)).await? {
+            // Deeper names belong to clusters with longer prefixes.
+            if object.name.strip_prefix(&directory).is_some_and(|rest| !rest.contains('/')) {
+                listing.add(&object.name, object.size, object.modified);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(listing.finish())
+    })
+}
+
+/// Reads and checks the manifests of the `chosen` segments. Skips segments that have no manifest any more.
+///
+/// # Errors
+/// If the store fails.
+#[must_use]
+pub fn read<'a>(bucket: &'a Bucket, chosen: &'a [SegmentObjects], history: &'a History) -> Answer<'a, Scan> {
+    Box::pin(async move {
+        let get_manifest = |at: usize| async move {
+            let objects = &chosen[at];
+            objects.manifest?;
+            Some((objects, get(bucket, &objects.names().manifest, MAX_MANIFEST_BYTES).await))
+        };
+        let mut reads = stream::iter(0..chosen.len()).map(get_manifest).buffered(PARALLEL_READS);
+        let mut scan = Scan::default();
+        while let Some(read) = reads.next().await {
+            let Some((objects, json)) = read else { continue };
+            match json {
+                Ok(json) => scan.add(bucket.prefix(), history, objects, &json),
+                Err(error) if error.is_missing => {}
+                Err(_) if objects.manifest > Some(MAX_MANIFEST_BYTES) => {
+                    scan.add_damaged(objects, "its manifest is too large");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(scan)
+    })
+}
+
+/// Returns the log that ends with the newest segment whose indexes are intact. Also returns a sentence for
+/// each damaged object and each gap. `remote` has the known log start and local start, or is `0..0`.
+///
+/// # Errors
+/// If the store fails, or the last segment was deleted after the listing.
+#[must_use]
+pub fn chain(
+    bucket: &Bucket,
+    mut segments: Vec<RemoteSegment>,
+    remote: Range<Offset>,
+) -> Answer<'_, (Chain, Vec<String>)> {
+    Box::pin(async move {
+        Chain::sort(&mut segments);
+        let newest_epoch = segments.last().and_then(|last| last.epochs.last()).map_or(0, |(epoch, _)| *epoch);
+        let mut problems = Vec::new();
+        let mut chain = loop {
+            let Some(last) = segments.last() else {
+                break Chain::new(segments, &[], Default::default(), remote);
+            };
+            match indexes(bucket, last).await? {
+                Ok(indexes) => {
+                    let producers = indexes.producers_before(last.offsets.end);
+                    break Chain::new(segments, &indexes.epochs, producers, remote);
+                }
+                Err(why) => problems.push(why.0),
+            }
+            segments.pop();
+        };
+        chain.newest_epoch = newest_epoch;
+        if let Some(one) = chain.segments.first() {
+            let name = format!("{}-{}", one.topic, one.partition.partition);
+            for gap in &chain.gaps {
+                problems.push(format!("{name} has no segment for offsets {} to {}", gap.start, gap.end - 1));
+            }
+        }
+        Ok((chain, problems))
+    })
+}
+
+/// Returns the indexes of a segment, or their damage.
+async fn indexes(
+    bucket: &Bucket,
+    segment: &RemoteSegment,
+) -> Result<Result<Indexes, FormatError>, BucketError> {
+    let names = match ObjectNames::of(bucket.prefix(), segment) {
+        Ok(names) => names,
+        Err(why) => return Ok(Err(why)),
+    };
+    let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
+    let object = get(bucket, &names.indexes, MAX_INDEXES_BYTES).await?;
+    let whole = u64::from(u32::MAX);
+    let decoded =
+        Manifest::decode(&json).and_then(|manifest| Indexes::decode(segment, &manifest, &object, whole));
+    Ok(decoded.map_err(|why| FormatError(format!("{} is damaged: {why}", names.indexes))))
+}
+
+async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, BucketError> {
+    repeated(&|| bucket.get(name, max_bytes)).await
+}
+
+async fn repeated<'a, T>(request: &(dyn Fn() -> Answer<'a, T> + Sync)) -> Result<T, BucketError> {
+    for _ in 1..ATTEMPTS {
+        match request().await {
+            Err(error) if !error.is_missing => {}
+            answer => return answer,
+        }
+    }
+    request().await
+}
