@@ -60,6 +60,11 @@ fields! {
         cache_bytes: u64 = "ottla.remote.cache.bytes";
         /// -1 for no limit.
         copy_max_delay_ms: i64 = "ottla.remote.copy.max.delay.ms";
+        /// True if the operator has set the delay. The default does not shorten the copy lag of a topic.
+        copy_max_delay_is_set: bool = { from.number_if_set("ottla.remote.copy.max.delay.ms").is_some() };
+        scrub_interval_ms: i64 = "ottla.remote.scrub.interval.ms";
+        /// 0 deletes objects at once.
+        delete_grace_ms: i64 = "ottla.remote.delete.grace.ms";
         /// -1 turns backups off.
         backup_interval_ms: i64 = "ottla.remote.backup.interval.ms";
         /// Partitions of a new metadata topic.
@@ -68,8 +73,6 @@ fields! {
         metadata_replication_factor: Option<i16> = {
             metadata_number(from, REPLICATION_FACTOR, 1..=i16::MAX)
         };
-        /// `retention.ms` of a new metadata topic. -1 for no limit.
-        metadata_retention_ms: i64 = { metadata_number(from, RETENTION, -1..=i64::MAX).unwrap_or(-1) };
         /// `min.insync.replicas` of a new metadata topic. `None` if it is not set.
         metadata_min_isr: Option<i16> = { metadata_number(from, MIN_ISR, 1..=i16::MAX) };
         /// `remote.log.metadata.manager.listener.name`, in upper case.
@@ -158,7 +161,12 @@ pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> 
 }
 
 fn metadata_key(name: &str) -> Option<PlugInKey> {
-    if [PARTITIONS, REPLICATION_FACTOR, RETENTION, MIN_ISR].contains(&name) {
+    if name == RETENTION {
+        return Some(PlugInKey::Ignored(
+            "Ottla deletes records of the metadata topic once no segment needs them",
+        ));
+    }
+    if [PARTITIONS, REPLICATION_FACTOR, MIN_ISR].contains(&name) {
         return Some(PlugInKey::Read);
     }
     let rest = name.strip_prefix("remote.log.metadata.")?;

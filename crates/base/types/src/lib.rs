@@ -24,7 +24,7 @@ pub use ids::{
 };
 pub use internal_topics::{
     METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
-    is_internal_topic,
+    fixed_topic_configs, is_internal_topic, is_protected_topic,
 };
 pub use shared_sort::{CollectTree, SharedSort};
 pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};

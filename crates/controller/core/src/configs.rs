@@ -27,7 +27,10 @@ use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    DecisionBuilder, State, bootstrap::MIN_ISR, partitions::UNCLEAN_ELECTION, topics::check_topic_name,
+    DecisionBuilder, State,
+    bootstrap::MIN_ISR,
+    partitions::UNCLEAN_ELECTION,
+    topics::{check_topic_name, protected::check_fixed_configs},
 };
 
 // Operations of IncrementalAlterConfigs (KIP-339).
@@ -442,7 +445,10 @@ fn check_values(
 ) -> Result<(), ApiError> {
     let Checks { layers, patterns } = checks;
     match scope {
-        Scope::Topic => validate_topic_change(before, values, layers).map_err(invalid_config),
+        Scope::Topic => {
+            validate_topic_change(before, values, layers).map_err(invalid_config)?;
+            check_fixed_configs(&resource.name, before, values)
+        }
         Scope::Broker => {
             let which = if resource.name.is_empty() { BrokerResource::Default } else { BrokerResource::One };
             validate_broker_overrides(values, which).map_err(invalid_request)

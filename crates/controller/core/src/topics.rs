@@ -4,6 +4,7 @@ mod create;
 mod delete;
 mod grow;
 mod names;
+pub(crate) mod protected;
 
 use std::{collections::BTreeSet, sync::Arc};
 

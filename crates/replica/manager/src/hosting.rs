@@ -3,6 +3,7 @@
 
 mod alter_dir;
 mod create;
+mod lead;
 mod many;
 
 use std::{
@@ -11,17 +12,21 @@ use std::{
 };
 
 use ottla_config::{BrokerConfig, TopicConfig};
-use ottla_metadata::{
-    Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, directory::WITHDRAWN,
-};
+use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta};
 use ottla_metrics::Counter;
-use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules, recovery::Epochs};
+use ottla_replica_core::{BrokerRegistration, Brokers, Event, Rules, recovery::Epochs};
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
-    DiskState, HostedTopic, Replica, dirs::Dir, fetcher::Following, load::Logs, parts::Parts,
-    replica::Withdrawal, settings::log_config,
+    DiskState, Held, HostedTopic, Replica,
+    dirs::Dir,
+    fetcher::Following,
+    load::Logs,
+    parts::Parts,
+    remote::held::NewlyHeld,
+    replica::Withdrawal,
+    settings::{log_config, topic_settings},
 };
 
 /// Changes to report once the registry has them.
@@ -34,6 +39,8 @@ struct Changes {
     leaderless: Vec<(TopicPartitionId, Epochs)>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
+    /// Elected replicas that may be behind the bucket.
+    held: Vec<Held>,
 }
 
 /// Applies images, one at a time.
@@ -58,6 +65,7 @@ pub(crate) struct Hosting {
     changes: Changes,
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
+    pub(crate) newly_held: Arc<NewlyHeld>,
     /// True until the first image is applied.
     first: bool,
     /// True once the replicas are being closed. Later images are ignored until the next start.
@@ -77,6 +85,7 @@ impl Hosting {
             elected: Vec::new(),
             changes: Changes::default(),
             losses: Arc::default(),
+            newly_held: Arc::default(),
             first: true,
             closed: false,
         }
@@ -136,7 +145,7 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { following, proposing, leaderless, unclean } = std::mem::take(&mut self.changes);
+        let Changes { following, proposing, leaderless, unclean, held } = std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
                 "Partitions that this broker leads after an unclean election: {}, such as {first}. No available \
@@ -146,6 +155,7 @@ impl Hosting {
         }
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
         self.parts.leaderless.add(leaderless);
+        held.into_iter().for_each(|held| self.newly_held.add(held));
         self.parts.replication.follow(following);
     }
 
@@ -187,7 +197,7 @@ impl Hosting {
         for replica in replicas {
             assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
             let view = replica.view();
-            if !view.is_leader {
+            if !view.is_leader && !view.is_held {
                 // The fetchers have given up these replicas.
                 self.changes
                     .following
@@ -303,7 +313,8 @@ impl Hosting {
     fn host_topic(&mut self, before: Option<&Arc<Topic>>, topic: &Arc<Topic>) -> HostedTopic {
         let registry = Arc::clone(&self.parts.registry);
         let hosted = registry.topic_by_id(topic.id);
-        let settings = registry.config().topic(registry.image().topic_config(&topic.name));
+        let settings =
+            topic_settings(&registry.config(), &topic.name, registry.image().topic_config(&topic.name));
         let traffic = hosted.as_ref().map(|topic| Arc::clone(&topic.traffic)).unwrap_or_default();
         self.create_many(topic, hosted.as_deref(), &settings);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -365,36 +376,20 @@ impl Hosting {
 
     /// Makes a replica lead or follow, as the image says.
     fn apply_role(&mut self, replica: &Arc<Replica>, assigned: &Assigned, settings: &TopicConfig) {
-        let Parts { registry, in_sync, .. } = &self.parts;
         let before = replica.view();
         let leader_epoch = assigned.leader_epoch;
-        let leads = assigned.leader == registry.node;
-        let event = if leads {
-            Event::Lead(LeaderTerm {
-                leader_epoch,
-                partition_epoch: assigned.partition_epoch,
-                replicas: assigned.replicas.clone(),
-                isr: assigned.isr.clone(),
-                newcomers: assigned.newcomers().collect(),
-                recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
-                brokers: self.brokers.clone(),
-                rules: self.rules(settings),
-            })
-        } else {
-            Event::Follow { leader: assigned.leader, leader_epoch }
-        };
-        if replica.on(event) {
-            self.changes.proposing.push(replica.id());
-        }
-        if leads && assigned.replicas.len() > 1 {
-            let has_left =
-                |node: &i32| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(WITHDRAWN);
-            replica
-                .with(|owned| owned.withdrawn = assigned.replicas.iter().copied().filter(has_left).collect());
-            in_sync.add_leader(replica);
-            if !before.is_leader && assigned.leader_recovery_state == LeaderRecoveryState::Recovering {
+        let leads = assigned.leader == self.parts.registry.node;
+        let is_newcomer = assigned.newcomers().any(|node| node == self.parts.registry.node);
+        replica.with(|owned| owned.is_newcomer = is_newcomer);
+        if leads {
+            let is_new = before.leader != assigned.leader;
+            let term = self.term(assigned, settings);
+            if is_new && term.recovering && assigned.replicas.len() > 1 {
                 self.changes.unclean.push(replica.name.clone());
             }
+            self.lead_or_hold(replica, assigned, term);
+        } else {
+            replica.on(Event::Follow { leader: assigned.leader, leader_epoch });
         }
         if !assigned.has_leader() && assigned.replicas.len() > 1 && leader_epoch != before.leader_epoch {
             let history = replica.with(|owned| owned.log.as_ref().map(Log::history));
@@ -415,13 +410,13 @@ impl Hosting {
             if !all && Arc::ptr_eq(before.topic_config(&topic.name), values) {
                 continue;
             }
-            let settings = registry.config().topic(values);
+            let settings = topic_settings(&registry.config(), &topic.name, values);
             for replica in topic.replicas().filter(|replica| !replica.is_stuck()) {
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));
                 replica.on(Event::RulesChanged(self.rules(&settings)));
-                replica.drop_remote_unless_tiered();
+                replica.drop_remote_if_switched_off();
             }
         }
     }

@@ -2,9 +2,22 @@
 
 use std::{path::Path, sync::Arc};
 
-use ottla_config::{BrokerConfig, TopicConfig};
+use ottla_config::{BrokerConfig, Overrides, TopicConfig};
 use ottla_replica_core::compaction::CleaningLimits;
 use ottla_storage::LogConfig;
+use ottla_types::fixed_topic_configs;
+
+/// Returns the settings of a topic with the configs `own`. The fixed configs of an internal topic win over
+/// these, and over the broker's defaults.
+pub(crate) fn topic_settings(config: &BrokerConfig, topic: &str, own: &Overrides) -> Arc<TopicConfig> {
+    let fixed = fixed_topic_configs(topic);
+    if fixed.is_empty() {
+        return config.topic(own);
+    }
+    let mut all = own.clone();
+    all.extend(fixed.iter().map(|(key, value)| (Arc::from(*key), Arc::from(*value))));
+    config.topic(&all)
+}
 
 /// Returns the settings of a partition's log. The partition number chooses the jitter, so that the partitions
 /// of a topic do not roll their segments at the same time.

@@ -21,7 +21,7 @@ use ottla_coordinator_manager::{
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition, is_internal_topic};
+use ottla_types::{ErrorCode, TopicPartition, is_protected_topic};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -139,7 +139,7 @@ fn refuse_topics(
     request: &AddPartitionsToTxnRequest,
 ) -> Option<AddPartitionsToTxnResponse> {
     let may_write =
-        |name: &str| !is_internal_topic(name) && ctx.allows(Operation::Write, Resource::topic(name));
+        |name: &str| !is_protected_topic(name) && ctx.allows(Operation::Write, Resource::topic(name));
     let topics = &request.v3_and_below_topics;
     let denied: Vec<bool> = topics.iter().map(|topic| !may_write(topic.name.as_str())).collect();
     if !denied.contains(&true) {

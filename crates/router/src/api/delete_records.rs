@@ -15,7 +15,7 @@ use ottla_codec::messages::{
 };
 use ottla_replica_manager::{Replica, ReplicaManager, Ticket};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Offset, is_internal_topic, millis};
+use ottla_types::{ErrorCode, Offset, is_protected_topic, millis};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -65,7 +65,7 @@ impl DeleteRecords {
         else {
             return Err(absent(known, partition));
         };
-        if is_internal_topic(topic) {
+        if is_protected_topic(topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
         Ok(replica)

@@ -33,7 +33,9 @@ use ottla_codec::{
 use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
 use ottla_net::Work;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicId, is_internal_topic, is_topic_name};
+use ottla_types::{
+    ErrorCode, NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, is_internal_topic, is_topic_name,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -229,6 +231,8 @@ impl Wanted {
     fn missing(&self, image: &Image) -> Vec<Arc<str>> {
         let names = self.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
         let names = names.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str());
+        // Tiered storage creates its topic itself, with more replicas than the broker's default may have.
+        let names = names.filter(|name| *name != REMOTE_METADATA_TOPIC);
         let missing = names.filter(|name| check_name(name).is_ok() && image.topic(name).is_none());
         let mut missing: Vec<Arc<str>> = missing.map(Arc::from).collect();
         missing.sort_unstable();

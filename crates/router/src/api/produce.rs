@@ -48,7 +48,7 @@ use ottla_replica_manager::{
     AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
 };
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, is_internal_topic, millis};
+use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, millis};
 use tracing::debug;
 
 use self::{
@@ -63,11 +63,10 @@ use crate::{
     topics::topic_ref::{TopicRef, take_refused},
 };
 
+mod protected;
 mod refused;
 mod transaction;
 
-/// Client id of Kafka's own admin client. No other client may write to internal topics.
-const ADMIN_CLIENT: &str = "__admin_client";
 /// Size in bytes of a partition's records above which their append leaves the worker.
 const LONG_APPEND: usize = 4 << 20;
 
@@ -355,7 +354,7 @@ impl Appending<'_> {
         if !matches!(self.acks, -1..=1) {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
         }
-        if is_internal_topic(&replica.name().topic) && self.ctx.client_id() != ADMIN_CLIENT {
+        if !protected::may_write(self.ctx.client_id(), &replica.name().topic) {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION));
         }
         if let Some(Err(error)) = self.joined.get(replica.name()) {

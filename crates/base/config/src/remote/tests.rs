@@ -68,12 +68,12 @@ fn maps_settings_of_aivens_plug_in() {
 #[test]
 fn reads_plug_ins_behind_their_own_prefixes() {
     let text = format!(
-        "{} {STORE_PREFIX}=a. {METADATA_PREFIX}=b. b.{PARTITIONS}=3 b.{MIN_ISR}=2 rlmm.config.{RETENTION}=7",
+        "{} {STORE_PREFIX}=a. {METADATA_PREFIX}=b. b.{PARTITIONS}=3 b.{MIN_ISR}=2 rlmm.config.{REPLICATION_FACTOR}=7",
         s3("rsm.config.upload.rate.limit.bytes.per.second=9").replace("rsm.config.", "a.")
     );
     let remote = start(&text).unwrap().broker.remote;
     assert_eq!((remote.copy_quota.bytes_per_second, remote.fetch_quota.bytes_per_second), (9, i64::MAX));
-    assert_eq!((remote.metadata_partitions, remote.metadata_retention_ms), (3, -1));
+    assert_eq!(remote.metadata_partitions, 3);
     assert_eq!((remote.metadata_min_isr, remote.metadata_replication_factor), (Some(2), None));
 }
 

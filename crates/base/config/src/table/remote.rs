@@ -49,7 +49,7 @@ keys! { REMOTE: Broker;
     needless "remote.log.metadata.manager.class.path": String = null, Any, Medium, ReadOnly;
         "Tiered: class path of the metadata manager. Ottla loads no Java classes."
     done "remote.log.metadata.manager.impl.prefix": String = "rlmm.config.", NonEmpty, Medium, ReadOnly;
-        "Tiered: prefix of remote.log.metadata.topic.num.partitions, .replication.factor, .retention.ms and .min.isr."
+        "Tiered: prefix of remote.log.metadata.topic.num.partitions, .replication.factor and .min.isr."
     done "remote.log.metadata.manager.listener.name": String = null, NonEmpty, Medium, ReadOnly;
         "Tiered: listener through which brokers reach the topic __remote_log_metadata. It is ignored unless it has the inter-broker listener's security protocol."
     done "remote.log.reader.max.pending.tasks": Int = "100", AtLeast(1), Medium, ReadOnly;

@@ -6,12 +6,13 @@ use std::{
 };
 
 use ottla_codec::{
+    Undelete,
     messages::{
         CreateTopicsRequest, CreateTopicsResponse,
         create_topics_request::CreatableTopic,
         create_topics_response::{CreatableTopicConfigs, CreatableTopicResult},
     },
-    persisted::metadata::{ClearElrRecord, ConfigRecord, TopicRecord},
+    persisted::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord},
     text::wire,
 };
 use ottla_config::{ConfigSource, Layers, Overrides, describe_topic, validate_topic_overrides};
@@ -21,9 +22,13 @@ use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
 use super::{
     MAX_PARTITIONS_PER_REQUEST, duplicate_name,
     names::{check_topic_name, collision_key},
+    protected::check_fixed_configs,
     without_duplicates,
 };
 use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR};
+
+/// Greatest epoch with which a topic can be brought back. A greater one leaves too few for elections.
+const MAX_FIRST_EPOCH: i32 = i32::MAX / 2;
 
 /// Configuration key and value.
 type Config = (Arc<str>, Arc<str>);
@@ -94,7 +99,7 @@ impl DecisionBuilder<'_, '_> {
         } else {
             self.manual_assignment(topic)?
         };
-        let id = self.new_topic_id();
+        let (id, epoch) = self.identity(topic)?;
         let mut facts =
             vec![self.state.fact(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() })];
         for (key, value) in &configs {
@@ -114,7 +119,11 @@ impl DecisionBuilder<'_, '_> {
         let count = assignments.len();
         for (index, replicas) in (0..).zip(assignments) {
             let record = self.new_partition(id, index, replicas)?;
-            facts.push(self.state.fact(record));
+            facts.push(self.state.fact(PartitionRecord {
+                leader_epoch: epoch,
+                partition_epoch: epoch,
+                ..record
+            }));
         }
         self.charge(count)?;
         let result = CreatableTopicResult::default()
@@ -147,6 +156,27 @@ impl DecisionBuilder<'_, '_> {
             return Err(invalid(format!("Topic '{name}' collides with existing topic: {other}")));
         }
         Ok(())
+    }
+
+    /// Returns the id of a new topic, and the first epoch of its partitions.
+    fn identity(&mut self, topic: &CreatableTopic) -> Result<(TopicId, i32), ApiError> {
+        let Some(Undelete { topic_id, epoch }) = Undelete::of(topic) else {
+            return Ok((self.new_topic_id(), 0));
+        };
+        let id = TopicId(topic_id);
+        let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        let is_planned = |fact: &Fact| matches!(fact, Fact::Record(MetadataRecord::Topic(_), _));
+        if self.facts.iter().any(is_planned) {
+            return refuse("A topic that is brought back must be the first of its request.".to_owned());
+        }
+        if id.is_zero() || id == TopicId::METADATA || self.image().topic_by_id(id).is_some() {
+            return refuse(format!("The topic id {id} is in use."));
+        }
+        let last = self.image().removed_topics.get(id).unwrap_or(0);
+        if epoch <= last || epoch > MAX_FIRST_EPOCH {
+            return refuse(format!("The epoch {epoch} must be above {last}, and at most {MAX_FIRST_EPOCH}."));
+        }
+        Ok((id, epoch))
     }
 
     fn new_topic_id(&mut self) -> TopicId {
@@ -243,6 +273,7 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
     let overrides: Overrides = configs.iter().cloned().collect();
     validate_topic_overrides(&overrides, layers)
         .map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
+    check_fixed_configs(&topic.name, &Overrides::new(), &overrides)?;
     Ok(configs)
 }
 

@@ -12,6 +12,7 @@ use ottla_codec::{
 };
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
+use super::protected::check_deletion;
 use crate::DecisionBuilder;
 
 /// Topic of one entry of the request, by name or by id.
@@ -89,7 +90,7 @@ impl DecisionBuilder<'_, '_> {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return failed(name, topic.id, invalid(message));
         }
-        if let Err(error) = self.charge(topic.partitions.len()) {
+        if let Err(error) = check_deletion(&topic.name).and_then(|()| self.charge(topic.partitions.len())) {
             return failed(name, topic.id, error);
         }
         self.add(RemoveTopicRecord { topic_id: topic.id.0, ..Default::default() });

@@ -11,7 +11,10 @@ use ottla_codec::{
 use ottla_metadata::{Fact, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
-use super::{MAX_PARTITIONS_PER_REQUEST, duplicate_name, replication_factor, without_duplicates};
+use super::{
+    MAX_PARTITIONS_PER_REQUEST, duplicate_name, protected::check_growth, replication_factor,
+    without_duplicates,
+};
 use crate::{DecisionBuilder, PlacementSpec};
 
 impl DecisionBuilder<'_, '_> {
@@ -64,6 +67,7 @@ impl DecisionBuilder<'_, '_> {
                 topic.name, wanted.count
             ));
         }
+        check_growth(&topic.name)?;
         let added = wanted.count - have;
         let assignments = match &wanted.assignments {
             Some(assignments) => self.check_added_assignments(&topic, assignments, added)?,

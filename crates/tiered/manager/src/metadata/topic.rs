@@ -1,4 +1,4 @@
-//! Creates `__remote_log_metadata` when the first partition is tiered.
+//! Creates `__remote_log_metadata` when the bucket is first needed.
 
 use std::time::Duration;
 
@@ -60,7 +60,8 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
         ("cleanup.policy", "delete".to_owned()),
         ("min.insync.replicas", remote.metadata_min_isr.unwrap_or(replicas.min(2)).to_string()),
         ("remote.storage.enable", "false".to_owned()),
-        ("retention.ms", remote.metadata_retention_ms.to_string()),
+        ("retention.bytes", "-1".to_owned()),
+        ("retention.ms", "-1".to_owned()),
     ];
     new_topic(REMOTE_METADATA_TOPIC, remote.metadata_partitions, replicas, &configs)
 }

@@ -31,7 +31,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let reports = reports?;
     let problems = problems::find(&topics, &reports, &quorum);
     let groups = groups::all(&reports);
-    let own = || topics.iter().filter(|topic| !ottla_types::is_internal_topic(&topic.name));
+    let own = || topics.iter().filter(|topic| !ottla_types::is_protected_topic(&topic.name));
     let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN_GROUPS).cloned().collect();
     let live = html! {
         @for problem in &problems {

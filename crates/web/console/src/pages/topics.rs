@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use maud::{Markup, html};
 use ottla_report::{Report, TopicState, TopicUse, part};
-use ottla_types::{TopicPartition, is_internal_topic};
+use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
     cluster::{self, Answers},
@@ -49,9 +49,9 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let reports = reports?;
     let uses = uses(&reports);
     let matches = html::matcher(request);
-    let has_any = topics.iter().any(|topic| !is_internal_topic(&topic.name));
+    let has_any = topics.iter().any(|topic| !is_protected_topic(&topic.name));
     let is_on = |name| request.is_checked(name);
-    topics.retain(|topic| matches(&topic.name) && (!is_internal_topic(&topic.name) || is_on("internal")));
+    topics.retain(|topic| matches(&topic.name) && (!is_protected_topic(&topic.name) || is_on("internal")));
     topics.retain(|topic| !is_on("unhealthy") || health(topic).0 != Tone::Good);
     let weight = |it: &TopicUse| {
         if request.text("sort") == "size" { it.bytes + it.tiered_bytes } else { it.bytes_in as u64 }
@@ -99,8 +99,10 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 pub(crate) fn head(request: &Request, name: &str) -> Markup {
     let action = |text, path| html::action(request, text, &html::url(path, &[("topic", name)]));
     let actions = html! {
-        (action("Write a record", "/topics/write")) (action("Add partitions", "/topics/grow"))
-        (action("Purge", "/topics/purge")) (action("Delete", "/topics/delete"))
+        @if !is_protected_topic(name) {
+            (action("Write a record", "/topics/write")) (action("Add partitions", "/topics/grow"))
+            (action("Purge", "/topics/purge")) (action("Delete", "/topics/delete"))
+        }
     };
     let tabs =
         [("/topics/show", "Partitions"), ("/topics/records", "Records"), ("/topics/configs", "Settings")];

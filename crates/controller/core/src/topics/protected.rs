@@ -1,0 +1,61 @@
+//! Refuses changes that would make the brokers lose their own state. Kafka allows these changes.
+
+use ottla_metadata::ConfigValues;
+use ottla_types::{ApiError, ErrorCode, fixed_topic_configs, is_protected_topic};
+
+/// Refuses more partitions for a protected topic.
+pub(super) fn check_growth(topic: &str) -> Result<(), ApiError> {
+    refuse_if_protected(
+        topic,
+        "cannot get more partitions: the brokers would no longer find their state in it",
+    )
+}
+
+/// Refuses the deletion of a protected topic.
+pub(super) fn check_deletion(topic: &str) -> Result<(), ApiError> {
+    refuse_if_protected(topic, "cannot be deleted: the brokers keep their state in it")
+}
+
+fn refuse_if_protected(topic: &str, reason: &str) -> Result<(), ApiError> {
+    if is_protected_topic(topic) {
+        let message = format!("The internal topic {topic} {reason}.");
+        return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+    }
+    Ok(())
+}
+
+/// Refuses other values for the fixed configs of a topic. A value that Kafka has accepted earlier may stay,
+/// because replicas ignore it.
+pub(crate) fn check_fixed_configs(
+    topic: &str,
+    before: &ConfigValues,
+    after: &ConfigValues,
+) -> Result<(), ApiError> {
+    for (key, fixed) in fixed_topic_configs(topic) {
+        let value = after.get(*key);
+        if value != before.get(*key) && value.is_none_or(|value| value.trim() != *fixed) {
+            let message = format!(
+                "The internal topic {topic} needs {key}={fixed}, so that the brokers keep their state."
+            );
+            return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::REMOTE_METADATA_TOPIC;
+
+    use super::*;
+
+    #[test]
+    fn accepts_other_retention_only_when_it_is_unchanged() {
+        let with = |ms: &str| ConfigValues::from([("retention.ms".into(), ms.into())]);
+        let accepts = |before, after| check_fixed_configs(REMOTE_METADATA_TOPIC, &before, &after).is_ok();
+        assert!(accepts(with("5"), with("5")));
+        assert!(accepts(with("5"), with("-1")));
+        assert!(!accepts(with("5"), with("6")));
+        assert!(!accepts(with("-1"), ConfigValues::new()));
+    }
+}
