@@ -2,72 +2,17 @@
 
 import json
 import subprocess
-import urllib.error
-import urllib.request
-from collections import Counter
-from contextlib import contextmanager
 
 import pytest
 
-from harness import settings
-from harness.clients.jvm import launch
-from harness.clients.rdkafka import create_topic, produce, values
+from harness.clients.applications import FileSource, WordCount
 from harness.nodes.broker import short_sessions
-from harness.ports import free_port
 from harness.waiting import until
 from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.heavy
 
 KILLS = 1
-
-
-@contextmanager
-def program(version: str, log, main: str, *arguments: str, stdout=subprocess.DEVNULL):
-    """A main class in its own process, which is killed at the end."""
-    process = launch(version, main, *arguments, errors=log, stdout=stdout)
-    try:
-        yield process
-        assert process.poll() is None, log.read_text()[-3000:]
-    finally:
-        process.kill()
-        process.wait()
-
-
-class WordCount:
-    """The topics of java/client/WordCount.java. The input topic's name is also the application's id."""
-
-    #: The words of each line, with their numbers.
-    WORDS = Counter("to be or not to be".split())
-
-    def __init__(self, broker, name: str, directory):
-        self.broker, self.directory, self.lines = broker, directory, 0
-        self.text, self.counts = (create_topic(broker.bootstrap, f"{name}-{kind}", 2) for kind in ("text", "counts"))
-
-    def feed(self, lines: int) -> None:
-        line = " ".join(self.WORDS.elements())
-        produce(self.broker.bootstrap, self.text, [{"value": line, "partition": i % 2} for i in range(lines)])
-        self.lines += lines
-
-    def instance(self, *config: str, name: str = "streams"):
-        """Returns a running instance, for `with`."""
-        arguments = self.broker.bootstrap, self.text, self.counts, str(self.directory / name), *config
-        log = self.directory / f"{name}.log"
-        return program(settings.KAFKA_BROKER_VERSION, log, "WordCount", *arguments, stdout=subprocess.PIPE)
-
-    def written(self) -> list[str]:
-        return [count for partition in values(self.broker.bootstrap, self.counts, 2).values() for count in partition]
-
-    def until_counted(self, lines: int) -> None:
-        until(f"the counts of {lines} lines", lambda: len(self.written()) >= lines * self.WORDS.total())
-
-    def check(self) -> None:
-        """Fails unless the output has each count once, and in order."""
-        found = self.written()
-        for word, each in self.WORDS.items():
-            expected = [f"{word} {n}" for n in range(1, each * self.lines + 1)]
-            assert [count for count in found if count.split()[0] == word] == expected
-        assert len(found) == self.lines * self.WORDS.total()
 
 
 def test_streams_word_count_survives_kills(broker, unique, tmp_path):
@@ -152,66 +97,13 @@ def test_streams_standby_takes_over_when_active_is_killed(new_broker, tmp_path):
     words.check()
 
 
-def test_connect_source_survives_kills(broker, topic, unique, tmp_path):
-    name, file = topic(), tmp_path / "lines.txt"
-    # FileStreamSource keeps the last lines until there are more, so the file has more than the test needs.
-    count, lines = 1500, [f"line {i}" for i in range(2000)]
-    file.write_text("".join(line + "\n" for line in lines))
-    address, worker = f"http://127.0.0.1:{free_port()}", tmp_path / "worker.properties"
-    text = "org.apache.kafka.connect.storage.StringConverter"
-    worker.write_text(
-        "".join(
-            f"{key}={value}\n"
-            for key, value in {
-                "bootstrap.servers": broker.bootstrap,
-                "group.id": unique("connect"),
-                "listeners": address,
-                "plugin.discovery": "service_load",
-                "exactly.once.source.support": "enabled",
-                "key.converter": text,
-                "value.converter": text,
-                **{f"{kind}.storage.topic": unique(kind) for kind in ("config", "offset", "status")},
-                **{f"{kind}.storage.replication.factor": 1 for kind in ("config", "offset", "status")},
-                # A killed worker must leave the group before the next one can work.
-                "session.timeout.ms": 2000,
-                "heartbeat.interval.ms": 500,
-                "scheduled.rebalance.max.delay.ms": 0,
-            }.items()
-        )
-    )
-    connector = {
-        "name": "lines",
-        "connector.class": "FileStreamSource",
-        "file": str(file),
-        "topic": name,
-        "batch.size": "10",
-        "exactly.once.support": "required",
-        "transaction.boundary": "poll",
-        "offsets.storage.topic": unique("offsets"),
-    }
-    create = urllib.request.Request(
-        f"{address}/connectors/lines/config",
-        json.dumps(connector).encode(),
-        {"Content-Type": "application/json"},
-        method="PUT",
-    )
-
-    def created() -> bool:
-        try:
-            return urllib.request.urlopen(create).status in (200, 201)
-        except urllib.error.URLError:
-            return False
-
+def test_connect_source_survives_kills(broker, topic, tmp_path):
+    source = FileSource(broker, topic(), tmp_path)
+    source.feed(2000)
     for run in range(KILLS + 1):
-        wanted = count * (run + 1) // (KILLS + 1)
-        with program(
-            settings.KAFKA_TOOLS_VERSION,
-            tmp_path / "connect.log",
-            "org.apache.kafka.connect.cli.ConnectDistributed",
-            str(worker),
-        ):
+        with source.worker():
             if run == 0:
-                until("the connector", created)
-            until(f"{wanted} lines", lambda: len(values(broker.bootstrap, name, 1)[0]) >= wanted)
-    [found] = values(broker.bootstrap, name, 1).values()
-    assert found == lines[: len(found)]
+                source.create()
+            source.until_written(1500 * (run + 1) // (KILLS + 1))
+    found = source.written()
+    assert found == source.lines[: len(found)]

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use ottla_backup::BackupParts;
+use ottla_backup::{BackupParts, CompactedParts};
 use ottla_balancer_manager::BalancerParts;
 use ottla_client_metrics::Telemetry;
 use ottla_config::BrokerConfig;
@@ -207,7 +207,8 @@ impl BrokerRole {
         let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
         let mut services = vec![heartbeats, Self::start_balancer(node, between)];
-        services.extend(self.start_backups(node));
+        services.extend(self.start_backups(node, controller));
+        services.extend(self.start_compacted_backups(node));
         Serving { role: self, listeners, services, neighbours, _connections: connections }
     }
 
@@ -224,14 +225,29 @@ impl BrokerRole {
         })
     }
 
+    /// Starts the backups of compacted topics, if tiered storage is on.
+    fn start_compacted_backups(&self, node: &NodeParts) -> Option<Task> {
+        let tiering = self.tiering.clone().filter(|tiering| !tiering.owner().is_drill())?;
+        Some(ottla_backup::start_compacted(CompactedParts {
+            tiering,
+            replicas: self.parts.replicas.clone(),
+            counts: node.exporter.add_source(),
+            clock: node.clock.clone(),
+        }))
+    }
+
     /// Starts the backups of the cluster's state, if tiered storage is on.
-    fn start_backups(&self, node: &NodeParts) -> Option<Task> {
+    fn start_backups(&self, node: &NodeParts, controller: &ActiveController) -> Option<Task> {
+        let tiering = self.tiering.as_ref().filter(|tiering| !tiering.owner().is_drill())?;
         let counts = node.exporter.add_source();
         Some(ottla_backup::start(BackupParts {
-            bucket: self.tiering.as_ref()?.bucket().clone(),
+            bucket: tiering.bucket().clone(),
+            owner: tiering.owner().clone(),
             cluster_id: node.cluster_id.clone(),
             replicas: self.parts.replicas.clone(),
             groups: self.parts.coordinators.all.groups.clone(),
+            share_states: self.parts.coordinators.all.state_store.clone(),
+            controller: controller.clone(),
             counts,
             clock: node.clock.clone(),
         }))
@@ -257,6 +273,7 @@ fn start_tiering(
         );
     }
     let parts = TieringParts {
+        cluster_id: node.cluster_id.clone(),
         replicas: replicas.clone(),
         image: image.clone(),
         controller: controller.clone(),

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use crate::{
+    builder::seal,
     compression::Codec,
     error::BatchError,
-    header::BatchHeader,
+    header::{BatchHeader, NO_SEQUENCE, TRANSACTIONAL},
     records::{DEFAULT_RECORD_LIMIT, Entries, Records},
     stamp::Stamped,
 };
@@ -103,6 +104,21 @@ impl Batch {
     pub fn stamp(&self, base_offset: i64, leader_epoch: i32) -> Stamped {
         let header = BatchHeader { base_offset, partition_leader_epoch: leader_epoch, ..self.header };
         Stamped::new(header, self.bytes.slice(BatchHeader::LEN.min(self.bytes.len())..))
+    }
+
+    /// Appends the batch to `out` as if its producer were neither idempotent nor transactional.
+    ///
+    /// # Errors
+    /// [`BatchError::Crc`], because the new checksum would hide damage.
+    pub fn write_without_producer(&self, out: &mut Vec<u8>) -> Result<(), BatchError> {
+        self.verify_crc()?;
+        let mut header =
+            BatchHeader { producer_id: -1, producer_epoch: -1, base_sequence: NO_SEQUENCE, ..self.header };
+        header.set(TRANSACTIONAL, false);
+        let start = out.len();
+        out.extend_from_slice(&self.bytes);
+        seal(&mut header, &mut out[start..]);
+        Ok(())
     }
 
     /// Returns the batch with its present offset and leader epoch, as a follower writes it.

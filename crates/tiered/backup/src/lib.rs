@@ -10,9 +10,12 @@
 mod contents;
 mod counts;
 mod health;
+mod logs;
 mod object;
+mod positions;
 pub mod restore;
 mod writer;
 
 pub use counts::BackupCounts;
+pub use logs::{CompactedCounts, CompactedParts, start_compacted};
 pub use writer::{BackupParts, start};

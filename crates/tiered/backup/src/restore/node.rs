@@ -3,20 +3,20 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use ottla_bucket::Bucket;
 use ottla_codec::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord},
 };
-use ottla_groups::Record;
 use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
 use ottla_records::{Batch, BatchBuilder};
 use ottla_replica_core::{Marker, RemoteHead, TransactionEnd};
 use ottla_replica_manager::marker;
 use ottla_storage::{Fault, Log, LogDir};
-use ottla_tiered_core::metadata_partition;
+use ottla_tiered_core::{Record, SegmentState, metadata_partition};
 use ottla_types::{
-    LeaderEpoch, Millis, NO_LEADER, NodeId, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId, TopicPartition,
-    TopicPartitionId, partition_for_key,
+    LeaderEpoch, Millis, NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId,
 };
 use uuid::Uuid;
 
@@ -67,6 +67,12 @@ struct Placed<'a> {
 impl Target {
     fn dir_of(&self, partition: &Placed<'_>) -> Uuid {
         self.dirs[partition.number % self.dirs.len()]
+    }
+
+    fn create_log(&self, dirs: &[LogDir], partition: &Placed<'_>) -> Result<Log, Fault> {
+        let dir = dirs.iter().find(|dir| dir.meta().directory_id == Some(self.dir_of(partition)));
+        let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.old.partition);
+        dir.expect("the target's log dirs are open").create_log(&name, partition.topic_id, Arc::default())
     }
 
     /// Returns as many replicas as the partition had, if there are enough brokers. The first node is always
@@ -162,16 +168,46 @@ impl Plan {
                 self.chains.get(&partition.old).map(|chain| &chain.head).filter(|head| head.local_start > 0);
             let batches = match head {
                 Some(head) => abort_markers(head, target.now),
+                None if &*partition.topic.name == REMOTE_METADATA_TOPIC => {
+                    self.catalog_batches(partition, target.now)
+                }
                 None => batches(&internal.remove(&partition.old).unwrap_or_default(), target.now),
             };
             if head.is_some() || !batches.is_empty() {
-                let dir = dirs.iter().find(|dir| dir.meta().directory_id == Some(target.dir_of(partition)));
-                write_log(dir.expect("the target's log dirs are open"), partition, head, &batches)
+                target
+                    .create_log(dirs, partition)
+                    .and_then(|log| write_log(log, partition, head, &batches))
                     .map_err(|fault| fault.to_string())?;
             }
             progress(partition.number + 1, partitions.len());
         }
         Ok(())
+    }
+
+    /// Downloads the compacted topics into the target's log dirs. The steps of `progress` are partitions.
+    ///
+    /// # Errors
+    /// A text with the path, if the store or a disk fails.
+    ///
+    /// # Panics
+    /// If `dirs` lacks a log dir of the target.
+    pub fn write_compacted<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        target: &'a Target,
+        dirs: &'a [LogDir],
+        progress: Progress<'a>,
+    ) -> LocalBoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let mut partitions = self.placed(target);
+            partitions.retain(|partition| self.logs.needs_log(partition.old));
+            for (done, partition) in partitions.iter().enumerate() {
+                let log = target.create_log(dirs, partition).map_err(|fault| fault.to_string())?;
+                self.logs.write(bucket, partition.old, log).await?;
+                progress(done + 1, partitions.len());
+            }
+            Ok(())
+        })
     }
 
     fn placed(&self, target: &Target) -> Vec<Placed<'_>> {
@@ -188,28 +224,25 @@ impl Plan {
         placed
     }
 
-    /// Returns the records of `__remote_log_metadata` and `__consumer_offsets`, by the ids in the backup.
+    /// Returns the batches of one partition of `__remote_log_metadata`.
+    fn catalog_batches(&self, catalog: &Placed<'_>, now: Millis) -> Vec<Bytes> {
+        let is_here = |id: &TopicPartitionId| {
+            metadata_partition(*id, catalog.topic.partition_count()) == catalog.old.partition
+        };
+        let live = self.chains.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, chain)| chain.records());
+        let deleted = self.deleted.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, segments)| segments);
+        let deleted = deleted.flat_map(|one| {
+            [Record::Added(one.clone()), Record::change(one, SegmentState::DeleteStarted, one.broker, now)]
+        });
+        let entries: Vec<Entry> = live.chain(deleted).map(|record| (None, Some(record.encode()))).collect();
+        batches(&entries, now)
+    }
+
+    /// Returns the records of the coordinators, by the ids in the backup.
     fn internal_records(&self, now: Millis) -> Result<HashMap<TopicPartitionId, Vec<Entry>>, String> {
         let mut records: HashMap<TopicPartitionId, Vec<Entry>> = HashMap::new();
-        let topic = |name: &str| self.image().topic(name).filter(|topic| topic.partition_count() > 0);
-        if let Some(topic) = topic(REMOTE_METADATA_TOPIC) {
-            for (id, chain) in &self.chains {
-                let partition = metadata_partition(*id, topic.partition_count());
-                let entries = records.entry(TopicPartitionId { topic: topic.id, partition }).or_default();
-                entries.extend(chain.records().map(|record| (None, Some(record.encode()))));
-            }
-        }
-        let Some(topic) = topic(OFFSETS_TOPIC) else { return Ok(records) };
-        for mut record in self.backup.offsets.iter().cloned() {
-            let Record::Offset { group, value, .. } = &mut record else { continue };
-            // The retention begins again, so that no offset expires before its group is back.
-            value.commit_timestamp_ms = now.0;
-            let partition = partition_for_key(group, topic.partition_count());
-            let (key, value) = record.encode().map_err(|error| error.0.to_owned())?;
-            records
-                .entry(TopicPartitionId { topic: topic.id, partition })
-                .or_default()
-                .push((Some(key), value));
+        for (id, key, value) in self.positions.records(self.image(), now).map_err(|error| error.0)? {
+            records.entry(id).or_default().push((Some(key), value));
         }
         Ok(records)
     }
@@ -237,13 +270,11 @@ fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
 }
 
 fn write_log(
-    dir: &LogDir,
+    mut log: Log,
     placed: &Placed<'_>,
     head: Option<&RemoteHead>,
     batches: &[Bytes],
 ) -> Result<(), Fault> {
-    let name = TopicPartition::new(Arc::clone(&placed.topic.name), placed.old.partition);
-    let mut log: Log = dir.create_log(&name, placed.topic_id, Arc::default())?;
     if let Some(head) = head {
         log.start_from(head)?;
     }

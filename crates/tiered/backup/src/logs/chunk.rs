@@ -1,0 +1,126 @@
+//! Names and bytes of chunks. A name has all facts about its chunk, so one listing describes a backup.
+//!
+//! A chunk has batches, a version byte, and a checksum of four big-endian bytes. The checksum is the CRC-32C
+//! of the name below the bucket's prefix, and of all bytes before it.
+
+use std::fmt;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use ottla_records::Batch;
+use ottla_tiered_core::{names::compacted_prefix, owner::Generation};
+use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
+
+const VERSION: u8 = 1;
+/// Size in bytes of the version and the checksum.
+const TRAILER_BYTES: usize = 5;
+/// Greatest offset in a name. Objects with greater ones are ignored, so that no sum overflows.
+const MAX_OFFSET: Offset = Offset::MAX / 2;
+
+/// Identifies a series of a partition. Later series have greater ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SeriesId {
+    /// Generation of the bucket's owner.
+    pub(super) generation: Generation,
+    pub(super) number: u32,
+    /// Epoch of the leader that began the series. A replaced leader may choose the same number.
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+/// The name of a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Chunk {
+    pub(super) series: SeriesId,
+    /// Position in the series, from 0.
+    pub(super) index: u32,
+    /// Leader epoch of the offset before `end`. -1 if the log has no such offset.
+    pub(super) last_epoch: LeaderEpoch,
+    /// End of the previous chunk, or the log start.
+    pub(super) from: Offset,
+    pub(super) end: Offset,
+    pub(super) log_start: Offset,
+    /// True if `end` was the last stable offset. Only there may a restored log end: compaction may have
+    /// removed earlier values of the keys that follow.
+    pub(super) is_whole: bool,
+}
+
+impl fmt::Display for Chunk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { series, index, last_epoch, from, end, log_start, is_whole } = self;
+        let kind = if *is_whole { "whole" } else { "part" };
+        write!(f, "{}.{}.{}.", series.generation, series.number, series.leader_epoch)?;
+        write!(f, "{index}.{last_epoch}.{from}.{end}.{log_start}.{kind}")
+    }
+}
+
+/// Returns the common beginning of the names of a partition's chunks, with the final slash.
+pub(super) fn directory(prefix: &str, id: TopicPartitionId) -> String {
+    format!("{}{}/", compacted_prefix(prefix, id.topic), id.partition)
+}
+
+impl Chunk {
+    /// Parses a name without its directory. `None` for other objects.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split('.');
+        let chunk = Self {
+            series: SeriesId {
+                generation: fields.next()?.parse().ok()?,
+                number: fields.next()?.parse().ok()?,
+                leader_epoch: fields.next()?.parse().ok()?,
+            },
+            index: fields.next()?.parse().ok()?,
+            last_epoch: fields.next()?.parse().ok()?,
+            from: fields.next()?.parse().ok()?,
+            end: fields.next()?.parse().ok()?,
+            log_start: fields.next()?.parse().ok()?,
+            is_whole: fields.next()? == "whole",
+        };
+        let is_ordered = [0, chunk.log_start, chunk.from, chunk.end, MAX_OFFSET].is_sorted();
+        (is_ordered && chunk.to_string() == text).then_some(chunk)
+    }
+
+    /// Returns the whole name of the object.
+    pub(super) fn path(&self, prefix: &str, id: TopicPartitionId) -> String {
+        format!("{}{self}", directory(prefix, id))
+    }
+
+    /// Returns the object with these batches.
+    pub(super) fn encode(&self, id: TopicPartitionId, mut batches: Vec<u8>) -> Bytes {
+        batches.reserve_exact(TRAILER_BYTES);
+        batches.put_u8(VERSION);
+        let checksum = self.checksum(id, &batches);
+        batches.put_u32(checksum);
+        batches.into()
+    }
+
+    /// Returns the batches of an object, or the reason why it cannot be used.
+    pub(super) fn decode(&self, id: TopicPartitionId, mut object: Bytes) -> Result<Vec<Batch>, String> {
+        let size = object.len().checked_sub(TRAILER_BYTES).ok_or("it is too short")?;
+        if object.split_off(size + 1).get_u32() != self.checksum(id, &object) {
+            return Err("its checksum is wrong".into());
+        }
+        let version = object.split_off(size).get_u8();
+        if version != VERSION {
+            return Err(format!("it has version {version}, which needs a newer release of Ottla"));
+        }
+        let mut batches = Vec::new();
+        let mut next = 0;
+        for batch in ottla_records::batches(object) {
+            let batch = batch.map_err(|error| error.to_string())?;
+            batch.verify_crc().map_err(|error| error.to_string())?;
+            let header = &batch.header;
+            // The first batch may begin before `from`, because a log can start within a batch.
+            let fits = (next..self.end).contains(&header.base_offset)
+                && (self.from.max(header.base_offset)..self.end).contains(&header.last_offset());
+            if !fits || header.is_transactional() || header.is_control() {
+                return Err(format!("the batch at offset {} does not belong there", header.base_offset));
+            }
+            next = header.next_offset();
+            batches.push(batch);
+        }
+        Ok(batches)
+    }
+
+    fn checksum(&self, id: TopicPartitionId, bytes: &[u8]) -> u32 {
+        crc32c::crc32c_append(crc32c::crc32c(self.path("", id).as_bytes()), bytes)
+    }
+}

@@ -1,0 +1,199 @@
+//! Backs up one partition during one leader epoch.
+
+use std::sync::Arc;
+
+use ottla_net::blocking::block_in_place;
+use ottla_replica_manager::Replica;
+use ottla_tiered_core::owner::Generation;
+use ottla_types::{LeaderEpoch, Millis};
+use tracing::{debug, warn};
+
+use super::{
+    CompactedParts,
+    chunk::{Chunk, SeriesId, directory},
+    plan::{LogState, Step, Tip},
+    restore::download,
+    series::{Series, Stored, obsolete},
+    source,
+};
+
+/// Number of rounds between two checks of the objects. The first checks come sooner, because a replaced leader
+/// may still write.
+const CHECK_ROUNDS: u64 = 64;
+
+/// The backup of a partition that this broker leads.
+pub(super) struct Leader {
+    pub(super) replica: Arc<Replica>,
+    epoch: LeaderEpoch,
+    generation: Generation,
+    /// The series that can be continued.
+    tip: Option<Tip>,
+    /// Number of the next series.
+    next_number: u32,
+    /// A series with a damaged chunk.
+    damaged: Option<SeriesId>,
+    /// Chunks that the last check has found obsolete.
+    pub(super) obsolete: Vec<Chunk>,
+    rounds: u64,
+    is_check_due: bool,
+    /// Chooses the chunk that the next check reads back.
+    turn: usize,
+}
+
+impl Leader {
+    /// Creates a leader that knows nothing of the bucket. `now` chooses the first chunk to read back.
+    pub(super) fn new(replica: Arc<Replica>, generation: Generation, now: Millis) -> Self {
+        Self {
+            epoch: replica.view().leader_epoch,
+            replica,
+            generation,
+            tip: None,
+            next_number: 0,
+            damaged: None,
+            obsolete: Vec::new(),
+            rounds: 0,
+            is_check_due: true,
+            turn: now.0.unsigned_abs() as usize,
+        }
+    }
+
+    /// True if neither the partition's leader nor the bucket's owner has changed.
+    pub(super) fn is_current(&self, replica: &Arc<Replica>, generation: Generation) -> bool {
+        Arc::ptr_eq(&self.replica, replica) && self.generation == generation && self.leads()
+    }
+
+    /// True if this broker still leads in the same epoch.
+    pub(super) fn leads(&self) -> bool {
+        let view = self.replica.view();
+        view.is_leader && view.leader_epoch == self.epoch
+    }
+
+    /// Counts a round.
+    pub(super) fn begin_round(&mut self) {
+        self.rounds += 1;
+        self.is_check_due |= self.rounds.is_power_of_two() || self.rounds.is_multiple_of(CHECK_ROUNDS);
+    }
+
+    /// Writes the next chunk, if one is due. True if the backup is then up to date.
+    ///
+    /// # Errors
+    /// The reason with the remedy.
+    pub(super) async fn advance(&mut self, parts: &CompactedParts) -> Result<bool, String> {
+        let now = parts.tiering.owner().store_now().ok_or("the store's clock is not known yet")?;
+        if self.is_check_due {
+            self.check(parts, now).await?;
+            self.is_check_due = false;
+        }
+        let log = block_in_place(|| self.log())?;
+        match self.tip.map_or(Step::Renew, |tip| tip.step(&log, now)) {
+            Step::Rest => return Ok(true),
+            Step::Continue => {}
+            Step::Renew => self.tip = None,
+            Step::RenewAfterLoss => {
+                warn!(
+                    "{} has lost records that its backup has, so a new copy begins. The older copy is in {}",
+                    self.replica.name(),
+                    directory(parts.tiering.bucket().prefix(), self.replica.id())
+                );
+                self.tip = None;
+            }
+            Step::Preserve => {
+                return Err("the partition has lost all records, so its backup is left as it is. Get the \
+                            records with `ottla storage restore --drill`, before clients write new ones"
+                    .into());
+            }
+        }
+        self.write(parts, &log, now).await
+    }
+
+    fn log(&self) -> Result<LogState, String> {
+        let log =
+            self.replica.leader_log().ok_or("the disk does not answer. Check this broker's log dirs")?;
+        let last_stable_offset = log.last_stable_offset.max(log.lineage.log_start);
+        Ok(LogState { lineage: log.lineage, last_stable_offset, size: self.replica.size() })
+    }
+
+    /// Writes the chunk after the tip, or the first chunk of a new series. True if the chunk is whole.
+    async fn write(&mut self, parts: &CompactedParts, log: &LogState, now: Millis) -> Result<bool, String> {
+        let last = self.tip.map(|tip| tip.last);
+        let from = last.map_or(log.lineage.log_start, |last| last.end);
+        let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
+            |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
+        )?;
+        if !self.leads() {
+            return Err("the leader has changed".into());
+        }
+        // After an outage, the last known time of the store is old.
+        let latest = now.max(parts.clock.wall());
+        let retention_ms = self.replica.settings().delete_retention_ms;
+        if contents.is_compacted && self.tip.is_some_and(|tip| tip.may_miss_tombstones(retention_ms, latest))
+        {
+            self.tip = None;
+            return Ok(false);
+        }
+        let new =
+            SeriesId { generation: self.generation, number: self.next_number, leader_epoch: self.epoch };
+        let chunk = Chunk {
+            series: last.map_or(new, |last| last.series),
+            index: last.map_or(0, |last| last.index + 1),
+            last_epoch: log.epoch_before(contents.end),
+            from,
+            end: contents.end,
+            log_start: log.lineage.log_start.max(last.map_or(0, |last| last.log_start)),
+            is_whole: contents.end == log.last_stable_offset,
+        };
+        let bucket = parts.tiering.bucket();
+        let path = chunk.path(bucket.prefix(), self.replica.id());
+        let object = chunk.encode(self.replica.id(), contents.batches);
+        let size = object.len() as u64;
+        bucket.put(&path, object).await.map_err(|error| error.to_string())?;
+        debug!("Backed up {size} bytes of {} in {path}", self.replica.name());
+        parts.counts.bytes.add(size);
+        self.next_number = chunk.series.number.saturating_add(1);
+        self.tip = Some(Tip::after(self.tip, &Stored { chunk, size, modified: now }));
+        Ok(chunk.is_whole)
+    }
+
+    /// Finds the series to continue, and the obsolete chunks.
+    async fn check(&mut self, parts: &CompactedParts, now: Millis) -> Result<(), String> {
+        let bucket = parts.tiering.bucket();
+        let directory = directory(bucket.prefix(), self.replica.id());
+        let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+        let all = Series::find(&directory, &listed);
+        self.tip = None;
+        // A fenced owner may still write to its series, so each owner begins its own.
+        let Some(newest) = all.last().filter(|series| series.id.generation == self.generation) else {
+            return Ok(());
+        };
+        self.next_number = newest.id.number.saturating_add(1);
+        if self.damaged == Some(newest.id) {
+            return Ok(());
+        }
+        if let Some(damage) = self.find_damage(parts, newest).await? {
+            warn!(
+                "The backup of {} is written again, because {damage}. Check the store",
+                self.replica.name()
+            );
+            parts.counts.errors.add(1);
+            self.damaged = Some(newest.id);
+            return Ok(());
+        }
+        self.tip = Tip::of(&newest.chain);
+        self.obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
+        Ok(())
+    }
+
+    /// Reads one chunk of a series back. Returns the damage of the series, if some is found.
+    async fn find_damage(
+        &mut self,
+        parts: &CompactedParts,
+        series: &Series,
+    ) -> Result<Option<String>, String> {
+        if series.has_gap {
+            return Ok(Some("one of its objects is missing".into()));
+        }
+        self.turn = self.turn.wrapping_add(1);
+        let stored = &series.chain[self.turn % series.chain.len()];
+        Ok(download(parts.tiering.bucket(), self.replica.id(), stored).await?.err())
+    }
+}

@@ -1,0 +1,109 @@
+//! Decides whether a leader continues the newest series of its partition, or begins a new one.
+
+use ottla_replica_core::Lineage;
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use super::{chunk::Chunk, series::Stored};
+
+const DAY_MS: i64 = 86_400_000;
+/// Age in ms at which a series is replaced. So values that compaction has removed leave the bucket, too.
+pub(super) const MAX_AGE_MS: i64 = 7 * DAY_MS;
+/// Bytes that each chunk weighs beyond its size. They limit the number of small chunks in a series.
+const CHUNK_WEIGHT: u64 = 256 << 10;
+/// Bytes that a series may weigh beyond twice the log's size. A heavier series is replaced.
+const SPARE_WEIGHT: u64 = 16 << 20;
+/// Time in ms by which the read of a chunk may precede the time of its object.
+const UPLOAD_MS: i64 = 600_000;
+
+/// The state of a leader's log.
+#[derive(Debug)]
+pub(super) struct LogState {
+    pub(super) lineage: Lineage,
+    pub(super) last_stable_offset: Offset,
+    /// Size in bytes.
+    pub(super) size: u64,
+}
+
+impl LogState {
+    /// Returns the leader epoch of the offset before `end`. -1 if the log starts later.
+    pub(super) fn epoch_before(&self, end: Offset) -> LeaderEpoch {
+        if end > self.lineage.log_start { self.lineage.epochs.epoch_of(end - 1).unwrap_or(-1) } else { -1 }
+    }
+}
+
+/// The next step of a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The backup is up to date.
+    Rest,
+    /// Add a chunk to the series.
+    Continue,
+    /// Begin a new series.
+    Renew,
+    /// Begin a new series, because the log has lost records of the backup.
+    RenewAfterLoss,
+    /// Write nothing: the log has lost all records, so the backup is their only copy.
+    Preserve,
+}
+
+/// The facts about a series that its leader keeps in memory. Times are by the store's clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tip {
+    pub(super) last: Chunk,
+    weight: u64,
+    begun: Millis,
+    /// Time of the last whole chunk.
+    whole_at: Option<Millis>,
+}
+
+impl Tip {
+    /// Returns the tip of a chain. `None` if the chain is empty.
+    pub(super) fn of(chain: &[Stored]) -> Option<Self> {
+        chain.iter().fold(None, |tip, stored| Some(Self::after(tip, stored)))
+    }
+
+    /// Returns the tip after one more chunk.
+    pub(super) fn after(before: Option<Self>, stored: &Stored) -> Self {
+        let Stored { chunk, size, modified } = *stored;
+        let before = before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, whole_at: None });
+        Self {
+            last: chunk,
+            weight: before.weight.saturating_add(size).saturating_add(CHUNK_WEIGHT),
+            begun: before.begun,
+            whole_at: if chunk.is_whole { Some(modified) } else { before.whole_at },
+        }
+    }
+
+    /// Returns the next step of the leader with this log.
+    pub(super) fn step(&self, log: &LogState, now: Millis) -> Step {
+        let Lineage { log_start, log_end, .. } = log.lineage;
+        let last = &self.last;
+        let has_new_start = log_start > last.log_start;
+        if has_new_start && log_start >= last.end {
+            return Step::Renew;
+        }
+        if last.end > log_end || log.epoch_before(last.end) != last.last_epoch {
+            return if log_end == 0 { Step::Preserve } else { Step::RenewAfterLoss };
+        }
+        // The high watermark of a new leader is behind for a moment.
+        if log.last_stable_offset < last.end {
+            return Step::Rest;
+        }
+        if !last.is_whole {
+            return Step::Continue;
+        }
+        if self.weight > 2 * log.size + SPARE_WEIGHT || now.since(self.begun) >= MAX_AGE_MS {
+            return Step::Renew;
+        }
+        if has_new_start || log.last_stable_offset > last.end { Step::Continue } else { Step::Rest }
+    }
+
+    /// True if compaction may have removed a tombstone after the tip. The series would then bring back a
+    /// deleted key. The first copy always gets a day, because it would never end otherwise.
+    pub(super) fn may_miss_tombstones(&self, delete_retention_ms: i64, now: Millis) -> bool {
+        match self.whole_at {
+            Some(at) => now.since(at).max(0) >= delete_retention_ms - UPLOAD_MS,
+            None => now.since(self.begun) >= delete_retention_ms.max(DAY_MS) - UPLOAD_MS,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The compacted partitions that a restore brings back.
+
+mod verify;
+mod write;
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use futures::{StreamExt as _, stream};
+use ottla_bucket::Bucket;
+use ottla_metadata::Topic;
+use ottla_tiered_core::owner::History;
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
+
+pub(super) use self::verify::download;
+use super::{chunk::Chunk, series::Stored};
+
+/// Number of partitions that are verified at a time, and of chunks that each downloads at a time.
+const PARALLEL: usize = 4;
+
+/// The backups of all partitions of compacted topics.
+#[derive(Debug, Default)]
+pub(crate) struct Logs {
+    partitions: BTreeMap<TopicPartitionId, Verified>,
+}
+
+/// The intact part of a partition's backup.
+#[derive(Debug)]
+struct Verified {
+    name: TopicPartition,
+    /// Chains that end with a whole chunk. The first one is restored. Only source offsets have older ones.
+    chains: Vec<Vec<Stored>>,
+    /// True if the partition has the source offsets of Kafka Connect.
+    has_source_offsets: bool,
+    /// Records from this offset on are left out.
+    cut: Option<Offset>,
+    /// Least of the batches' greatest timestamps.
+    oldest: Option<Millis>,
+    /// Faults because of which records are missing.
+    damage: Vec<String>,
+    /// Objects that are left out for other reasons.
+    notes: Vec<String>,
+}
+
+impl Verified {
+    fn last(&self) -> Option<Chunk> {
+        self.chains.first()?.last().map(|stored| stored.chunk)
+    }
+
+    fn range(&self) -> Range<Offset> {
+        self.last().map_or(0..0, |last| last.log_start..last.end)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.chains.first().into_iter().flatten().map(|stored| stored.size).sum()
+    }
+}
+
+impl Logs {
+    /// Downloads and verifies the backups of these topics. Adds a line to `damage` for lost records.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub(crate) async fn read(
+        bucket: &Bucket,
+        history: &History,
+        topics: &[&Topic],
+        damage: &mut Vec<String>,
+    ) -> Result<Self, String> {
+        let partitions = topics.iter().flat_map(|topic| topic.iter().map(move |(index, _)| (topic, index)));
+        let reads = partitions.map(|(topic, partition)| async move {
+            let id = TopicPartitionId { topic: topic.id, partition };
+            let name = TopicPartition::new(Arc::clone(&topic.name), partition);
+            (id, Verified::read(bucket, history, id, name).await)
+        });
+        let mut reads = stream::iter(reads).buffered(PARALLEL);
+        let mut logs = Self::default();
+        while let Some((id, verified)) = reads.next().await {
+            let mut verified = verified?;
+            damage.append(&mut verified.damage);
+            logs.partitions.insert(id, verified);
+        }
+        Ok(logs)
+    }
+
+    /// Returns the log start and the log end of each partition. Both are 0 without a backup.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (TopicPartitionId, Range<Offset>)> {
+        self.partitions.iter().map(|(id, log)| (*id, log.range()))
+    }
+
+    /// True if the topic is compacted, so that its records are restored from here.
+    pub(crate) fn has_topic(&self, topic: TopicId) -> bool {
+        self.of_topic(topic).next().is_some()
+    }
+
+    /// True if Kafka Connect keeps the offsets of its sources in the topic.
+    pub(crate) fn has_source_offsets(&self, topic: TopicId) -> bool {
+        self.of_topic(topic).any(|log| log.has_source_offsets)
+    }
+
+    /// Leaves out the records of a partition from `end` on. New records do not take their offsets.
+    pub(crate) fn cut(&mut self, id: TopicPartitionId, end: Offset) {
+        if let Some(log) = self.partitions.get_mut(&id) {
+            log.cut = (end < log.range().end).then_some(end);
+        }
+    }
+
+    /// Returns the greatest leader epoch in the backup of a partition, or 0.
+    pub(crate) fn newest_epoch(&self, id: TopicPartitionId) -> LeaderEpoch {
+        let last = self.partitions.get(&id).and_then(Verified::last);
+        last.map_or(0, |last| last.last_epoch.max(last.series.leader_epoch))
+    }
+
+    /// Returns the summary's line for each partition with records.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let line = |log: &Verified| {
+            let Range { start, end } = log.range();
+            format!("  {}: offsets {start} to {}, {} bytes, compacted", log.name, end - 1, log.bytes())
+        };
+        self.partitions.values().filter(|log| !log.range().is_empty()).map(line).collect()
+    }
+
+    /// Returns the summary's lines about records and objects that are left out.
+    pub(crate) fn losses(&self) -> Vec<String> {
+        let mut losses = Vec::new();
+        for log in self.partitions.values() {
+            if log.chains.is_empty() {
+                losses.push(format!("records of the compacted partition {}, which has no backup", log.name));
+            }
+            losses.extend(log.cut.map(|cut| format!("source offsets in {} from offset {cut} on", log.name)));
+            losses.extend(log.notes.iter().cloned());
+        }
+        losses
+    }
+
+    /// True if a partition of the topic has a batch from before `time`, or more than `bytes`.
+    pub(crate) fn exceeds(&self, topic: TopicId, time: Option<Millis>, bytes: Option<u64>) -> bool {
+        self.of_topic(topic).any(|log| {
+            (log.oldest.is_some() && log.oldest < time) || bytes.is_some_and(|bytes| log.bytes() > bytes)
+        })
+    }
+
+    fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = &Verified> {
+        let from_first = self.partitions.range(TopicPartitionId { topic, partition: 0 }..);
+        from_first.take_while(move |(id, _)| id.topic == topic).map(|(_, log)| log)
+    }
+}

@@ -1,0 +1,116 @@
+//! Downloads the chunks of a partition, and falls back to older ones if they are damaged.
+
+use futures::{StreamExt as _, stream};
+use ottla_bucket::Bucket;
+use ottla_records::Batch;
+use ottla_tiered_core::owner::History;
+use ottla_types::{Millis, TopicPartition, TopicPartitionId};
+
+use super::{PARALLEL, Verified};
+use crate::logs::{
+    chunk::directory,
+    series::{Series, Stored, restorable},
+};
+
+/// Maximum size of a chunk in bytes, which fits the largest batch. A larger object counts as damaged.
+const MAX_CHUNK_BYTES: u64 = 2 << 30;
+
+/// Returns the batches of a chunk, or its damage. Fails if the store fails.
+pub(in crate::logs) async fn download(
+    bucket: &Bucket,
+    id: TopicPartitionId,
+    stored: &Stored,
+) -> Result<Result<Vec<Batch>, String>, String> {
+    let path = stored.chunk.path(bucket.prefix(), id);
+    if stored.size > MAX_CHUNK_BYTES {
+        return Ok(Err(format!("{path} is too large")));
+    }
+    match bucket.get(&path, stored.size).await {
+        Ok(object) => Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is damaged: {why}"))),
+        Err(error) if error.is_missing => Ok(Err(format!("{path} is missing"))),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+impl Verified {
+    /// Returns the intact beginning of the newest series that has one.
+    pub(super) async fn read(
+        bucket: &Bucket,
+        history: &History,
+        id: TopicPartitionId,
+        name: TopicPartition,
+    ) -> Result<Self, String> {
+        let directory = directory(bucket.prefix(), id);
+        let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+        let mut all = Series::find(&directory, &listed);
+        all.retain(|series| history.admits(Some(series.id.generation)));
+        let mut log = Self {
+            name,
+            chains: Vec::new(),
+            has_source_offsets: false,
+            cut: None,
+            oldest: None,
+            damage: Vec::new(),
+            notes: Vec::new(),
+        };
+        for series in all.iter().rev() {
+            if series.has_gap {
+                log.damage
+                    .push(format!("an object of series {} in {directory} is missing", series.id.number));
+            }
+            log.add_intact(bucket, id, restorable(&series.chain)).await?;
+            if !log.chains.is_empty() && !log.has_source_offsets {
+                break;
+            }
+        }
+        log.compare_with(&all);
+        Ok(log)
+    }
+
+    /// Adds the part of a chain that a restore can use, if there is one.
+    async fn add_intact(
+        &mut self,
+        bucket: &Bucket,
+        id: TopicPartitionId,
+        chain: &[Stored],
+    ) -> Result<(), String> {
+        let may_have_offsets = self.name.topic.to_ascii_lowercase().contains("offset");
+        let mut chunks = stream::iter(chain).map(|stored| download(bucket, id, stored)).buffered(PARALLEL);
+        let mut count = 0;
+        while let Some(chunk) = chunks.next().await {
+            let Ok(batches) = chunk?.map_err(|damage| self.damage.push(damage)) else { break };
+            self.has_source_offsets |= may_have_offsets && batches.iter().any(has_key_of_connect);
+            let times = batches.iter().map(|batch| Millis(batch.header.max_timestamp));
+            self.oldest = times.chain(self.oldest).min();
+            count += 1;
+        }
+        let intact = restorable(&chain[..count]);
+        self.chains.extend((!intact.is_empty()).then(|| intact.to_vec()));
+        Ok(())
+    }
+
+    /// Reports the offsets that were backed up, and are not restored.
+    fn compare_with(&mut self, all: &[Series]) {
+        let end = self.range().end;
+        let name = &self.name;
+        let newest = all.iter().rev().find_map(Series::written_end).unwrap_or(0);
+        if newest > end && !self.damage.is_empty() {
+            return self
+                .damage
+                .push(format!("{name} has no intact backup of offsets {end} to {}", newest - 1));
+        }
+        self.notes.extend(self.damage.drain(..).map(|why| format!("a spare copy of {name}, because {why}")));
+        if let Some(later) = all.iter().filter_map(Series::written_end).max().filter(|later| *later > end) {
+            let last = later - 1;
+            self.notes
+                .push(format!("an older copy of {name} up to offset {last}, which the cluster had lost"));
+        }
+    }
+}
+
+/// True if the batch begins with the key of a source offset: a JSON array of connector and source partition.
+fn has_key_of_connect(batch: &Batch) -> bool {
+    let Ok(mut records) = batch.records() else { return false };
+    let key = records.try_next().ok().flatten().and_then(|record| record.key).unwrap_or_default();
+    key.starts_with(b"[\"") && (key.ends_with(b"}]") || key.ends_with(b",null]"))
+}

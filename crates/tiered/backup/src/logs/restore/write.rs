@@ -1,0 +1,74 @@
+//! Writes the backup of a partition into a new log.
+
+use futures::{StreamExt as _, stream};
+use ottla_bucket::Bucket;
+use ottla_records::{Batch, BatchBuilder, Stamped};
+use ottla_storage::{Fault, Log};
+use ottla_types::{Offset, TopicPartitionId};
+
+use super::{Logs, PARALLEL, Verified, download};
+use crate::logs::{chunk::Chunk, series::Stored};
+
+impl Logs {
+    /// True if the partition continues at an offset above 0.
+    pub(crate) fn needs_log(&self, id: TopicPartitionId) -> bool {
+        self.partitions.get(&id).is_some_and(|log| log.range().end > 0)
+    }
+
+    /// Downloads the records of a partition into its empty `log`, and closes the log.
+    ///
+    /// # Errors
+    /// If the store or the disk fails, or an object has changed since it was verified.
+    pub(crate) async fn write(
+        &self,
+        bucket: &Bucket,
+        id: TopicPartitionId,
+        mut log: Log,
+    ) -> Result<(), String> {
+        let Some(verified) = self.partitions.get(&id) else { return Ok(()) };
+        let Some(last) = verified.last() else { return Ok(()) };
+        let wanted = last.log_start..verified.cut.unwrap_or(last.end);
+        let chain = verified.chain_at(wanted.end).iter().filter(|stored| stored.chunk.end > wanted.start);
+        let mut chunks = stream::iter(chain).map(|stored| download(bucket, id, stored)).buffered(PARALLEL);
+        while let Some(chunk) = chunks.next().await {
+            let batches = chunk?.map_err(|damage| format!("{damage}. Run the restore again"))?;
+            let kept = batches.iter().filter(|batch| wanted.contains(&batch.header.last_offset()));
+            let kept: Vec<Stamped> = kept.map(Batch::stamped).collect();
+            append(&mut log, &kept, wanted.start).map_err(|fault| fault.to_string())?;
+        }
+        finish(log, &last).map_err(|fault| fault.to_string())
+    }
+}
+
+impl Verified {
+    /// Returns the newest chain that was whole at `end`. In a later one, compaction may have removed the
+    /// values that the keys had there. Without such a chain, the oldest one lacks the fewest values.
+    fn chain_at(&self, end: Offset) -> &[Stored] {
+        let was_whole = |stored: &Stored| stored.chunk.is_whole && stored.chunk.end <= end;
+        let chain = self.chains.iter().find(|chain| chain.iter().any(was_whole));
+        chain.or(self.chains.last()).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Appends batches. An empty log first moves to `log_start`, or to the batch that contains this offset.
+fn append(log: &mut Log, batches: &[Stamped], log_start: Offset) -> Result<(), Fault> {
+    let start = batches.first().map_or(0, |first| first.header.base_offset.min(log_start));
+    if log.log_end() < start {
+        log.truncate_fully_and_start_at(start)?;
+    }
+    if batches.is_empty() { Ok(()) } else { log.append(batches).map(drop) }
+}
+
+/// Gives the log the start and the end of the last chunk, and closes the log.
+fn finish(mut log: Log, last: &Chunk) -> Result<(), Fault> {
+    if last.log_start == last.end {
+        log.truncate_fully_and_start_at(last.end)?;
+    } else if log.log_end() < last.end {
+        // Compaction, too, leaves an empty batch for removed records at the end of a log.
+        let empty = Batch::parse(&BatchBuilder::new(0).build(), 0).expect("the batch was just built");
+        append(&mut log, &[empty.stamp(last.end - 1, last.last_epoch)], last.log_start)?;
+    }
+    log.advance_log_start(last.log_start, b"")?;
+    log.set_high_watermark(log.log_end());
+    log.close()
+}

@@ -1,0 +1,48 @@
+//! Reads the batches of one chunk from a leader's log.
+
+use std::ops::Range;
+
+use ottla_replica_manager::{ReadAs, Replica};
+use ottla_types::{ErrorCode, Offset};
+
+/// Bytes of the log after which a chunk ends, unless its first batch is larger.
+const CHUNK_BYTES: usize = 4 << 20;
+/// Bytes of the log that are read at a time, unless one batch is larger.
+const STEP_BYTES: usize = 512 << 10;
+
+/// The contents of a chunk.
+pub(super) struct Contents {
+    /// The committed batches. They name no producer, so a restored log needs no markers.
+    pub(super) batches: Vec<u8>,
+    /// The offset at which the next chunk continues.
+    pub(super) end: Offset,
+    /// True if compaction has removed records among these offsets.
+    pub(super) is_compacted: bool,
+}
+
+/// Reads the beginning of `offsets`, which are stable. Waits for the disk.
+pub(super) fn read(replica: &Replica, offsets: Range<Offset>) -> Result<Contents, ErrorCode> {
+    let mut contents = Contents { batches: Vec::new(), end: offsets.start, is_compacted: false };
+    let mut bytes = 0;
+    while contents.end < offsets.end {
+        let mut batches = replica.read_batches(contents.end, STEP_BYTES, ReadAs::Committed)?;
+        batches.retain(|batch| batch.header.next_offset() <= offsets.end);
+        if batches.is_empty() {
+            return Ok(Contents { end: offsets.end, is_compacted: true, ..contents });
+        }
+        for batch in &batches {
+            let header = &batch.header;
+            if bytes > 0 && bytes + header.size_in_bytes() > CHUNK_BYTES {
+                return Ok(contents);
+            }
+            if !batch.is_aborted && !header.is_control() && header.records_count > 0 {
+                let written = replica.load_batch(batch)?.write_without_producer(&mut contents.batches);
+                written.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+            }
+            bytes += header.size_in_bytes();
+            contents.is_compacted |= i64::from(header.records_count) < header.next_offset() - contents.end;
+            contents.end = header.next_offset();
+        }
+    }
+    Ok(contents)
+}

@@ -1,0 +1,173 @@
+//! The task that backs up the compacted partitions that this broker leads, in rounds.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+};
+
+use futures::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
+use ottla_replica_manager::{Replica, ReplicaManager};
+use ottla_service::Task;
+use ottla_tiered_manager::Tiering;
+use ottla_types::{Clock, Millis, REMOTE_METADATA_TOPIC, TopicPartitionId, WarnEachMinute, millis};
+use tracing::{debug, warn};
+
+use super::{CompactedCounts, is_backed_up, leader::Leader};
+
+/// Number of partitions that have a chunk in memory at a time. Others wait.
+const PARALLEL_CHUNKS: usize = 8;
+/// Longest pause in ms while the cluster does not own the bucket.
+const RETRY_MS: i64 = 5000;
+/// Time in ms for which the cluster may not own the bucket. Later rounds count as errors.
+const PATIENCE_MS: i64 = 30_000;
+/// Number of chunks that are deleted after one confirmation of the bucket's owner.
+const DELETIONS: usize = 100;
+
+/// The parts of a broker that the backups of compacted topics need.
+pub struct CompactedParts {
+    /// Tiered storage, which has the bucket and knows its owner.
+    pub tiering: Arc<Tiering>,
+    /// This broker's replica manager, which also has the metadata and the configuration.
+    pub replicas: Arc<ReplicaManager>,
+    /// Counters for the page of metrics.
+    pub counts: Arc<CompactedCounts>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Starts a round every `ottla.remote.backup.interval.ms`. A stop does not wait for the bucket.
+pub fn start_compacted(parts: CompactedParts) -> Task {
+    Task::start("compacted-backups", run(parts))
+}
+
+type Leaders = HashMap<TopicPartitionId, Leader>;
+
+/// The result of a round.
+enum Outcome {
+    Complete,
+    /// The round's time is over, or a leader has changed.
+    Unfinished,
+    /// The cluster does not own the bucket, or cannot tell. Tiered storage logs the reason.
+    NotOwner,
+    /// A partition has failed, for this reason.
+    Failed(String),
+}
+
+async fn run(parts: CompactedParts) {
+    let interval_ms = parts.replicas.config().remote.backup_interval_ms;
+    if interval_ms < 0 {
+        return;
+    }
+    let trouble = WarnEachMinute::default();
+    let mut leaders = Leaders::new();
+    let mut owned_at = parts.clock.ticks();
+    loop {
+        let at = parts.clock.wall();
+        let mut next = parts.clock.ticks().plus(interval_ms);
+        let outcome = round(&parts, &mut leaders, next).await;
+        if !matches!(outcome, Outcome::NotOwner) {
+            owned_at = parts.clock.ticks();
+        }
+        match outcome {
+            Outcome::Complete => parts.counts.complete_at.set(at.0),
+            Outcome::Unfinished => {}
+            Outcome::NotOwner => {
+                // A new cluster needs a moment to claim the bucket.
+                if parts.clock.ticks().since(owned_at) > interval_ms + PATIENCE_MS {
+                    parts.counts.errors.add(1);
+                }
+                next = next.min(parts.clock.ticks().plus(RETRY_MS));
+            }
+            Outcome::Failed(why) => {
+                parts.counts.errors.add(1);
+                if trouble.warns(parts.clock.ticks()) {
+                    warn!("Cannot back up the compacted partition {why}");
+                }
+            }
+        }
+        if let Err(why) = delete_obsolete(&parts, &mut leaders, next).await {
+            debug!("Replaced backups of compacted topics stay for now: {why}");
+        }
+        tokio::time::sleep(millis(next.since(parts.clock.ticks()).max(1))).await;
+    }
+}
+
+/// Brings `leaders` up to date, and then their backups. `deadline` is monotonic.
+async fn round(parts: &CompactedParts, leaders: &mut Leaders, deadline: Millis) -> Outcome {
+    let mut led: Vec<Arc<Replica>> = Vec::new();
+    parts.replicas.each(|replica| {
+        if replica.view().is_leader && is_backed_up(&replica.name().topic, &replica.settings()) {
+            led.push(Arc::clone(replica));
+        }
+    });
+    let mut before = std::mem::take(leaders);
+    if led.is_empty() {
+        return Outcome::Complete;
+    }
+    if parts.replicas.image().topic(REMOTE_METADATA_TOPIC).is_none() {
+        parts.tiering.want_catalog();
+        return Outcome::NotOwner;
+    }
+    let Ok(generation) = parts.tiering.owner().confirm().await else { return Outcome::NotOwner };
+    for replica in led {
+        let known = before.remove(&replica.id()).filter(|leader| leader.is_current(&replica, generation));
+        let mut leader = known.unwrap_or_else(|| Leader::new(replica, generation, parts.clock.wall()));
+        leader.begin_round();
+        leaders.insert(leader.replica.id(), leader);
+    }
+    take_turns(parts, leaders, deadline).await
+}
+
+/// Lets the partitions write one chunk at a time, so that a large one delays no other. Each gets at least one
+/// turn.
+async fn take_turns(parts: &CompactedParts, leaders: &mut Leaders, deadline: Millis) -> Outcome {
+    let mut waiting: VecDeque<&mut Leader> = leaders.values_mut().collect();
+    let mut running = FuturesUnordered::new();
+    let mut outcome = Outcome::Complete;
+    let mut failure = None;
+    loop {
+        while running.len() < PARALLEL_CHUNKS
+            && let Some(leader) = waiting.pop_front()
+        {
+            running.push(async move { (leader.advance(parts).await, leader) });
+        }
+        let Some((advanced, leader)) = running.next().await else {
+            return failure.map_or(outcome, Outcome::Failed);
+        };
+        match advanced {
+            Ok(true) => {}
+            Ok(false) if parts.clock.ticks() < deadline => waiting.push_back(leader),
+            Err(why) if leader.leads() => failure = Some(format!("{}: {why}", leader.replica.name())),
+            Ok(false) | Err(_) => outcome = Outcome::Unfinished,
+        }
+    }
+}
+
+/// Deletes some obsolete chunks, and more until the monotonic `deadline`.
+async fn delete_obsolete(
+    parts: &CompactedParts,
+    leaders: &mut Leaders,
+    deadline: Millis,
+) -> Result<(), String> {
+    let bucket = parts.tiering.bucket();
+    loop {
+        let mut paths = Vec::new();
+        for (id, leader) in leaders.iter_mut() {
+            let count = leader.obsolete.len().min(DELETIONS - paths.len());
+            paths.extend(leader.obsolete.drain(..count).map(|chunk| chunk.path(bucket.prefix(), *id)));
+        }
+        if paths.is_empty() {
+            return Ok(());
+        }
+        parts.tiering.owner().confirm_deletions().await?;
+        let names: Vec<&str> = paths.iter().map(String::as_str).collect();
+        let mut deletions = Vec::new();
+        for some in names.chunks(names.len().div_ceil(PARALLEL_CHUNKS)) {
+            deletions.push(bucket.delete(some));
+        }
+        try_join_all(deletions).await.map_err(|error| error.to_string())?;
+        if parts.clock.ticks() >= deadline {
+            return Ok(());
+        }
+    }
+}
