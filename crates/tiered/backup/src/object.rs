@@ -20,12 +20,25 @@ const VERSION: u8 = 1;
 pub(crate) enum Part {
     /// The cluster's metadata, from the leader of `__remote_log_metadata-0`.
     Metadata,
-    /// The committed offsets in a partition of `__consumer_offsets`, from its leader.
+    /// The same metadata once more.
+    MetadataCopy,
+    /// The positions of the groups in a partition of `__consumer_offsets`, from its leader.
     Offsets(i32),
+    /// The stable ends of the compacted partitions that a broker leads. Some have Connect's source offsets.
+    Sources(NodeId),
+    /// The log ends of the partitions that a broker leads, with the names of earlier positions.
+    Ends(NodeId),
     /// The log starts that a broker has seen as a leader.
     Starts(NodeId),
     /// The names of a broker's objects that were still up to date in its last round.
     Valid(NodeId),
+}
+
+impl Part {
+    /// True if the part has the cluster's metadata.
+    pub(crate) fn is_metadata(self) -> bool {
+        matches!(self, Self::Metadata | Self::MetadataCopy)
+    }
 }
 
 /// Name of an object within its backup. Newer objects of a part have greater names.
@@ -42,7 +55,10 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.part {
             Part::Metadata => write!(f, "metadata"),
+            Part::MetadataCopy => write!(f, "metadata-copy"),
             Part::Offsets(shard) => write!(f, "offsets-{shard}"),
+            Part::Sources(node) => write!(f, "sources-{node}"),
+            Part::Ends(node) => write!(f, "ends-{node}"),
             Part::Starts(node) => write!(f, "starts-{node}"),
             Part::Valid(node) => write!(f, "valid-{node}"),
         }?;
@@ -57,7 +73,10 @@ impl Name {
         let (epoch, at) = rest.split_once('.')?;
         let part = match part.split_once('-') {
             None => Part::Metadata,
+            Some(("metadata", "copy")) => Part::MetadataCopy,
             Some(("offsets", shard)) => Part::Offsets(shard.parse().ok()?),
+            Some(("sources", node)) => Part::Sources(node.parse().ok()?),
+            Some(("ends", node)) => Part::Ends(node.parse().ok()?),
             Some(("starts", node)) => Part::Starts(node.parse().ok()?),
             Some(("valid", node)) => Part::Valid(node.parse().ok()?),
             Some(_) => return None,
@@ -127,7 +146,7 @@ mod tests {
     #[test]
     fn parses_only_its_own_names() {
         assert_eq!(NAME.to_string(), "offsets-7.3.1000");
-        for part in [Part::Metadata, Part::Offsets(7), Part::Starts(1), Part::Valid(2)] {
+        for part in [Part::Metadata, Part::MetadataCopy, Part::Offsets(7), Part::Starts(1), Part::Valid(2)] {
             let name = Name { part, ..NAME };
             assert_eq!(Name::parse(&name.to_string()), Some(name));
         }

@@ -1,0 +1,204 @@
+//! Chooses the restored positions from their history.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_metadata::{Image, Topic};
+use ottla_types::{TopicId, TopicPartitionId};
+
+use super::{
+    OffsetChoice, Positions, Restored, RestoredLogs,
+    ends::{AllEnds, Cover, Offsets},
+    snapshot::{Group, Position, Snapshot},
+};
+use crate::object::Name;
+
+/// Endings of the topics through which a Streams application sends records to itself. Their names begin with
+/// the group's id. The last two belong to joins by foreign keys.
+const REPARTITION_ENDINGS: [&str; 3] =
+    ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+
+/// The objects of one partition of `__consumer_offsets`, newest first.
+type History = [(Name, Snapshot)];
+
+/// The facts that decide about all positions, and the positions that are chosen so far.
+pub(super) struct Chooser<'a> {
+    image: &'a Image,
+    logs: &'a RestoredLogs,
+    ends: &'a AllEnds,
+    cover: Cover<'a>,
+    /// The repartition topics of each group.
+    repartitions: BTreeMap<&'a str, Vec<&'a Topic>>,
+    /// The operator's choice.
+    asked: Option<OffsetChoice>,
+    chosen: Positions,
+}
+
+impl<'a> Chooser<'a> {
+    /// `groups` has the ids of all groups.
+    pub(super) fn new(
+        image: &'a Image,
+        logs: &'a RestoredLogs,
+        ends: &'a AllEnds,
+        groups: &BTreeSet<Arc<str>>,
+        asked: Option<OffsetChoice>,
+    ) -> Self {
+        let mut repartitions: BTreeMap<&str, Vec<&Topic>> = BTreeMap::new();
+        for topic in image.topics.iter() {
+            if let Some(group) = repartitioning_group(&topic.name, groups) {
+                repartitions.entry(group).or_default().push(topic);
+            }
+        }
+        let cover = ends.cover(&logs.iter().map(|(id, log)| (*id, log.whole_until)).collect());
+        let chosen = Positions { choice: asked.unwrap_or_default(), ..Positions::default() };
+        Self { image, logs, ends, cover, repartitions, asked, chosen }
+    }
+
+    /// Chooses the positions of the groups in the newest object of a history.
+    pub(super) fn add_groups(&mut self, history: &History) {
+        for (id, newest) in history.iter().take(1).flat_map(|(_, groups)| groups) {
+            let since_chosen = match self.chosen.choice {
+                OffsetChoice::Earliest => &[],
+                OffsetChoice::Covered => {
+                    &history[..self.newest_safe(id, history).map_or(0, |index| index + 1)]
+                }
+                OffsetChoice::Newest => &history[..1],
+            };
+            let mut group = Group { is_share: newest.is_share, ..Group::default() };
+            for partition in self.partitions_of(newest) {
+                // The lowest position counts, because an operator may have set the group back meanwhile.
+                let all = since_chosen.iter().map(|(_, groups)| position(groups, id, partition));
+                let lowest = all.min_by_key(|one| one.map(|one| one.offset)).flatten();
+                let restored = self.fit(partition, lowest);
+                let last = self.fit(partition, newest.positions.get(&partition));
+                if last.offset > restored.offset {
+                    let repeats = self.chosen.repeats.entry(id.clone()).or_default();
+                    *repeats = repeats.saturating_add(last.offset - restored.offset);
+                }
+                let epoch = self.chosen.leader_epochs.entry(partition).or_default();
+                *epoch = restored.leader_epoch.max(*epoch);
+                group.positions.insert(partition, restored);
+            }
+            if group.positions.is_empty() {
+                self.chosen
+                    .losses
+                    .push(format!("group {}, whose topics are not restored", id.escape_debug()));
+            } else {
+                self.chosen.groups.insert(id.clone(), group);
+            }
+        }
+    }
+
+    /// Returns the index of the newest object with which the group skips nothing.
+    ///
+    /// Records in repartition topics are lost, or Streams has deleted them. So the group goes back to
+    /// positions whose records in those topics it had processed. A record can pass each such topic once.
+    fn newest_safe(&self, group: &str, history: &History) -> Option<usize> {
+        let mut index = history.iter().position(|(name, _)| self.cover.has(*name))?;
+        let topics = self.repartitions.get(group).map_or(&[][..], Vec::as_slice);
+        for _ in topics {
+            let processed = |id| (id, position(&history[index].1, group, id).map_or(0, |one| one.offset));
+            let cover = self.ends.cover(&topics.iter().flat_map(|topic| ids(topic)).map(processed).collect());
+            index += history[index..].iter().position(|(name, _)| cover.has(*name))?;
+        }
+        Some(index)
+    }
+
+    /// Returns the partitions in which a group gets a position. Those without a commit are among them, since
+    /// `auto.offset.reset=latest` would skip their records.
+    fn partitions_of(&self, group: &Group) -> BTreeSet<TopicPartitionId> {
+        let topics: BTreeSet<TopicId> = group.positions.keys().map(|id| id.topic).collect();
+        let mut partitions = BTreeSet::new();
+        for topic in topics.into_iter().filter_map(|topic| self.image.topic_by_id(topic)) {
+            // Partitions may have been added after the backup of the metadata.
+            let first = TopicPartitionId { topic: topic.id, partition: 0 };
+            let restored = self.logs.range(first..).map(|(id, _)| *id).take_while(|id| id.topic == topic.id);
+            partitions.extend(ids(topic).chain(restored));
+        }
+        if self.chosen.choice == OffsetChoice::Newest {
+            partitions.retain(|id| group.positions.get(id).is_some_and(|one| one.offset >= 0));
+        }
+        partitions
+    }
+
+    /// Returns the nearest position within the restored log. Outside of it, a consumer may reset to the end.
+    fn fit(&self, partition: TopicPartitionId, position: Option<&Position>) -> Position {
+        let log = self.log(partition);
+        match position {
+            Some(position) if position.offset > log.end => Position::at(log.end),
+            Some(position) if position.offset > log.start => position.clone(),
+            _ => Position::at(log.start),
+        }
+    }
+
+    fn log(&self, partition: TopicPartitionId) -> Restored {
+        self.logs.get(&partition).copied().unwrap_or_default()
+    }
+
+    /// Chooses the ends of the logs with Connect's source offsets, from the objects of all brokers.
+    pub(super) fn add_sources(&mut self, history: &[(Name, Offsets)]) {
+        let covered: Vec<_> = history.iter().filter(|(name, _)| self.cover.has(*name)).collect();
+        for (id, log) in self.logs.iter().filter(|(_, log)| log.has_source_offsets) {
+            let end = match self.chosen.choice {
+                OffsetChoice::Earliest => None,
+                OffsetChoice::Covered => covered.iter().filter_map(|(_, ends)| ends.get(id).copied()).max(),
+                OffsetChoice::Newest => Some(log.end),
+            };
+            let end = end.unwrap_or(0).max(log.start).min(log.end);
+            if end < log.end {
+                let name = self.name_of(*id);
+                let loss = format!(
+                    "Connect's source offsets in {name} from offset {end}, so connectors repeat input"
+                );
+                self.chosen.losses.push(loss);
+            }
+            self.chosen.source_ends.insert(*id, end);
+        }
+    }
+
+    /// Returns the positions. Fails if an application may skip input, and the operator has made no choice.
+    pub(super) fn finish(mut self) -> Result<Positions, String> {
+        self.chosen.limited_by = self.cover.limited_by.map(|id| self.name_of(id));
+        let of_groups = self.chosen.groups.values().flat_map(|group| &group.positions);
+        let mut all = of_groups.map(|(id, one)| (id, &one.offset)).chain(&self.chosen.source_ends);
+        if all.any(|(id, offset)| *offset > self.log(*id).start) {
+            self.chosen.outside = self.outside();
+        }
+        if self.asked.is_none() && !self.chosen.outside.is_empty() {
+            return Err(self.chosen.refusal());
+        }
+        Ok(self.chosen)
+    }
+
+    /// Returns the names of the topics whose records are all lost, and may be the output of any group.
+    fn outside(&self) -> BTreeSet<String> {
+        let repartitions = self.repartitions.values().flatten().map(|topic| topic.id);
+        let harmless: BTreeSet<TopicId> = self.logs.keys().map(|id| id.topic).chain(repartitions).collect();
+        let name = |id: &TopicId| match self.image.topic_by_id(*id) {
+            Some(topic) => Some(topic.name.to_string()),
+            None => self.ends.has_topic(*id).then(|| format!("the topic with id {id}")),
+        };
+        self.ends.used_topics().difference(&harmless).filter_map(name).collect()
+    }
+
+    fn name_of(&self, id: TopicPartitionId) -> String {
+        let topic = self.image.topic_by_id(id.topic).map_or("", |topic| &topic.name);
+        format!("{topic}-{}", id.partition)
+    }
+}
+
+/// Returns the group of a repartition topic. The longest id wins, because one id may begin with another.
+fn repartitioning_group<'a>(topic: &'a str, groups: &BTreeSet<Arc<str>>) -> Option<&'a str> {
+    let stem = REPARTITION_ENDINGS.iter().find_map(|ending| topic.strip_suffix(ending))?;
+    stem.rmatch_indices('-').map(|(at, _)| &stem[..at]).find(|id| groups.contains(*id))
+}
+
+fn position<'a>(groups: &'a Snapshot, group: &str, partition: TopicPartitionId) -> Option<&'a Position> {
+    groups.get(group)?.positions.get(&partition)
+}
+
+fn ids(topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
+    (0..topic.partition_count()).map(|partition| TopicPartitionId { topic: topic.id, partition })
+}

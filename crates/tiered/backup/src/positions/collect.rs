@@ -1,0 +1,126 @@
+//! Collects the positions and the log ends of a running broker.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use ottla_groups::{GroupType, ListGroups, OffsetFetch, share::InitializedPartitions};
+use ottla_metadata::Image;
+use ottla_net::blocking::{block_in_place, block_in_place_if};
+use ottla_share_core::ShareKey;
+use ottla_types::{REMOTE_METADATA_TOPIC, TopicPartitionId, is_internal_topic};
+use tokio::time::timeout;
+
+use super::{
+    ends::{Ends, Offsets, encode_offsets},
+    snapshot::{self, Group, Position, Snapshot},
+};
+use crate::{
+    BackupParts,
+    object::{Name, Part},
+};
+
+/// Longest wait for the coordinators or the controller. Afterwards, the round leaves the part out.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Number of share partitions whose starts are requested at a time. The others follow.
+const PARALLEL_SUMMARIES: usize = 256;
+/// Maximum number of positions that an async worker encodes. With more, another thread takes its tasks.
+const MANY_POSITIONS: usize = 500;
+
+/// Returns the entries of [`Part::Offsets`]. `None` if a coordinator does not answer.
+pub(crate) async fn collect_groups(parts: &BackupParts, shard: i32) -> Result<Option<Vec<Bytes>>, String> {
+    let Ok(Some(groups)) = timeout(PATIENCE, groups(parts, shard)).await else { return Ok(None) };
+    let count: usize = groups.values().map(|group| group.positions.len()).sum();
+    // The ids are from an earlier image. This image drops a topic that was replaced during the collection.
+    block_in_place_if(count > MANY_POSITIONS, || snapshot::encode(&groups, &parts.replicas.image())).map(Some)
+}
+
+async fn groups(parts: &BackupParts, shard: i32) -> Option<Snapshot> {
+    let image = parts.replicas.image();
+    let mut snapshot = Snapshot::new();
+    for listed in parts.groups.submit_to(shard, ListGroups::default()).outcome().await.ok()? {
+        let group = match listed.group_type {
+            GroupType::Share => share_starts(parts, shard, &listed.group_id).await?,
+            _ => committed(parts, shard, listed.group_id.clone(), &image).await?,
+        };
+        snapshot.insert(listed.group_id, group);
+        tokio::task::yield_now().await;
+    }
+    Some(snapshot)
+}
+
+async fn committed(parts: &BackupParts, shard: i32, group_id: Arc<str>, image: &Image) -> Option<Group> {
+    let fetch =
+        OffsetFetch { group_id, member_id: None, member_epoch: -1, topics: None, require_stable: false };
+    let mut group = Group::default();
+    for fetched in parts.groups.submit_to(shard, fetch).outcome().await.ok()?.topics {
+        let Some(topic) = image.topic(&fetched.name) else { continue };
+        for one in fetched.partitions {
+            let position =
+                Position { offset: one.offset, leader_epoch: one.leader_epoch, metadata: one.metadata };
+            group.positions.insert(TopicPartitionId { topic: topic.id, partition: one.partition }, position);
+        }
+    }
+    Some(group)
+}
+
+async fn share_starts(parts: &BackupParts, shard: i32, id: &Arc<str>) -> Option<Group> {
+    let mut keys = Vec::new();
+    for (topic, state) in
+        parts.groups.submit_to(shard, InitializedPartitions(id.clone())).outcome().await.ok()?
+    {
+        for partition in state.partitions {
+            keys.push(ShareKey { group: id.clone(), partition: TopicPartitionId { topic, partition } });
+        }
+    }
+    let mut group = Group { is_share: true, ..Group::default() };
+    for some in keys.chunks(PARALLEL_SUMMARIES) {
+        let asked: Vec<_> = some.iter().map(|key| parts.share_states.summary(key)).collect();
+        for (summary, key) in join_all(asked).await.into_iter().zip(some) {
+            group.positions.insert(key.partition, Position::at(summary.ok()?.start));
+        }
+    }
+    Some(group)
+}
+
+/// Returns the entries of [`Part::Sources`]. `None` if this broker leads no compacted partition.
+pub(crate) fn collect_sources(parts: &BackupParts) -> Option<Vec<Bytes>> {
+    let mut stable = Offsets::new();
+    block_in_place(|| {
+        parts.replicas.each(|replica| {
+            let view = replica.view();
+            if view.is_leader && replica.settings().cleanup_compact && is_for_clients(&replica.name().topic) {
+                stable.insert(replica.id(), view.last_stable_offset);
+            }
+        });
+        (!stable.is_empty()).then(|| vec![encode_offsets(&stable)])
+    })
+}
+
+/// Returns the entries of [`Part::Ends`]. The objects `known` must exist already. `None` if no controller
+/// confirms this broker's metadata: a replaced leader would note ends that are too low.
+pub(crate) async fn collect_ends(parts: &BackupParts, known: &[Name]) -> Option<Vec<Bytes>> {
+    if !timeout(PATIENCE, parts.controller.catch_up()).await.unwrap_or(false) {
+        return None;
+    }
+    Some(block_in_place(|| {
+        let mut ends = Ends::default();
+        for name in known.iter().filter(|name| matches!(name.part, Part::Offsets(_) | Part::Sources(_))) {
+            let newest = ends.after.entry(name.part).or_insert(*name);
+            *newest = (*name).max(*newest);
+        }
+        ends.topics
+            .extend(parts.replicas.image().topics.iter().map(|topic| (topic.id, topic.partition_count())));
+        parts.replicas.each(|replica| {
+            let view = replica.view();
+            if view.is_leader && is_for_clients(&replica.name().topic) {
+                ends.led.insert(replica.id(), view.log_end);
+            }
+        });
+        ends.encode()
+    }))
+}
+
+fn is_for_clients(topic: &str) -> bool {
+    !is_internal_topic(topic) && topic != REMOTE_METADATA_TOPIC
+}

@@ -1,0 +1,139 @@
+//! The ends of partitions that brokers have noted, and the positions that those ends cover.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use ottla_types::{Offset, TopicId, TopicPartitionId};
+use uuid::Uuid;
+
+use crate::object::{Name, Part};
+
+/// One offset for each partition.
+pub(super) type Offsets = BTreeMap<TopicPartitionId, Offset>;
+
+/// The ends that one broker has noted in one round.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Ends {
+    /// The newest objects with positions that existed before the broker took the other fields.
+    pub(super) after: BTreeMap<Part, Name>,
+    /// Number of partitions of each topic in the cluster.
+    pub(super) topics: BTreeMap<TopicId, i32>,
+    /// Log ends of the partitions that the broker led.
+    pub(super) led: Offsets,
+}
+
+impl Ends {
+    /// Returns one entry with the topics, one with the log ends, and one for each name.
+    pub(super) fn encode(&self) -> Vec<Bytes> {
+        let mut topics: Vec<u8> = Vec::new();
+        for (id, count) in &self.topics {
+            topics.put_u128(id.0.as_u128());
+            topics.put_i32(*count);
+        }
+        let mut entries = vec![topics.into(), encode_offsets(&self.led)];
+        entries.extend(self.after.values().map(|name| Bytes::from(name.to_string())));
+        entries
+    }
+
+    /// Returns `None` if an entry is malformed.
+    pub(super) fn decode(entries: &[Bytes]) -> Option<Self> {
+        let [topics, led, names @ ..] = entries else { return None };
+        let mut ends = Self { led: decode_offsets(led)?, ..Self::default() };
+        let mut topics = &topics[..];
+        while !topics.is_empty() {
+            let id = TopicId(Uuid::from_u128(topics.try_get_u128().ok()?));
+            ends.topics.insert(id, topics.try_get_i32().ok()?);
+        }
+        for name in names {
+            let name = Name::parse(std::str::from_utf8(name).ok()?)?;
+            ends.after.insert(name.part, name);
+        }
+        Some(ends)
+    }
+
+    /// Returns the end of a partition, which is 0 before its creation. `None` if the broker did not lead it.
+    fn of(&self, id: TopicPartitionId) -> Option<Offset> {
+        let exists = self.topics.get(&id.topic).is_some_and(|count| id.partition < *count);
+        self.led.get(&id).copied().or((!exists).then_some(0))
+    }
+
+    /// Returns a value that grows with each new object in `after`. It orders the ends of different brokers.
+    fn progress(&self) -> (usize, i64, i128) {
+        let epochs = self.after.values().map(|name| i64::from(name.epoch)).sum();
+        (self.after.len(), epochs, self.after.values().map(|name| i128::from(name.at.0)).sum())
+    }
+}
+
+/// Returns topic id, partition and offset of each partition, all big-endian.
+pub(super) fn encode_offsets(offsets: &Offsets) -> Bytes {
+    let mut entry: Vec<u8> = Vec::new();
+    for (id, offset) in offsets {
+        entry.put_u128(id.topic.0.as_u128());
+        entry.put_i32(id.partition);
+        entry.put_i64(*offset);
+    }
+    entry.into()
+}
+
+/// Returns `None` if the entry is malformed.
+pub(super) fn decode_offsets(mut entry: &[u8]) -> Option<Offsets> {
+    let mut offsets = Offsets::new();
+    while !entry.is_empty() {
+        let topic = TopicId(Uuid::from_u128(entry.try_get_u128().ok()?));
+        let id = TopicPartitionId { topic, partition: entry.try_get_i32().ok()? };
+        offsets.insert(id, entry.try_get_i64().ok().filter(|offset| *offset >= 0)?);
+    }
+    Some(offsets)
+}
+
+/// The ends of all brokers and rounds, oldest first.
+pub(super) struct AllEnds(Vec<Ends>);
+
+/// The objects with positions that were written before any partition grew beyond its limit.
+pub(super) struct Cover<'a> {
+    /// The newest ends in which a partition was within its limit, for all partitions. `None` stands for
+    /// partitions without such ends.
+    proofs: Vec<Option<&'a Ends>>,
+    /// The partition with the oldest proof.
+    pub(super) limited_by: Option<TopicPartitionId>,
+}
+
+impl AllEnds {
+    pub(super) fn new(mut all: Vec<Ends>) -> Self {
+        all.sort_by_cached_key(Ends::progress);
+        Self(all)
+    }
+
+    /// Returns the objects whose possible output in these partitions is all before the limits.
+    pub(super) fn cover(&self, limits: &Offsets) -> Cover<'_> {
+        let mut by_proof = BTreeMap::new();
+        for (id, limit) in limits {
+            let proof = self.0.iter().rposition(|ends| ends.of(*id).is_some_and(|end| end <= *limit));
+            by_proof.insert(proof, *id);
+        }
+        let proofs = by_proof.keys().map(|proof| proof.map(|index| &self.0[index])).collect();
+        Cover { proofs, limited_by: by_proof.into_values().next() }
+    }
+
+    /// Returns the topics that have ever had records.
+    pub(super) fn used_topics(&self) -> BTreeSet<TopicId> {
+        let mut used = BTreeSet::new();
+        for ends in &self.0 {
+            used.extend(ends.led.iter().filter(|(_, end)| **end > 0).map(|(id, _)| id.topic));
+        }
+        used
+    }
+
+    /// True if the topic existed in the last round.
+    pub(super) fn has_topic(&self, topic: TopicId) -> bool {
+        self.0.last().is_some_and(|ends| ends.topics.contains_key(&topic))
+    }
+}
+
+impl Cover<'_> {
+    /// True if the positions in this object are covered.
+    pub(super) fn has(&self, name: Name) -> bool {
+        let is_later = |ends: &Ends| ends.after.get(&name.part).is_some_and(|listed| name <= *listed);
+        self.proofs.iter().all(|proof| proof.is_some_and(is_later))
+    }
+}

@@ -1,0 +1,65 @@
+//! Decides which older objects stay in the history of positions.
+//!
+//! Time is divided into cells, which get wider with their age. Each cell keeps its last object. So a year of
+//! changes every minute leaves about 80 objects. A wrong clock can only make a restore repeat more input.
+
+use crate::object::{Name, Part};
+
+/// Number of newest objects that always stay, as replacements for a damaged one.
+const NEWEST_KEPT: usize = 3;
+/// Lowest ratio of a cell's age to its width. With a higher ratio, more objects stay and less input repeats.
+const AGE_PER_WIDTH: u64 = 4;
+
+/// True if the backup keeps a history of the part.
+pub(crate) fn has_history(part: Part) -> bool {
+    matches!(part, Part::Offsets(_) | Part::Sources(_) | Part::Ends(_))
+}
+
+/// Returns the objects to delete. `names` are those of one part, in ascending order. The oldest one stays.
+pub(crate) fn thinned_out(names: &[Name]) -> Vec<Name> {
+    let Some(newest) = names.last() else { return Vec::new() };
+    let is_spare = |index: &usize| {
+        let name = names[*index];
+        let width_bits = (newest.at.0.abs_diff(name.at.0) / AGE_PER_WIDTH).max(1).ilog2();
+        let shares_cell = |other: Name| other.at.0 >> width_bits == name.at.0 >> width_bits;
+        // The first ends of a cell cover the last positions of other brokers in the cell before.
+        let is_first_ends = matches!(name.part, Part::Ends(_)) && !shares_cell(names[index - 1]);
+        shares_cell(names[index + 1]) && !is_first_ends
+    };
+    (1..names.len().saturating_sub(NEWEST_KEPT)).filter(is_spare).map(|index| names[index]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::Millis;
+
+    use super::*;
+
+    const MINUTE_MS: i64 = 60_000;
+
+    fn kept(times: impl IntoIterator<Item = i64>) -> Vec<i64> {
+        let mut names = Vec::new();
+        for at in times {
+            names.push(Name { part: Part::Offsets(0), epoch: 0, at: Millis(at) });
+            let spare = thinned_out(&names);
+            names.retain(|name| !spare.contains(name));
+        }
+        names.iter().map(|name| name.at.0).collect()
+    }
+
+    #[test]
+    fn keeps_few_objects_and_one_near_each_age() {
+        let now = 10_000 * MINUTE_MS;
+        let kept = kept((0..=10_000).map(|minute| minute * MINUTE_MS));
+        assert!(kept.len() < 60, "{}", kept.len());
+        assert_eq!(kept[0], 0);
+        for pair in kept.windows(2) {
+            assert!(pair[1] - pair[0] <= (now - pair[1]) / 3 + 2 * MINUTE_MS, "{pair:?}");
+        }
+    }
+
+    #[test]
+    fn keeps_oldest_and_newest_when_the_clock_jumps() {
+        assert_eq!(kept([1, 2, 3, 4, 5, i64::MAX]), [1, 4, 5, i64::MAX]);
+    }
+}

@@ -1,0 +1,135 @@
+//! Reads the history of positions for a restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::future::{join_all, try_join_all};
+use ottla_bucket::Bucket;
+use ottla_metadata::Image;
+use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+
+use super::{
+    OffsetChoice, Positions, RestoredLogs,
+    choose::Chooser,
+    ends::{AllEnds, Ends, decode_offsets},
+    snapshot::{self, Snapshot},
+};
+use crate::object::{MAX_OBJECT_BYTES, Name, Part};
+
+/// Number of objects that are read at a time. Further reads wait.
+const PARALLEL_READS: usize = 16;
+
+/// The objects of one backup.
+pub(crate) struct Stored<'a> {
+    pub(crate) bucket: &'a Bucket,
+    /// The common beginning of the objects' names.
+    pub(crate) dir: String,
+    pub(crate) names: &'a [Name],
+}
+
+/// One sentence for each damaged object.
+type Damaged = BTreeMap<Name, String>;
+
+impl Stored<'_> {
+    /// Returns the positions for these logs. Other objects of the history replace a damaged one. Groups
+    /// without any intact object are `damage`.
+    ///
+    /// Fails if the bucket fails, or if the operator must make a choice.
+    pub(crate) async fn positions(
+        &self,
+        image: &Image,
+        logs: &RestoredLogs,
+        choice: Option<OffsetChoice>,
+        damage: &mut Vec<String>,
+    ) -> Result<Positions, String> {
+        let mut damaged = Damaged::new();
+        let ends = self.read(&|part| matches!(part, Part::Ends(_)), Ends::decode, &mut damaged).await?;
+        let ends = AllEnds::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
+        let shards = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
+        let shards: Vec<Part> = (0..shards).map(Part::Offsets).collect();
+        let mut groups = BTreeSet::new();
+        for some in shards.chunks(PARALLEL_READS) {
+            let newest = try_join_all(some.iter().map(|shard| self.newest_groups(*shard))).await?;
+            groups.extend(newest.into_iter().flat_map(Snapshot::into_keys));
+        }
+
+        let mut chooser = Chooser::new(image, logs, &ends, &groups, choice);
+        let mut missing = 0;
+        for shard in shards {
+            let history = self.read(&|part| part == shard, snapshot::decode, &mut damaged).await?;
+            if history.is_empty() {
+                missing += 1;
+                let names = self.names.iter().filter(|name| name.part == shard);
+                damage.extend(names.filter_map(|name| damaged.remove(name)));
+            }
+            chooser.add_groups(&history);
+        }
+        if logs.values().any(|log| log.has_source_offsets) {
+            let decode = |entries: &[Bytes]| decode_offsets(entries.first()?);
+            chooser.add_sources(
+                &self.read(&|part| matches!(part, Part::Sources(_)), decode, &mut damaged).await?,
+            );
+        }
+
+        let mut positions = chooser.finish()?;
+        if missing > 0 {
+            positions
+                .losses
+                .push(format!("groups in {missing} partitions of {OFFSETS_TOPIC}, which the backup lacks"));
+        }
+        if image.topic(SHARE_STATE_TOPIC).is_none() && positions.groups.values().any(|group| group.is_share) {
+            positions.groups.retain(|_, group| !group.is_share);
+            positions.losses.push("share groups, which are newer than the backup's metadata".into());
+        }
+        positions
+            .losses
+            .extend(damaged.values().map(|why| format!("{why}. The restore uses other generations")));
+        Ok(positions)
+    }
+
+    /// Returns the groups in the newest intact object of a part.
+    async fn newest_groups(&self, shard: Part) -> Result<Snapshot, String> {
+        for name in self.newest_first(&|part| part == shard) {
+            if let Some(groups) = self.get(name).await?.and_then(|entries| snapshot::decode(&entries.ok()?)) {
+                return Ok(groups);
+            }
+        }
+        Ok(Snapshot::new())
+    }
+
+    /// Returns the intact objects of the wanted parts, newest first.
+    async fn read<T>(
+        &self,
+        is_wanted: &dyn Fn(Part) -> bool,
+        decode: fn(&[Bytes]) -> Option<T>,
+        damaged: &mut Damaged,
+    ) -> Result<Vec<(Name, T)>, String> {
+        let mut intact = Vec::new();
+        for some in self.newest_first(is_wanted).chunks(PARALLEL_READS) {
+            for (name, object) in some.iter().zip(join_all(some.iter().map(|name| self.get(*name))).await) {
+                let Some(entries) = object? else { continue };
+                match entries
+                    .and_then(|entries| decode(&entries).ok_or_else(|| "an entry is malformed".into()))
+                {
+                    Ok(contents) => intact.push((*name, contents)),
+                    Err(why) => _ = damaged.insert(*name, format!("{}{name} is damaged: {why}", self.dir)),
+                }
+            }
+        }
+        Ok(intact)
+    }
+
+    fn newest_first(&self, is_wanted: &dyn Fn(Part) -> bool) -> Vec<Name> {
+        let names: BTreeSet<Name> = self.names.iter().copied().filter(|name| is_wanted(name.part)).collect();
+        names.into_iter().rev().collect()
+    }
+
+    /// Returns the entries of an object, or its damage. `None` if a running cluster has thinned it out.
+    async fn get(&self, name: Name) -> Result<Option<Result<Vec<Bytes>, String>>, String> {
+        match self.bucket.get(&format!("{}{name}", self.dir), MAX_OBJECT_BYTES).await {
+            Ok(object) => Ok(Some(name.decode(object))),
+            Err(error) if error.is_missing => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The records that give restored positions to the coordinators.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_groups::{
+    Record, RecordError,
+    modern::{GroupEpoch, ModernRecord},
+    share::StatePartitions,
+};
+use ottla_metadata::Image;
+use ottla_share_core::{ShareKey, state};
+use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TopicPartitionId, partition_for_key};
+
+use super::{Positions, snapshot::Group};
+
+/// Epoch of a restored share group and of its state. A new group has the same epoch.
+const SHARE_EPOCH: i32 = 1;
+
+/// Partition, key and value of a record.
+type Placed = (TopicPartitionId, Bytes, Option<Bytes>);
+
+impl Positions {
+    /// Returns the records of `__consumer_offsets` and `__share_group_state`. The retention of offsets begins
+    /// again at `now`, so that no offset expires before its group is back.
+    pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Vec<Placed>, RecordError> {
+        let mut placed = Vec::new();
+        let mut place = |topic: &str, coordinator_key: &str, (key, value)| {
+            let Some(topic) = image.topic(topic).filter(|topic| topic.partition_count() > 0) else { return };
+            let partition = partition_for_key(coordinator_key, topic.partition_count());
+            placed.push((TopicPartitionId { topic: topic.id, partition }, key, value));
+        };
+        for (id, group) in &self.groups {
+            let records =
+                if group.is_share { share_group(id, group, image) } else { group.commits(id, image, now) };
+            for record in records {
+                place(OFFSETS_TOPIC, id, record.encode()?);
+            }
+        }
+        for (id, group) in self.groups.iter().filter(|(_, group)| group.is_share) {
+            for (partition, position) in &group.positions {
+                let key = ShareKey { group: id.clone(), partition: *partition };
+                place(SHARE_STATE_TOPIC, &key.to_string(), share_state(key, position.offset, now).encode()?);
+            }
+        }
+        Ok(placed)
+    }
+}
+
+/// Returns an empty share group that knows its partitions. Otherwise the first join would replace their state.
+fn share_group(id: &Arc<str>, group: &Group, image: &Image) -> Vec<Record> {
+    let mut partitions = StatePartitions::default();
+    for partition in group.positions.keys() {
+        let Some(topic) = image.topic_by_id(partition.topic) else { continue };
+        let state = partitions.initialized.entry(topic.id).or_default();
+        state.name = topic.name.clone();
+        state.partitions.insert(partition.partition);
+    }
+    let epoch = GroupEpoch { epoch: SHARE_EPOCH, topics_hash: 0, metadata: () };
+    vec![
+        Record::Share(id.clone(), ModernRecord::Epoch(Some(epoch))),
+        Record::Share(id.clone(), ModernRecord::Own(Some(Arc::new(partitions)))),
+    ]
+}
+
+fn share_state(key: ShareKey, start: Offset, now: Millis) -> state::Record {
+    let content =
+        state::Update { snapshot_epoch: 0, leader_epoch: 0, start, finished: 0, batches: Vec::new() };
+    let snapshot =
+        state::Snapshot { state_epoch: SHARE_EPOCH, created: now, written: now, is_used: true, content };
+    state::Record::Snapshot(key, snapshot)
+}

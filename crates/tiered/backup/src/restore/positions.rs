@@ -1,0 +1,51 @@
+//! Fits the positions of consumers to the restored logs.
+
+use ottla_bucket::Bucket;
+use ottla_types::{Millis, Offset};
+
+use super::{Options, Plan, partitions_of};
+use crate::{
+    object::one_backup,
+    positions::{Restored, RestoredLogs, Stored},
+};
+
+impl Plan {
+    /// Chooses the positions. The plan must have its tiered and compacted logs.
+    pub(super) async fn choose_positions(
+        &mut self,
+        bucket: &Bucket,
+        options: &Options,
+    ) -> Result<(), String> {
+        let logs = self.restored_logs(options.now);
+        let dir = one_backup(bucket.prefix(), self.backup.incarnation);
+        let stored = Stored { bucket, dir, names: &self.backup.names };
+        self.positions =
+            stored.positions(&self.backup.image, &logs, options.offsets, &mut self.damage).await?;
+        self.left_out.append(&mut self.positions.losses);
+        for (id, end) in &self.positions.source_ends {
+            self.logs.cut(*id, *end);
+        }
+        Ok(())
+    }
+
+    fn restored_logs(&self, now: Millis) -> RestoredLogs {
+        let mut logs = RestoredLogs::new();
+        for topic in self.topics() {
+            let limits = self.retention_of(topic);
+            for (id, chain) in self.chains.range(partitions_of(topic.id)) {
+                let start = chain.expiring(limits, now).end.max(chain.head.log_start);
+                let end = chain.head.local_start;
+                let aborted = chain.head.producers.iter().filter_map(|(_, one)| one.transaction_start());
+                let whole_until =
+                    aborted.chain(chain.gaps.iter().map(|gap| gap.start)).fold(end, Offset::min);
+                logs.insert(*id, Restored { start, end, whole_until, has_source_offsets: false });
+            }
+        }
+        for (id, offsets) in self.logs.ranges() {
+            let has_source_offsets = self.logs.has_source_offsets(id.topic);
+            let end = offsets.end;
+            logs.insert(id, Restored { start: offsets.start, end, whole_until: end, has_source_offsets });
+        }
+        logs
+    }
+}
