@@ -41,13 +41,17 @@ keys! { OTTLA: Broker;
     done "ottla.log.write.mode": String = "auto", OneOf(&["auto", "buffered", "dontcache"]), Medium, ReadOnly;
         "Write mode of segments: buffered keeps written pages in the page cache, dontcache drops them, auto suits the file system."
     done "ottla.remote.backup.interval.ms": Long = "60000", BetweenOr(1, 86_400_000, -1), Medium, ReadOnly;
-        "Tiered: interval of the uploads of topics, configs, ACLs, users and group offsets, which a restore needs; -1 turns them off."
+        "Tiered: interval of the uploads of topics, configs, ACLs, users, group offsets and compacted topics, which a restore needs; -1 turns them off."
     done "ottla.remote.cache.bytes": Long = "268435456", AtLeast(1), Medium, ClusterWide;
-        "Tiered: maximum size of the cache of remote records, including those that are read ahead."
-    done "ottla.remote.copy.max.delay.ms": Long = "-1", AtLeast(-1), Medium, ClusterWide;
+        "Tiered: memory for remote records. Uploads get a quarter, and the cache for reads gets the rest."
+    done "ottla.remote.copy.max.delay.ms": Long = "3600000", AtLeast(-1), Medium, ClusterWide;
         "Tiered: age of records at which their segment is rolled and copied; limits the loss in a restore. -1 for no limit."
+    done "ottla.remote.delete.grace.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide;
+        "Tiered: time for which the objects of deleted records and topics stay in the bucket; 0 deletes them at once."
     done "ottla.remote.request.timeout.ms": Long = "60000", AtLeast(1), Low, ReadOnly;
-        "Tiered: time after which a request to the store fails."
+        "Tiered: time without progress after which a request to the store fails."
+    done "ottla.remote.scrub.interval.ms": Long = "86400000", AtLeast(1), Low, ClusterWide;
+        "Tiered: interval at which a leader compares the objects of its partition with the catalog, and repairs differences."
     done "ottla.remote.storage.options": Password = null, Any, Medium, ReadOnly;
         "Tiered: settings of the store as name=value,name=value, such as endpoint, region, access_key_id and secret_access_key."
     done "ottla.remote.storage.url": String = null, Any, High, ReadOnly;

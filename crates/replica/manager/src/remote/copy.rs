@@ -1,6 +1,7 @@
 //! The leader's part in tiered storage: segments to copy, and the log start.
 
 use std::{
+    collections::BTreeMap,
     ops::{ControlFlow, Range},
     sync::{Arc, atomic::Ordering},
 };
@@ -11,7 +12,7 @@ use ottla_replica_core::{
     retention::{RetentionLimits, StoredSegment},
 };
 use ottla_storage::{Fault, Piece, SealedSegment, Transfers};
-use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 
 use crate::{DiskState, Replica, replica::Owned, retention};
 
@@ -71,6 +72,13 @@ impl Replica {
                 retention,
             })
         })?
+    }
+
+    /// Returns the timestamp of the first batch in each segment that has one, by base offset.
+    #[must_use]
+    pub fn first_timestamps(&self) -> BTreeMap<Offset, Millis> {
+        let segments = self.place().reader.segments().into_iter().filter(|one| one.first_timestamp >= 0);
+        segments.map(|one| (one.base_offset, Millis(one.first_timestamp))).collect()
     }
 
     /// Prepares the copy of the sealed segment at `base`. May wait for the disk. `None` if this broker does

@@ -12,6 +12,7 @@ use super::{TICK_MS, last_tick};
 use crate::{
     Amount, Progress,
     expiry::Expiry,
+    repair::scrub,
     shared::{JobContext, local},
 };
 
@@ -23,14 +24,18 @@ const MAX_INHERITED_MS: i64 = 7 * 24 * 3_600_000;
 pub(super) enum JobKind {
     Copy,
     Expiry,
+    Scrub,
 }
 
 impl JobKind {
+    pub(super) const ALL: [Self; 3] = [Self::Copy, Self::Expiry, Self::Scrub];
+
     /// Returns the name for log lines.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Copy => "Copying to the bucket",
             Self::Expiry => "Deleting from the bucket",
+            Self::Scrub => "Comparing the catalog with the bucket",
         }
     }
 }
@@ -41,6 +46,7 @@ pub(super) enum Work {
     Roll(Offset),
     Copy(Offset),
     Expire,
+    Scrub,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,7 +93,7 @@ pub(super) struct Tracked {
     pub(super) is_hosted: bool,
     pub(super) next_look: Millis,
     /// By [`JobKind`].
-    pub(super) jobs: [Job; 2],
+    pub(super) jobs: [Job; JobKind::ALL.len()],
     /// Time since which a copy has been due without a break. The copy may wait for a transaction.
     pub(super) behind_since: Option<Millis>,
     /// `None` while this broker does not lead.
@@ -136,6 +142,7 @@ impl Tracked {
             self.has_noted = false;
             self.first_seen.clear();
             shared.progress.lock().remove(&self.replica.id());
+            shared.scrubs.forget(self.replica.id());
         }
     }
 
@@ -159,15 +166,22 @@ impl Tracked {
             return Vec::new();
         };
         let id = self.replica.id();
-        let works = shared.metadata.with(id, |segments| self.look(shared, segments, &log, tiering, now));
-        let works = [JobKind::Copy, JobKind::Expiry].into_iter().zip(works.unwrap_or_default());
+        let works = shared.metadata.with(id, |segments| {
+            let [copy, expiry] = self.look(shared, segments, &log, tiering, now);
+            let config = shared.replicas.config();
+            let schedule = scrub::schedule(shared, id, segments, &log, now);
+            let scrubs =
+                schedule.is_due(now, config.remote.scrub_interval_ms, config.remote.task_interval_ms);
+            [copy, if schedule.has_new_gap() { None } else { expiry }, scrubs.then_some(Work::Scrub)]
+        });
+        let works = JobKind::ALL.into_iter().zip(works.unwrap_or_default());
         works
             .filter(|(kind, work)| self.queue(*kind, log.leader_epoch, *work, now))
             .map(|(kind, _)| kind)
             .collect()
     }
 
-    /// Returns the due work by [`JobKind`], and publishes the measures.
+    /// Returns the due copy and expiry, and publishes the measures.
     fn look(
         &mut self,
         shared: &JobContext,
@@ -184,9 +198,9 @@ impl Tracked {
         self.next_look = last_tick(now, interval_ms).plus(interval_ms);
         let uncopied: &[StoredSegment] =
             if tiering.copies { local.segments_from(segments.copied_end(&log.lineage)) } else { &[] };
-        if !std::mem::replace(&mut self.has_noted, tiering.copies) {
-            let seen = |one: &StoredSegment| (one.base, now.plus(-inherited_ms(one, wall, max_delay_ms)));
-            self.first_seen = uncopied.iter().map(seen).collect();
+        // The first leader inherits nothing, even if a producer sends old timestamps.
+        if !std::mem::replace(&mut self.has_noted, tiering.copies) && log.leader_epoch > 0 {
+            self.inherit(uncopied, max_delay_ms, wall, now);
         }
         self.note(uncopied, log, now);
         let oldest = self.first_seen.first_key_value().map(|(base, seen)| (*base, *seen));
@@ -194,7 +208,7 @@ impl Tracked {
         let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
         self.next_look = deadline.filter(|at| *at > now).map_or(self.next_look, |at| at.min(self.next_look));
         let lag = CopyLag { ms: tiering.copy_lag_ms, bytes: tiering.copy_lag_bytes };
-        let lag = if is_overdue { CopyLag::default() } else { lag };
+        let lag = if is_overdue && config.remote.copy_max_delay_is_set { CopyLag::default() } else { lag };
         let copy = match uncopied {
             [] => None,
             // A roll waits for earlier copies. Otherwise a failing store would cause many small segments.
@@ -208,7 +222,7 @@ impl Tracked {
         let amounts = Progress {
             copy_lag: Amount::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
             delete_lag: Amount::of(obsolete.iter().map(|segment| u64::from(segment.size))),
-            remote: Amount::of(segments.all().map(|(segment, _)| u64::from(segment.size))),
+            remote: Amount::stored(segments),
             ..Progress::default()
         };
         let topic = Arc::clone(&self.replica.name().topic);
@@ -216,6 +230,16 @@ impl Tracked {
         let measured = Measured { topic, amounts, uncopied_since, behind_since: self.behind_since };
         shared.progress.lock().insert(self.replica.id(), measured);
         [copy, (log_start > log.lineage.log_start || !obsolete.is_empty()).then_some(Work::Expire)]
+    }
+
+    /// Takes the waiting times from the segments' first records, so that an election does not restart them.
+    fn inherit(&mut self, uncopied: &[StoredSegment], max_delay_ms: i64, wall: Millis, now: Millis) {
+        let first_timestamps = self.replica.first_timestamps();
+        let seen = |one: &StoredSegment| {
+            let first = first_timestamps.get(&one.base).copied();
+            (one.base, now.plus(-inherited_ms(first, wall, max_delay_ms)))
+        };
+        self.first_seen = uncopied.iter().map(seen).collect();
     }
 
     /// Notes the waiting times of the uncopied segments, and the offsets at which they need another look.
@@ -245,9 +269,11 @@ impl Tracked {
     }
 }
 
-/// Returns the time in ms since the newest record of an inherited segment. Producers choose the timestamps.
-fn inherited_ms(segment: &StoredSegment, wall: Millis, max_delay_ms: i64) -> i64 {
-    wall.0.saturating_sub(segment.newest.0).clamp(0, MAX_INHERITED_MS.max(max_delay_ms))
+/// Returns the time in ms since the first record of an inherited segment. Producers choose the timestamps. A
+/// segment counts as overdue if its timestamp is missing or in the future.
+fn inherited_ms(first: Option<Millis>, wall: Millis, max_delay_ms: i64) -> i64 {
+    let age = first.map(|first| wall.0.saturating_sub(first.0)).filter(|age| *age >= 0);
+    age.unwrap_or(max_delay_ms).clamp(0, MAX_INHERITED_MS.max(max_delay_ms))
 }
 
 #[cfg(test)]
@@ -256,7 +282,8 @@ mod tests {
 
     #[test]
     fn limits_inherited_age_when_timestamp_is_wrong() {
-        let age = |at| inherited_ms(&StoredSegment { base: 0, size: 1, newest: Millis(at) }, Millis(900), -1);
-        assert_eq!([100, i64::MAX, i64::MIN].map(age), [800, 0, MAX_INHERITED_MS]);
+        let age = |at| inherited_ms(Some(Millis(at)), Millis(900), 5000);
+        assert_eq!([100, i64::MAX, i64::MIN].map(age), [800, 5000, MAX_INHERITED_MS]);
+        assert_eq!([5000, -1].map(|delay_ms| inherited_ms(None, Millis(900), delay_ms)), [5000, 0]);
     }
 }
