@@ -146,6 +146,9 @@ pub fn start(
     Ok(Feed { thread, stop, log_stopping, leader: leader_receiver, kraft_version, fault: fault_receiver })
 }
 
+/// Time in ms between two syncs of a log that grows. After a power cut, the node fetches the rest again.
+const SYNC_MS: i64 = 5000;
+
 struct Runner {
     observer: Observer,
     store: Store,
@@ -167,7 +170,12 @@ impl Runner {
         // Publish the image of the local snapshot before a controller answers. All records of a snapshot are
         // committed.
         self.publish();
+        let mut synced_at = tokio::time::Instant::now();
         loop {
+            if synced_at.elapsed() >= millis(SYNC_MS) {
+                self.store.try_sync()?;
+                synced_at = tokio::time::Instant::now();
+            }
             let target = self.observer.target();
             let answer = tokio::select! {
                 answer = self.exchange(&target) => answer,

@@ -78,6 +78,8 @@ pub struct Core<M: Machine> {
     last_epoch: LeaderEpoch,
     last_timestamp: Millis,
     timers: time::Timers,
+    /// Time of the next sync of the metadata log, while it has unsynced records.
+    sync_due: Option<Millis>,
     snapshots: snapshots::SnapshotState,
     /// End offsets in the metadata log of recently applied entries, by index.
     ends: VecDeque<(u64, Offset)>,
@@ -151,6 +153,7 @@ impl<M: Machine> Core<M> {
             last_timestamp: replayed.timestamp,
             timers: time::Timers::new(options.election_ms, ctx),
             snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
+            sync_due: None,
             ends: VecDeque::new(),
             compaction_points: found.compaction_points,
             contacts: HashMap::new(),
@@ -319,6 +322,7 @@ impl<M: Machine> Core<M> {
         let messages = std::mem::take(&mut self.rejoin_messages);
         self.transmit(messages, out);
         self.note_leader();
+        self.sync_if_due(ctx.now)?;
         self.maintain_logs(ctx)
     }
 

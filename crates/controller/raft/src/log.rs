@@ -16,6 +16,13 @@ pub trait MetadataLog: Send + 'static {
     fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError>;
     /// Makes all appended batches durable.
     fn sync(&mut self) -> Result<(), RaftError>;
+    /// Same as [`sync`](Self::sync), but returns false if the process is out of file descriptors.
+    fn try_sync(&mut self) -> Result<bool, RaftError> {
+        match self.sync() {
+            Err(RaftError::Storage(fault)) if fault.is_out_of_descriptors() => Ok(false),
+            synced => synced.map(|()| true),
+        }
+    }
     /// Calls `each` with every batch in order, beginning at offset `from`. Stops when `each` fails.
     fn read(
         &self,

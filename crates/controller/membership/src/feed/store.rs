@@ -171,6 +171,7 @@ impl Store {
     pub(super) fn apply_to(&mut self, high_watermark: Offset) -> Result<bool> {
         let Self { log, applied, since_snapshot, .. } = self;
         let before = applied.next;
+        let returns = applied.image.removed_topics.returns();
         if before >= high_watermark.min(log.end()) {
             return Ok(false);
         }
@@ -187,7 +188,9 @@ impl Store {
             Err(RaftError::ReadStopped) => {}
             read => read?,
         }
-        if self.since_snapshot > self.snapshot_bytes && self.applied.image.open_transaction.is_none() {
+        let has_returned_topic = self.applied.image.removed_topics.returns() != returns;
+        let is_due = has_returned_topic || self.since_snapshot > self.snapshot_bytes;
+        if is_due && self.applied.image.open_transaction.is_none() {
             self.write_snapshot()?;
         }
         Ok(self.applied.next != before)
@@ -291,6 +294,14 @@ impl Store {
                 self.log.reset(id.end_offset)?;
             }
             break;
+        }
+        Ok(())
+    }
+
+    /// Syncs new records, unless the process is out of file descriptors.
+    pub(super) fn try_sync(&mut self) -> Result<()> {
+        if self.unsynced > 0 && self.log.try_sync()? {
+            self.unsynced = 0;
         }
         Ok(())
     }

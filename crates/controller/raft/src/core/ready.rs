@@ -1,5 +1,6 @@
 //! Processes the output of raft-rs: persists entries, sends messages, applies committed entries.
 
+use ottla_records::Stamped;
 use ottla_state_machine::Machine;
 use ottla_types::Millis;
 use raft::{
@@ -16,6 +17,9 @@ use crate::{
 
 /// Maximum number of end offsets to remember, for `DescribeQuorum`.
 const MAX_END_OFFSETS: usize = 4096;
+
+/// Longest time in ms for which the metadata log of a quorum's member has unsynced records.
+const SYNC_MS: i64 = 5000;
 
 impl<M: Machine> Core<M> {
     /// Handles one `Ready` of raft-rs. raft-rs requires this order of the steps: messages that confirm
@@ -52,6 +56,7 @@ impl<M: Machine> Core<M> {
         let mut stamped = Vec::new();
         let mut offset = self.log.end();
         let mut opened = false;
+        let forced_snapshots = (self.codec.forced_snapshots)(self.machine.committed());
         for entry in &entries {
             if let Some(batch) = batch_of(entry)? {
                 let epoch = epoch_of(entry.term);
@@ -76,10 +81,13 @@ impl<M: Machine> Core<M> {
             self.mark(entry, offset);
         }
         self.applied = last;
+        if (self.codec.forced_snapshots)(self.machine.committed()) != forced_snapshots {
+            self.snapshot();
+        }
         let appended = if stamped.is_empty() {
             Ok(())
         } else {
-            self.log.append(&stamped).map(|_| out(Output::Committed(self.machine.committed())))
+            self.append_committed(&stamped, now).map(|()| out(Output::Committed(self.machine.committed())))
         };
         // Writing can block, so the commit is published first. The decisions count even if this disk has
         // failed.
@@ -90,6 +98,21 @@ impl<M: Machine> Core<M> {
         appended?;
         if opened && !self.machine.is_active() && self.raw.raft.state == StateRole::Leader {
             self.activate(now);
+        }
+        Ok(())
+    }
+
+    fn append_committed(&mut self, batches: &[Stamped], now: Millis) -> Result<(), RaftError> {
+        self.log.append(batches)?;
+        self.sync_due.get_or_insert(now.plus(SYNC_MS));
+        self.sync_if_due(now)
+    }
+
+    /// Syncs the metadata log. A single voter syncs at once: after the loss of its store, that log is the only
+    /// copy. Other members have ticks, so they need no timer for this.
+    pub(super) fn sync_if_due(&mut self, now: Millis) -> Result<(), RaftError> {
+        if self.sync_due.is_some_and(|due| due <= now || self.is_sole_voter()) && self.log.try_sync()? {
+            self.sync_due = None;
         }
         Ok(())
     }
