@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_config::{AcksAllFsync, TopicConfig};
 use ottla_net::blocking::Computations;
+use ottla_net::blocking::block_in_place_if;
 use ottla_records::{
     BatchHeader, ProduceRules, Validated, check_produce,
     validate::{self, Refusal, TargetCompression},
@@ -159,8 +160,7 @@ impl Replica {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
         // Tiered storage must note a copy, before it can free the disk.
-        let is_needed =
-            !options.origin.is_client() || &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC;
+        let is_needed = !options.origin.is_client() || self.is_catalog();
         if !self.place().dir.space().accepts(is_needed) {
             return Err(disk_full(&self.place().dir));
         }
@@ -183,6 +183,11 @@ impl Replica {
                     let log = owned.log.as_mut();
                     let log = log.ok_or(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
                     self.write(log, &validated, (base_offset, leader_epoch), options)?;
+                    if self.is_catalog() {
+                        // Readers must not see the record before this sync. A failure is reported below.
+                        owned.owes_sync = true;
+                        let _ = self.sync_if_due(owned, &settings, 0, now);
+                    }
                     owned.count_appended(bytes);
                     let mut effects = Effects::default();
                     owned.partition.appended((now, wall), &facts, options.origin, end, &mut effects);
@@ -281,6 +286,12 @@ impl Replica {
         Ticket(Some(pending))
     }
 
+    /// True for a partition of `__remote_log_metadata`. Brokers delete segments because of its records, so each
+    /// replica syncs them at once, whatever `ottla.acks.all.fsync` says.
+    pub(crate) fn is_catalog(&self) -> bool {
+        &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC
+    }
+
     /// Syncs the log as `flush.messages` and `flush.ms` require: the number of unsynced records, and their
     /// age. Returns `None` if the sync fails. The sync then stays due.
     #[must_use]
@@ -292,10 +303,11 @@ impl Replica {
         now: Millis,
     ) -> Option<()> {
         owned.unsynced_records += records;
-        if owned.unsynced_records >= settings.flush_messages {
+        if owned.owes_sync || owned.unsynced_records >= settings.flush_messages {
             if let Some(log) = &mut owned.log {
-                self.on_disk(|| log.flush())?;
+                block_in_place_if(owned.owes_sync, || self.on_disk(|| log.flush()))?;
             }
+            owned.owes_sync = false;
             owned.unsynced_records = 0;
         } else if records > 0 && settings.flush_ms != i64::MAX {
             self.plan_sync(now.plus(settings.flush_ms));

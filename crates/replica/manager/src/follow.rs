@@ -7,10 +7,14 @@ use ottla_metrics::Flow;
 use ottla_records::{BatchError, Stamped, batches_lenient};
 use ottla_replica_core::{BatchInfo, Effects, Event, Role, TransactionEnd, fetcher::Position};
 use ottla_storage::{Fault, Log};
-use ottla_types::{LeaderEpoch, NodeId, Offset};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use smallvec::SmallVec;
 
 use crate::{FrameRef, Replica, load::transaction_end, replica::Owned};
+
+/// Unsynced bytes from which a new replica syncs in the background. That keeps its last sync short, for which
+/// the fetcher's other partitions wait.
+const NEWCOMER_SYNC_BYTES: u64 = 16 << 20;
 
 /// A leader in one epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,7 +183,7 @@ impl Replica {
             }
             let wakeup = self.publish(owned, &effects);
             let records = owned.partition.log_end() - before;
-            if bytes > 0 && self.sync_if_due(owned, &self.settings.load(), records, now).is_none() {
+            if bytes > 0 && self.sync_fetched(owned, sent, records, now).is_none() {
                 return Ok((Err(FollowError::Unsynced), wakeup, bytes));
             }
             Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
@@ -188,6 +192,23 @@ impl Replica {
         self.place().dir.agenda.appended(bytes);
         self.traffic.add(Flow::ReplicationBytesIn, bytes);
         result
+    }
+
+    /// Syncs fetched records if the next Fetch must not report them otherwise. `None` if the sync fails.
+    fn sync_fetched(
+        self: &Arc<Self>,
+        owned: &mut Owned,
+        sent: &FromLeader<'_>,
+        records: i64,
+        now: Millis,
+    ) -> Option<()> {
+        // That Fetch can complete a reassignment. The old replicas then delete their synced copies.
+        let may_join = owned.is_newcomer && owned.partition.log_end() >= sent.high_watermark;
+        owned.owes_sync |= may_join || self.is_catalog();
+        if owned.is_newcomer && !may_join && self.place().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
+            drop(self.sync_ticket());
+        }
+        self.sync_if_due(owned, &self.settings.load(), records, now)
     }
 
     /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,

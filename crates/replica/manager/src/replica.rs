@@ -49,6 +49,10 @@ pub(crate) struct Owned {
     pub(crate) unannounced_bytes: usize,
     /// Records appended since the last sync for `flush.messages` or `flush.ms`.
     pub(crate) unsynced_records: i64,
+    /// True while the log must be synced before its end is acknowledged or reported.
+    pub(crate) owes_sync: bool,
+    /// True while a reassignment adds this replica, until the replica is in sync.
+    pub(crate) is_newcomer: bool,
     /// Bytes appended since the last snapshot of the producers.
     pub(crate) bytes_since_snapshot: usize,
     /// True if the replica must give up all its records once a leader answers.
@@ -150,6 +154,8 @@ impl Replica {
                 uncommitted_bytes: 0,
                 unannounced_bytes: 0,
                 unsynced_records: 0,
+                owes_sync: false,
+                is_newcomer: false,
                 bytes_since_snapshot: 0,
                 must_start_over,
                 lacks_producers,

@@ -16,7 +16,7 @@ use std::{
 
 use ottla_config::TopicConfig;
 use ottla_replica_core::{
-    Effects, Event,
+    Effects, Event, Lineage,
     retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
 };
 use ottla_service::Alarm;
@@ -89,6 +89,17 @@ struct Checks {
     earliest: Millis,
 }
 
+impl Checks {
+    /// True if a check is due. A request that comes during this check then causes another one.
+    fn begin(&mut self, now: Millis) -> bool {
+        let is_due = self.next <= now;
+        if is_due {
+            self.next = Millis(i64::MAX);
+        }
+        is_due
+    }
+}
+
 impl Retention {
     pub(crate) fn new(registry: Arc<Registry>, dir: Arc<Dir>) -> Self {
         let now = registry.clock.ticks();
@@ -119,7 +130,7 @@ impl Retention {
         while self.remove_next_files() {}
     }
 
-    /// Checks as soon as possible, because the disk is full.
+    /// Checks as soon as possible, because the disk is full or copies were verified.
     pub(crate) fn make_room(&self) {
         let mut checks = self.checks.lock();
         checks.next = checks.next.min(checks.earliest);
@@ -130,13 +141,13 @@ impl Retention {
     /// Does the work that is due. Returns the time until the next run.
     fn run(&self) -> Duration {
         let clock = &self.registry.clock;
-        if self.checks.lock().next <= clock.ticks() {
+        if self.checks.lock().begin(clock.ticks()) {
             let took = self.delete_old_segments();
             let now = clock.ticks();
             let interval_ms = self.registry.config().dirs.log_retention_check_interval_ms;
             let earliest = now.plus(pause_ms_after(took));
-            let next = now.plus(interval_ms).max(earliest);
-            *self.checks.lock() = Checks { next, earliest };
+            let mut checks = self.checks.lock();
+            *checks = Checks { next: now.plus(interval_ms).min(checks.next).max(earliest), earliest };
         }
         self.remove_files();
         let next_files = self.files.lock().next_time();
@@ -223,7 +234,13 @@ impl Replica {
 
     /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
     fn check_retention(&self, owned: &Owned, now: Millis) -> Option<Due> {
-        let segments = self.stored_segments(owned, now)?;
+        let mut segments = self.stored_segments(owned, now)?;
+        if self.tiering().is_some_and(|tiering| tiering.copies && tiering.local_retention_ms >= 0) {
+            // No record expires here, so a timestamp in the future need not fill the disk (KAFKA-20609).
+            for segment in segments.iter_mut().filter(|segment| segment.newest > now) {
+                segment.newest = self.place().reader.last_write(segment.base).unwrap_or(segment.newest);
+            }
+        }
         let partition = &owned.partition;
         let log = StoredLog {
             segments: &segments,
@@ -236,8 +253,7 @@ impl Replica {
             Some(tiering) => {
                 limits =
                     RetentionLimits { ms: tiering.local_retention_ms, bytes: tiering.local_retention_bytes };
-                let copied = self.remote().and_then(|remote| remote.copied_end(self, &partition.lineage()));
-                log.offloaded(limits, now, copied.unwrap_or(0)).map(Due::Offload)
+                self.offloaded(&log, &partition.lineage(), limits, now).map(Due::Offload)
             }
             // Segments that have left the disk are not expired.
             None => log.expired(limits, now).map(|expired| match expired.log_start > log.log_start {
@@ -246,6 +262,19 @@ impl Replica {
             }),
         };
         due.or_else(|| log.waits_for_future(limits, now).copied().map(Due::Future))
+    }
+
+    /// Returns the segments that leave the disk: they are due and copied, and this broker has seen the copies.
+    fn offloaded(
+        &self,
+        log: &StoredLog<'_>,
+        lineage: &Lineage,
+        limits: RetentionLimits,
+        now: Millis,
+    ) -> Option<Expired> {
+        let remote = self.remote()?;
+        let due = log.offloaded(limits, now, remote.copied_end(self, lineage).unwrap_or(0))?;
+        log.offloaded(limits, now, remote.verified_end(self, lineage, due.log_start))
     }
 
     fn warn_of_future(&self, segment: &StoredSegment, now: Millis) {

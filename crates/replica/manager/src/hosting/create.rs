@@ -68,7 +68,11 @@ impl Hosting {
         let clock = Arc::clone(&registry.clock);
         let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
         replica.store_aborted();
-        replica.drop_remote_unless_tiered();
+        if replica.is_catalog() || assigned.newcomers().any(|node| node == registry.node) {
+            // The last process may have been killed between a write and its sync.
+            replica.with(|owned| owned.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
+        }
+        replica.drop_remote_if_switched_off();
         if let Some(future) = future {
             moves.begin(&replica, future);
         }
