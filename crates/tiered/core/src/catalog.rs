@@ -1,49 +1,64 @@
 //! The remote segments of all partitions, as the records of `__remote_log_metadata` describe them.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    ops::Range,
-    sync::Arc,
+mod entry;
+mod search;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_types::{Offset, TopicId, TopicPartitionId};
+
+use self::entry::{Entries, Entry};
+pub use self::{
+    search::Found,
+    snapshot::{BatchMark, SnapshotHead},
+};
+use crate::{
+    Change, Record, RemoteSegment, SegmentId,
+    SegmentState::{self, CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
 };
 
-use ottla_replica_core::Lineage;
-use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
-
-use crate::{Change, Record, RemoteSegment, SegmentId, SegmentState};
+/// The states in which the catalog keeps a segment.
+const KEPT_STATES: [SegmentState; 3] = [CopyFinished, CopyStarted, DeleteStarted];
 
 /// The remote segments of all partitions.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     partitions: BTreeMap<TopicPartitionId, Segments>,
     none: Segments,
 }
 
 /// The remote segments of one partition. Segments of different leaders may overlap.
-#[derive(Clone, Debug, Default)]
-pub struct Segments {
-    /// Segments whose copy is finished, by their end offsets.
-    pub(crate) finished: BTreeMap<(Offset, SegmentId), Arc<RemoteSegment>>,
-    ends: HashMap<SegmentId, Offset>,
-    /// Segments that are being copied or deleted.
-    pub(crate) unfinished: BTreeMap<SegmentId, (Arc<RemoteSegment>, SegmentState)>,
-    /// Greatest end offset of a finished copy that was deleted afterwards.
-    pub(crate) deleted_end: Offset,
-}
-
-/// A remote segment, and the offsets that are read from it.
+///
+/// The segments are packed, so each returned [`RemoteSegment`] is a new allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// The segment.
-    pub segment: Arc<RemoteSegment>,
-    /// Offsets at which the segment has the log's records. Later ones may be from a replaced leader.
-    pub offsets: Range<Offset>,
+pub struct Segments {
+    topic: Arc<str>,
+    partition: TopicPartitionId,
+    /// By [`SegmentState`]. The last list stays empty.
+    lists: [Entries; 4],
+    /// End offsets by segment id, because a change names only the id.
+    ends: BTreeMap<u128, Offset>,
+    deleted_end: Offset,
+    /// Offset of the batch that has added the segment which ends at `deleted_end`, or [`Offset::MAX`].
+    deleted_added_at: Offset,
 }
 
 impl Catalog {
     /// Applies the next record of a partition of the topic. Ignores repeated and late ones.
     pub fn apply(&mut self, record: Record) {
+        self.apply_at(record, 0);
+    }
+
+    /// Applies the next record, whose batch begins at `offset`. See [`first_needed`](Self::first_needed).
+    pub fn apply_at(&mut self, record: Record, offset: Offset) {
         match record {
-            Record::Added(segment) => self.partitions.entry(segment.partition).or_default().add(segment),
+            Record::Added(segment) => {
+                let empty = || Segments::new(Arc::clone(&segment.topic), segment.partition);
+                self.partitions.entry(segment.partition).or_insert_with(empty).add(segment, offset);
+            }
             Record::Changed(change) => {
                 if let Some(segments) = self.partitions.get_mut(&change.partition) {
                     segments.change(change);
@@ -68,98 +83,133 @@ impl Catalog {
             self.partitions.remove(&partition);
         }
     }
+
+    /// Returns the number of segments whose deletion is not finished.
+    pub fn segment_count(&self) -> usize {
+        self.partitions.values().map(|segments| segments.ends.len()).sum()
+    }
+
+    /// Returns the offset from which a new reader of the topic learns the same facts. It is [`Offset::MAX`]
+    /// if there are no facts. Visits all segments.
+    pub fn first_needed(&self) -> Offset {
+        let first_of = |segments: &Segments| {
+            segments.entries().map(|entry| entry.added_at).fold(segments.deleted_added_at, Offset::min)
+        };
+        self.partitions.values().map(first_of).fold(Offset::MAX, Offset::min)
+    }
+}
+
+impl Default for Segments {
+    fn default() -> Self {
+        Self::new(Arc::default(), TopicPartitionId { topic: TopicId::ZERO, partition: 0 })
+    }
 }
 
 impl Segments {
-    fn add(&mut self, segment: RemoteSegment) {
-        if self.state(segment.id).is_none() {
-            self.unfinished.insert(segment.id, (Arc::new(segment), SegmentState::CopyStarted));
+    fn new(topic: Arc<str>, partition: TopicPartitionId) -> Self {
+        Self {
+            topic,
+            partition,
+            lists: Default::default(),
+            ends: BTreeMap::new(),
+            deleted_end: 0,
+            deleted_added_at: Offset::MAX,
+        }
+    }
+
+    fn add(&mut self, segment: RemoteSegment, offset: Offset) {
+        if self.locate(segment.id).is_none() {
+            self.ends.insert(segment.id.0.as_u128(), segment.offsets.end);
+            self.lists[CopyStarted as usize].insert(Entry::pack(segment, offset));
         }
     }
 
     fn change(&mut self, Change { id, state, custom, .. }: Change) {
-        if self.state(id).is_none_or(|known| known >= state) {
+        let Some((known, position)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
+        let Some(mut entry) = self.lists[known as usize].remove(position) else { return };
+        if known == CopyFinished && entry.offsets.end >= self.deleted_end {
+            self.deleted_end = entry.offsets.end;
+            self.deleted_added_at = entry.added_at;
+        }
+        if state == DeleteFinished {
+            self.ends.remove(&id.0.as_u128());
             return;
         }
-        let removed = match self.ends.remove(&id) {
-            Some(end) => {
-                self.deleted_end = self.deleted_end.max(end);
-                self.finished.remove(&(end, id))
-            }
-            None => self.unfinished.remove(&id).map(|(segment, _)| segment),
-        };
-        let Some(mut segment) = removed else { return };
-        if custom.is_some() {
-            Arc::make_mut(&mut segment).custom = custom;
+        if let Some(custom) = custom {
+            entry.set_custom(&custom);
         }
-        if state == SegmentState::CopyFinished {
-            self.ends.insert(id, segment.offsets.end);
-            self.finished.insert((segment.offsets.end, id), segment);
-        } else if state != SegmentState::DeleteFinished {
-            self.unfinished.insert(id, (segment, state));
-        }
+        self.lists[state as usize].insert(entry);
+    }
+
+    fn in_state(&self, state: SegmentState) -> &Entries {
+        &self.lists[state as usize]
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.lists.iter().flat_map(|list| &list.sorted)
+    }
+
+    /// Returns the state of a segment, and its position in the list of that state.
+    fn locate(&self, id: SegmentId) -> Option<(SegmentState, usize)> {
+        let end = *self.ends.get(&id.0.as_u128())?;
+        KEPT_STATES.into_iter().find_map(|state| Some((state, self.in_state(state).position(end, id)?)))
+    }
+
+    fn unpack(&self, entry: &Entry) -> Arc<RemoteSegment> {
+        Arc::new(entry.unpack(&self.topic, self.partition))
+    }
+
+    fn unpack_all(&self, state: SegmentState) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
+        self.in_state(state).sorted.iter().map(|entry| self.unpack(entry))
     }
 
     /// True if the partition has no segment in any state.
     pub fn is_empty(&self) -> bool {
-        self.finished.is_empty() && self.unfinished.is_empty()
+        self.ends.is_empty()
+    }
+
+    /// Returns the greatest end offset of a finished copy whose deletion has started, or 0.
+    pub fn deleted_end(&self) -> Offset {
+        self.deleted_end
+    }
+
+    /// Returns the number of segments in a state.
+    pub fn count(&self, state: SegmentState) -> usize {
+        self.in_state(state).sorted.len()
+    }
+
+    /// Returns the size in bytes of the segments in a state.
+    pub fn bytes(&self, state: SegmentState) -> u64 {
+        self.in_state(state).bytes
     }
 
     /// Returns the state of a segment. `None` if it is unknown, or if its deletion is finished.
     pub fn state(&self, id: SegmentId) -> Option<SegmentState> {
-        let finished = self.ends.contains_key(&id).then_some(SegmentState::CopyFinished);
-        finished.or_else(|| self.unfinished.get(&id).map(|(_, state)| *state))
+        self.locate(id).map(|(state, _)| state)
+    }
+
+    /// Returns a segment with its [`state`](Self::state).
+    pub fn get(&self, id: SegmentId) -> Option<(Arc<RemoteSegment>, SegmentState)> {
+        self.locate(id).map(|(state, position)| (self.unpack(&self.in_state(state).sorted[position]), state))
     }
 
     /// Returns all segments with their states: first the finished ones, oldest first.
-    pub fn all(&self) -> impl Iterator<Item = (&Arc<RemoteSegment>, SegmentState)> {
-        let finished = self.finished.values().map(|segment| (segment, SegmentState::CopyFinished));
-        finished.chain(self.unfinished.values().map(|(segment, state)| (segment, *state)))
+    pub fn all(&self) -> impl Iterator<Item = (Arc<RemoteSegment>, SegmentState)> {
+        KEPT_STATES.into_iter().flat_map(|state| self.unpack_all(state).map(move |segment| (segment, state)))
     }
 
-    /// Returns the finished segments that end after `offset`, by their ends.
-    pub(crate) fn ending_after(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        self.finished.range((offset.saturating_add(1), SegmentId::default())..).map(|(_, segment)| segment)
+    /// Returns the segments whose copy is finished, by their end offsets.
+    pub fn finished(&self) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
+        self.unpack_all(CopyFinished)
     }
 
-    /// Finds a segment that has the log's record at `offset`. The offsets of the result begin there.
-    pub fn find(&self, log: &Lineage, offset: Offset) -> Option<Found> {
-        self.ending_after(offset).filter(|segment| segment.offsets.start <= offset).find_map(|segment| {
-            let offsets = offset..segment.shared_end(log);
-            (!offsets.is_empty()).then(|| Found { segment: Arc::clone(segment), offsets })
-        })
+    /// Returns the segments whose copy is not finished, by their end offsets.
+    pub fn copying(&self) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
+        self.unpack_all(CopyStarted)
     }
 
-    /// Finds a segment that has a record of `epoch` at `offset`, for a follower that lacks the leader's
-    /// epochs.
-    pub fn find_in_epoch(&self, epoch: LeaderEpoch, offset: Offset) -> Option<&Arc<RemoteSegment>> {
-        self.ending_after(offset).find(|segment| segment.epoch_of(offset) == Some(epoch))
-    }
-
-    /// Returns the log's segments from `from` on, without overlaps. Offsets that no segment has are skipped,
-    /// so readers must compare each start with the previous end.
-    pub fn chain<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = Found> + 'a {
-        let first_from = move |offset: Offset| {
-            self.find(log, offset).or_else(|| {
-                let later = self
-                    .ending_after(offset)
-                    .filter(|one| one.shared_end(log) > offset.max(one.offsets.start));
-                self.find(log, later.map(|segment| segment.offsets.start).min()?)
-            })
-        };
-        std::iter::successors(first_from(from), move |found| first_from(found.offsets.end))
-    }
-
-    /// Returns the offset up to which the bucket has all local records of the log. It is the local log start
-    /// if the bucket has none of them. Only segments count that have nothing but the log's records, as in
-    /// Kafka.
-    pub fn copied_end(&self, log: &Lineage) -> Offset {
-        let mut end = log.local_start;
-        for segment in self.ending_after(log.local_start) {
-            if segment.offsets.start <= end && segment.shared_end(log) == segment.offsets.end {
-                end = segment.offsets.end;
-            }
-        }
-        end
+    /// Returns the segments whose deletion has started, by their end offsets.
+    pub fn deleting(&self) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
+        self.unpack_all(DeleteStarted)
     }
 }

@@ -83,13 +83,25 @@ impl Segments {
         let mut segments = Vec::new();
         let mut end = log_start;
         let copied_end = self.copied_end(log.lineage);
-        for found in self.chain(log.lineage, log_start).take_while(|found| found.offsets.start < copied_end) {
-            let RemoteSegment { size, max_timestamp, ref offsets, .. } = *found.segment;
-            let base = if segments.is_empty() { offsets.start } else { found.offsets.start };
-            end = found.offsets.end.min(copied_end);
-            let size = share_of(size.into(), offsets, base..end);
-            segments.push(StoredSegment { base, size, newest: Millis(max_timestamp) });
+        let most_bytes = self.bytes(SegmentState::CopyFinished) + log.bytes_from(copied_end);
+        // Overlaps count twice here, so the true excess is not greater.
+        let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| most_bytes.checked_sub(limit));
+        for link in self.links(log.lineage, log_start).take_while(|link| link.offsets.start < copied_end) {
+            let entry = link.entry;
+            let base = if segments.is_empty() { entry.offsets.start } else { link.offsets.start };
+            end = link.offsets.end.min(copied_end);
+            let size = share_of(entry.size.into(), &entry.offsets, base..end);
+            if segments.is_empty() {
+                excess = excess.filter(|excess| *excess >= size);
+            }
+            segments.push(StoredSegment { base, size, newest: Millis(entry.max_timestamp) });
+            let is_old = limits.ms >= 0 && now.0.saturating_sub(entry.max_timestamp) > limits.ms;
+            if excess.is_none() && !is_old && size > 0 {
+                // This segment stays, so the later ones do not matter. Most looks end at the first segment.
+                break;
+            }
         }
+        let limits = RetentionLimits { bytes: excess.map_or(-1, |_| limits.bytes), ..limits };
         let size = log.bytes_from(end);
         segments.push(StoredSegment { base: end, size, newest: Millis(i64::MAX) });
         let high_watermark = end.min(log.last_stable_offset);
@@ -100,10 +112,10 @@ impl Segments {
     /// Returns the first offset after the segments that an earlier leader has deleted. This replica may not
     /// have heard of that leader's log start. Its own records stay.
     fn start_after_deleted(&self, log: &Lineage) -> Offset {
-        let limit = self.deleted_end.min(log.local_start);
+        let limit = self.deleted_end().min(log.local_start);
         let mut start = log.log_start;
         let mut end = log.log_start;
-        for found in self.chain(log, start).take_while(|found| found.offsets.start < limit) {
+        for found in self.links(log, start).take_while(|found| found.offsets.start < limit) {
             if found.offsets.start > end {
                 start = found.offsets.start;
             }
@@ -112,8 +124,8 @@ impl Segments {
         if end < limit { limit } else { start }
     }
 
-    /// Returns the segments that the leader of `leader_epoch` deletes, oldest first. The log start must be on
-    /// disk.
+    /// Returns the segments whose deletion the leader of `leader_epoch` starts, oldest first. The log start
+    /// must be on disk.
     ///
     /// A copy that began before `abandoned_before` counts as failed. It may still finish, and replicas may
     /// then rely on it. So it is deleted only if other segments have its records.
@@ -123,8 +135,8 @@ impl Segments {
         leader_epoch: LeaderEpoch,
         abandoned_before: Millis,
     ) -> Vec<(Arc<RemoteSegment>, SegmentState)> {
-        let expired = self.finished.values().take_while(|segment| segment.offsets.end <= log.log_start);
-        let expired = expired.map(|segment| (Arc::clone(segment), SegmentState::CopyFinished));
+        let expired = self.finished().take_while(|segment| segment.offsets.end <= log.log_start);
+        let expired = expired.map(|segment| (segment, SegmentState::CopyFinished));
         let is_replaced = |segment: &RemoteSegment| {
             let mut end = segment.offsets.start.max(log.log_start);
             while end < segment.offsets.end
@@ -135,13 +147,12 @@ impl Segments {
             let is_same = segment.offsets.end <= log.log_start.max(segment.shared_end(log));
             is_same && end >= segment.offsets.end
         };
-        let left = self.unfinished.values().filter(|(segment, state)| {
-            *state == SegmentState::DeleteStarted
-                || segment.started < abandoned_before && is_replaced(segment)
-        });
+        let failed =
+            self.copying().filter(|segment| segment.started < abandoned_before && is_replaced(segment));
+        let failed = failed.map(|segment| (segment, SegmentState::CopyStarted));
         // A later leader may have other records at the same offsets.
         let is_known =
             |segment: &RemoteSegment| segment.epochs.iter().all(|(epoch, _)| *epoch <= leader_epoch);
-        expired.chain(left.cloned()).filter(|(segment, _)| is_known(segment)).collect()
+        expired.chain(failed).filter(|(segment, _)| is_known(segment)).collect()
     }
 }

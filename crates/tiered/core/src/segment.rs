@@ -52,15 +52,10 @@ pub struct RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// Returns the epochs with the offsets of their records.
-    fn epoch_ranges(&self) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
-        let ends = self.epochs.iter().skip(1).map(|(_, start)| *start).chain([self.offsets.end]);
-        self.epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, *start..end))
-    }
-
     /// Returns the epoch of the record at `offset`. `None` if the segment does not know it.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epoch_ranges().find(|(_, offsets)| offsets.contains(&offset)).map(|(epoch, _)| epoch)
+        let mut ranges = epoch_ranges(&self.epochs, self.offsets.end);
+        ranges.find(|(_, offsets)| offsets.contains(&offset)).map(|(epoch, _)| epoch)
     }
 
     /// Returns the offset up to which the segment has the same records as a log. That is the segment's base
@@ -69,11 +64,25 @@ impl RemoteSegment {
     /// One leader has written all records of an epoch. So two logs are equal up to any offset that has the
     /// same epoch in both. After an unclean election, only the beginning of a segment may be left.
     pub fn shared_end(&self, log: &Lineage) -> Offset {
-        let shared = self.epoch_ranges().filter_map(|(epoch, own)| {
-            let other = log.offsets_of(epoch)?;
-            let end = own.end.min(other.end);
-            (own.start.max(other.start) < end).then_some(end)
-        });
-        shared.fold(self.offsets.start, Offset::max).min(self.offsets.end)
+        shared_end(&self.epochs, &self.offsets, log)
     }
+}
+
+/// Returns the epochs of a segment that ends at `end`, with the offsets of their records.
+fn epoch_ranges(
+    epochs: &[(LeaderEpoch, Offset)],
+    end: Offset,
+) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
+    let ends = epochs.iter().skip(1).map(|(_, start)| *start).chain([end]);
+    epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, *start..end))
+}
+
+/// Returns [`RemoteSegment::shared_end`] for a segment with these epochs and offsets.
+pub(crate) fn shared_end(epochs: &[(LeaderEpoch, Offset)], offsets: &Range<Offset>, log: &Lineage) -> Offset {
+    let shared = epoch_ranges(epochs, offsets.end).filter_map(|(epoch, own)| {
+        let other = log.offsets_of(epoch)?;
+        let end = own.end.min(other.end);
+        (own.start.max(other.start) < end).then_some(end)
+    });
+    shared.fold(offsets.start, Offset::max).min(offsets.end)
 }

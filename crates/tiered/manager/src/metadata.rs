@@ -4,6 +4,7 @@
 //! truncation.
 
 mod follow;
+mod snapshots;
 mod sources;
 mod topic;
 
@@ -20,7 +21,7 @@ use ottla_membership::producer::BatchWriter;
 use ottla_net::peer::PeerOptions;
 use ottla_records::BatchBuilder;
 use ottla_replica_manager::ReplicaManager;
-use ottla_tiered_core::{Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
+use ottla_tiered_core::{BatchMark, Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId,
     TopicPartitionId, WarnEachMinute,
@@ -69,6 +70,14 @@ struct Followed {
 struct Part {
     catalog: Catalog,
     position: Position,
+    /// The last applied batch.
+    last: Option<BatchMark>,
+    /// True if the facts are from a snapshot, and the leader has not shown its last batch yet.
+    is_unverified: bool,
+    /// Number of applied records that no snapshot has.
+    unsaved: usize,
+    /// Offset of the first batch with a record that this broker cannot use.
+    first_skipped: Option<Offset>,
     /// True if the partition was read to its end once.
     is_ready: bool,
     /// Segments that the catalog treats as being deleted, though the topic does not say so yet.
@@ -105,13 +114,23 @@ impl Followed {
 }
 
 impl Part {
-    fn apply(&mut self, record: Record) {
+    /// Returns the position of the next read.
+    fn wanted(&self) -> Position {
+        match self.last {
+            Some(last) if self.is_unverified => Position { next: last.base, epoch: -1 },
+            _ => self.position,
+        }
+    }
+
+    /// Applies a record of the batch at `offset`.
+    fn apply(&mut self, record: Record, offset: Offset) {
         if let Record::Changed(change) = &record
             && change.state >= SegmentState::DeleteStarted
         {
             self.unconfirmed.remove(&change.id);
         }
-        self.catalog.apply(record);
+        self.catalog.apply_at(record, offset);
+        self.unsaved += 1;
     }
 
     /// True if the topic has this record, or a later one about its segment.
@@ -163,6 +182,12 @@ impl MetadataLog {
     /// lock, so it must not wait.
     pub(crate) fn with<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&Segments) -> T) -> Option<T> {
         self.with_part(partition, |part| f(part.catalog.of(partition)))
+    }
+
+    /// True if all partitions of the topic with this id were read to their ends.
+    pub(crate) fn is_read(&self, topic: TopicId) -> bool {
+        let followed = self.followed();
+        followed.topic == topic && followed.parts.iter().all(|part| part.read().is_ready)
     }
 
     /// Returns the known partitions that have had remote segments.

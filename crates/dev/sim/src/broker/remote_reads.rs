@@ -2,10 +2,10 @@
 //!
 //! Simulates `reader.rs` of `ottla-tiered-manager`, without a cache.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
 
 use ottla_replica_core::{AbortedTransaction, Event, Lineage, Partition, RemoteHead};
-use ottla_tiered_core::{Found, SegmentState, Segments};
+use ottla_tiered_core::{Found, Segments};
 use ottla_types::{ErrorCode, Offset};
 
 use super::Broker;
@@ -89,9 +89,8 @@ fn find(env: &Env<'_>, segments: &Segments, lineage: &Lineage, offset: Offset) -
     if !env.has(PlantedFault::IgnoreLineage) {
         return segments.find(lineage, offset);
     }
-    let mut finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
-    let (segment, _) = finished.find(|(segment, _)| segment.offsets.contains(&offset))?;
-    Some(Found { segment: Arc::clone(segment), offsets: offset..segment.offsets.end })
+    let segment = segments.finished().find(|segment| segment.offsets.contains(&offset))?;
+    Some(Found { offsets: offset..segment.offsets.end, segment })
 }
 
 /// Returns the aborted transactions that end in or after `offsets`. Later segments have their markers.

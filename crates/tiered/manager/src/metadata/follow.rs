@@ -7,11 +7,10 @@ use std::{
 };
 
 use ottla_metadata::{Image, ImageCell};
-use ottla_net::blocking::block_in_place_if;
+use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_records::Batch;
-use ottla_tiered_core::{Record, metadata_partition};
-use ottla_types::{NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, WarnEachMinute};
-use parking_lot::RwLock;
+use ottla_tiered_core::{BatchMark, Record, metadata_partition};
+use ottla_types::{NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, WarnEachMinute};
 use tokio::{task::JoinSet, time::sleep};
 use tracing::{error, info, warn};
 
@@ -32,8 +31,12 @@ const LONG_DECODING: usize = 16 << 10;
 /// The facts in some batches.
 #[derive(Debug)]
 struct Decoded {
-    records: Vec<Record>,
+    /// The records, each with the base offset of its batch.
+    records: Vec<(Record, Offset)>,
     end: Position,
+    last: Option<BatchMark>,
+    /// Base offset of the first batch with an unusable or unknown record.
+    first_skipped: Option<Offset>,
     /// Offset and fault of the first record that cannot be used.
     skipped: Option<String>,
 }
@@ -75,7 +78,7 @@ impl MetadataLog {
                  cannot be found any more. Their objects stay in the bucket"
             );
         }
-        let followed = Arc::new(Followed { topic, parts: (0..count).map(|_| RwLock::default()).collect() });
+        let followed = Arc::new(block_in_place(|| self.load_all(topic, count)));
         self.resets.fetch_add(1, Ordering::SeqCst);
         *self.followed.write() = Arc::clone(&followed);
         followed
@@ -88,7 +91,7 @@ impl MetadataLog {
         let positions = || -> Vec<Wanted> {
             indexes
                 .iter()
-                .map(|&index| Wanted { index, from: followed.part(index).read().position })
+                .map(|&index| Wanted { index, from: followed.part(index).read().wanted() })
                 .collect()
         };
         let unready = || indexes.iter().filter(|&&index| !followed.part(index).read().is_ready).count();
@@ -150,33 +153,92 @@ impl MetadataLog {
             Read::Failed(reason) => return Err(reason),
             Read::Restart(next) => {
                 let position = Position { next, epoch: -1 };
-                if position == from {
+                if position == from && !followed.part(index).read().is_unverified {
                     return Err(format!("partition {index} refuses its first offset. Check its leader"));
                 }
-                if from.epoch >= 0 {
-                    warn!(
-                        "{REMOTE_METADATA_TOPIC}-{index} has lost records, so it is read again from its \
-                         start. Remote segments may be missing. Avoid unclean elections and retention for \
-                         this topic"
-                    );
+                // A later start only means that the leader has trimmed the topic.
+                if next <= from.next {
+                    warn_of_lost_records(index);
                 }
-                self.resets.fetch_add(1, Ordering::SeqCst);
-                *followed.part(index).write() = Part { position, ..Part::default() };
+                self.restart(followed, index, position);
             }
             Read::Batches { batches, high_watermark } => {
-                let Decoded { records, end, skipped } = decode(&batches, from, index, followed.count())?;
-                if let Some(fault) = skipped
-                    && self.skipped.warns(self.clock.ticks())
-                {
-                    warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}, first at {fault}");
+                if self.verify_snapshot(followed, index, batches.first(), high_watermark) {
+                    self.apply_batches(followed, index, &batches, high_watermark)?;
                 }
-                let mut part = followed.part(index).write();
-                records.into_iter().for_each(|record| part.apply(record));
-                part.position = end;
-                part.is_ready |= end.next >= high_watermark;
             }
         }
         Ok(())
+    }
+
+    /// Drops the facts of a partition, which is then read from `position`.
+    fn restart(&self, followed: &Followed, index: i32, position: Position) {
+        self.resets.fetch_add(1, Ordering::SeqCst);
+        *followed.part(index).write() = Part { position, ..Part::default() };
+    }
+
+    /// Compares a snapshot with the `first` batch of a read, and drops a snapshot of another history. True if
+    /// the read continues the partition's facts.
+    fn verify_snapshot(
+        &self,
+        followed: &Followed,
+        index: i32,
+        first: Option<&Batch>,
+        high_watermark: Offset,
+    ) -> bool {
+        let mut part = followed.part(index).write();
+        if !part.is_unverified || first.map(mark_of) == part.last {
+            part.is_unverified = false;
+            return true;
+        }
+        // A full response has no batches for its last partitions.
+        let is_left_out = first.is_none() && high_watermark >= part.position.next;
+        drop(part);
+        if !is_left_out {
+            info!("{REMOTE_METADATA_TOPIC}-{index} differs from its snapshot, so it is read from its start");
+            self.restart(followed, index, Position::default());
+        }
+        false
+    }
+
+    fn apply_batches(
+        &self,
+        followed: &Followed,
+        index: i32,
+        batches: &[Batch],
+        high_watermark: Offset,
+    ) -> Result<(), String> {
+        let from = followed.part(index).read().position;
+        let decoded = decode(batches, from, index, followed.count())?;
+        if let Some(fault) = decoded.skipped
+            && self.skipped.warns(self.clock.ticks())
+        {
+            warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}, first at {fault}");
+        }
+        let mut part = followed.part(index).write();
+        decoded.records.into_iter().for_each(|(record, offset)| part.apply(record, offset));
+        part.position = decoded.end;
+        part.last = decoded.last.or(part.last);
+        part.first_skipped = part.first_skipped.or(decoded.first_skipped);
+        part.is_ready |= decoded.end.next >= high_watermark;
+        Ok(())
+    }
+}
+
+fn warn_of_lost_records(index: i32) {
+    warn!(
+        "{REMOTE_METADATA_TOPIC}-{index} has lost records, so it is read again from its start. Leaders add \
+         missing segments from the bucket. Avoid unclean elections for this topic"
+    );
+}
+
+fn mark_of(batch: &Batch) -> BatchMark {
+    let header = &batch.header;
+    BatchMark {
+        base: header.base_offset,
+        next: header.next_offset(),
+        epoch: header.partition_leader_epoch,
+        crc: header.crc,
     }
 }
 
@@ -191,7 +253,8 @@ fn leaders(image: &Image) -> (TopicId, Vec<NodeId>) {
 /// # Errors
 /// If a batch is damaged. Another read may bring the right bytes.
 fn decode(batches: &[Batch], from: Position, index: i32, count: i32) -> Result<Decoded, String> {
-    let mut decoded = Decoded { records: Vec::new(), end: from, skipped: None };
+    let mut decoded =
+        Decoded { records: Vec::new(), end: from, last: None, first_skipped: None, skipped: None };
     for batch in batches {
         let header = &batch.header;
         batch.verify_crc().map_err(|error| {
@@ -208,6 +271,10 @@ fn decode(batches: &[Batch], from: Position, index: i32, count: i32) -> Result<D
         {
             decoded.skipped.get_or_insert_with(|| format!("offset {}: {error}", header.base_offset));
         }
+        if decoded.skipped.is_some() {
+            decoded.first_skipped.get_or_insert(header.base_offset);
+        }
+        decoded.last = Some(mark_of(batch));
         decoded.end = Position { next: header.next_offset(), epoch: header.partition_leader_epoch };
     }
     Ok(decoded)
@@ -225,8 +292,12 @@ impl Decoded {
                     "the record is in the wrong partition, as after a change of the partition count"
                         .to_owned()
                 }
-                Ok(record) => {
-                    self.records.extend(record);
+                Ok(Some(record)) => {
+                    self.records.push((record, batch.header.base_offset));
+                    continue;
+                }
+                Ok(None) => {
+                    self.first_skipped.get_or_insert(batch.header.base_offset);
                     continue;
                 }
                 Err(error) => error.to_string(),
@@ -272,7 +343,8 @@ mod tests {
     fn skips_records_when_they_are_applied_or_unusable() {
         let batches = [Batch::parse(&batch(), 0).expect("a batch")];
         let decoded = decode(&batches, Position { next: 11, epoch: -1 }, 0, 1).expect("not damaged");
-        assert_eq!((decoded.records, decoded.end), (vec![change(2)], Position { next: 13, epoch: 4 }));
+        assert_eq!((decoded.records, decoded.end), (vec![(change(2), 10)], Position { next: 13, epoch: 4 }));
+        assert_eq!(decoded.first_skipped, Some(10));
         assert!(decoded.skipped.is_some_and(|fault| fault.starts_with("offset 11")));
     }
 

@@ -1,0 +1,88 @@
+"""The catalog of remote segments: its snapshots, and the trimming of its topic."""
+
+import pytest
+
+from harness import tiering
+from harness.disks import rot
+from harness.tiering import EARLIEST, LATEST, METADATA_TOPIC
+from harness.waiting import until
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no snapshots of this topic, and never trims it")
+
+ONE_PARTITION = {"rlmm.config.remote.log.metadata.topic.num.partitions": "1"}
+SNAPSHOT = "remote-catalog-0.cache"
+#: The offsets of the records that `with_snapshot` leaves.
+START, END = 550, 605
+
+
+def with_snapshot(leader, topic: str = "orders") -> str:
+    """Copies 60 segments and deletes 55. That makes enough facts for a snapshot."""
+    tiering.fill(leader, tiering.create(leader, topic), END)
+    tiering.until_remote(leader, topic, END - 5)
+    tiering.delete_records(leader, topic, START)
+    until("a snapshot", (leader.data / SNAPSHOT).exists)
+    return topic
+
+
+def test_starts_from_snapshot_or_else_from_trimmed_topic(new_broker, store):
+    broker = new_broker(tiering.properties(store) | ONE_PARTITION).start()
+    topic = with_snapshot(broker)
+    assert tiering.offset(broker, METADATA_TOPIC, EARLIEST) > 0
+    end = tiering.fill(broker, topic, 20)
+    tiering.until_remote(broker, topic, end - 5)
+
+    broker.terminate()
+    tiering.check(broker.start(), topic, START, end)
+    assert rot.lines(broker, "INFO", "remote segments from snapshots")
+    assert not rot.lines(broker, "INFO", "from its start")
+
+    broker.terminate()
+    snapshot = broker.data / SNAPSHOT
+    snapshot.write_bytes(snapshot.read_bytes()[:-1])
+    tiering.check(broker.start(), topic, START, end)
+    assert rot.lines(broker, "WARN", SNAPSHOT, "the checksum is wrong")
+
+
+@pytest.mark.long
+def test_drops_snapshot_when_topic_has_another_history(new_broker, store):
+    broker = new_broker(tiering.properties(store) | ONE_PARTITION).start()
+    old = with_snapshot(broker)
+    old_end = tiering.offset(broker, METADATA_TOPIC, LATEST)
+    broker.terminate()
+    outdated = (broker.data / SNAPSHOT).read_bytes()
+    (broker.data / f"{METADATA_TOPIC}-0").rename(store.parent / "lost")
+
+    new = tiering.create(broker.start(), "invoices")
+    end = tiering.fill(broker, new, 1205)
+    tiering.until_remote(broker, new, end - 5)
+    assert tiering.offset(broker, METADATA_TOPIC, LATEST) > old_end
+    broker.terminate()
+    (broker.data / SNAPSHOT).write_bytes(outdated)
+
+    tiering.check(broker.start(), new, 0, end)
+    tiering.check(broker, old, START, END)
+    assert rot.lines(broker, "INFO", "differs from its snapshot")
+
+
+@pytest.mark.long
+def test_reads_trimmed_topic_when_another_broker_leads_it(new_cluster, store):
+    cluster = new_cluster("2", overrides=tiering.properties(store) | ONE_PARTITION)
+    cluster.start()
+    reader, leader = cluster.nodes.values()
+    assert tiering.try_create(leader, METADATA_TOPIC, {"retention.ms": "-1"}, [[2]])["ErrorCode"] == 0
+    topic = with_snapshot(reader)
+    until("a trimmed topic", lambda: tiering.offset(leader, METADATA_TOPIC, EARLIEST))
+    for has_snapshot in (True, False):
+        reader.terminate()
+        if not has_snapshot:
+            (reader.data / SNAPSHOT).unlink()
+        cluster.start()
+        tiering.check(reader, topic, START, END)
+        assert "from its start" not in reader.log
+
+
+def test_offloads_segments_when_timestamp_is_in_future(tiered):
+    topic = tiering.create(tiered, "from-the-future", {"local.retention.bytes": None, "local.retention.ms": "1"})
+    tiering.fill(tiered, topic, 35, timestamp=tiering.minutes_ago(-50))
+    tiering.until_remote(tiered, topic, 30)
+    tiering.check(tiered, topic, 0, 35)

@@ -1,0 +1,132 @@
+//! The packed form of remote segments. Each broker keeps millions of them in memory.
+
+use std::{collections::VecDeque, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use ottla_replica_core::Lineage;
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
+
+use crate::{RemoteSegment, SegmentId, segment::shared_end};
+
+/// A [`RemoteSegment`] without its partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(super) id: SegmentId,
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) max_timestamp: i64,
+    pub(crate) size: u32,
+    pub(super) has_no_aborts: bool,
+    pub(super) broker: NodeId,
+    pub(super) started: Millis,
+    /// Offset of the batch of `__remote_log_metadata` that has added the segment.
+    pub(super) added_at: Offset,
+    /// The only leader epoch, unless there are details.
+    pub(super) epoch: LeaderEpoch,
+    pub(super) details: Option<Box<Details>>,
+}
+
+/// Facts of the few segments with several epochs or with custom metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Details {
+    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub(super) custom: Option<Bytes>,
+}
+
+impl Entry {
+    pub(super) fn pack(segment: RemoteSegment, added_at: Offset) -> Self {
+        let RemoteSegment { offsets, epochs, custom, .. } = segment;
+        let epoch = epochs.first().map_or(-1, |(epoch, _)| *epoch);
+        let has_details = custom.is_some() || epochs != [(epoch, offsets.start)];
+        Self {
+            id: segment.id,
+            offsets,
+            max_timestamp: segment.max_timestamp,
+            size: segment.size,
+            has_no_aborts: segment.has_no_aborts,
+            broker: segment.broker,
+            started: segment.started,
+            added_at,
+            epoch,
+            details: has_details.then(|| Box::new(Details { epochs, custom })),
+        }
+    }
+
+    pub(super) fn unpack(&self, topic: &Arc<str>, partition: TopicPartitionId) -> RemoteSegment {
+        RemoteSegment {
+            id: self.id,
+            topic: Arc::clone(topic),
+            partition,
+            offsets: self.offsets.clone(),
+            max_timestamp: self.max_timestamp,
+            size: self.size,
+            epochs: self.with_epochs(<[_]>::to_vec),
+            has_no_aborts: self.has_no_aborts,
+            custom: self.details.as_ref().and_then(|details| details.custom.clone()),
+            broker: self.broker,
+            started: self.started,
+        }
+    }
+
+    /// Stores a copy of `custom`. A slice of a record would keep the whole record in memory.
+    pub(super) fn set_custom(&mut self, custom: &[u8]) {
+        let epochs = self.with_epochs(<[_]>::to_vec);
+        self.details = Some(Box::new(Details { epochs, custom: Some(Bytes::copy_from_slice(custom)) }));
+    }
+
+    /// See [`RemoteSegment::shared_end`].
+    pub(super) fn shared_end(&self, log: &Lineage) -> Offset {
+        self.with_epochs(|epochs| shared_end(epochs, &self.offsets, log))
+    }
+
+    fn with_epochs<T>(&self, f: impl FnOnce(&[(LeaderEpoch, Offset)]) -> T) -> T {
+        match &self.details {
+            Some(details) => f(&details.epochs),
+            None => f(&[(self.epoch, self.offsets.start)]),
+        }
+    }
+
+    pub(super) fn key(&self) -> (Offset, SegmentId) {
+        (self.offsets.end, self.id)
+    }
+}
+
+/// Entries by their end offsets and ids. Most arrive at the back and leave at the front.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Entries {
+    pub(super) sorted: VecDeque<Entry>,
+    /// Sum of the segments' sizes.
+    pub(super) bytes: u64,
+}
+
+impl Entries {
+    pub(super) fn position(&self, end: Offset, id: SegmentId) -> Option<usize> {
+        self.sorted.binary_search_by_key(&(end, id), Entry::key).ok()
+    }
+
+    pub(super) fn ending_after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.sorted.range(self.sorted.partition_point(|entry| entry.offsets.end <= offset)..)
+    }
+
+    pub(super) fn insert(&mut self, entry: Entry) {
+        if self.sorted.len() == self.sorted.capacity() {
+            self.sorted.reserve_exact(self.spare());
+        }
+        self.bytes += u64::from(entry.size);
+        self.sorted.insert(self.sorted.partition_point(|other| other.key() < entry.key()), entry);
+    }
+
+    pub(super) fn remove(&mut self, position: usize) -> Option<Entry> {
+        let entry = self.sorted.remove(position)?;
+        self.bytes -= u64::from(entry.size);
+        if self.sorted.capacity() > self.sorted.len() + 4 * self.spare() {
+            self.sorted.shrink_to(self.sorted.len() + self.spare());
+        }
+        Some(entry)
+    }
+
+    /// Returns the number of free places after a change of the capacity. A ring touches all its memory over
+    /// time, so the usual doubling would double the resident size.
+    fn spare(&self) -> usize {
+        self.sorted.len() / 16 + 1
+    }
+}

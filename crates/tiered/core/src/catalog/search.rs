@@ -1,0 +1,99 @@
+//! Finds the remote segments that have a log's records.
+
+use std::{ops::Range, sync::Arc};
+
+use ottla_replica_core::Lineage;
+use ottla_types::{LeaderEpoch, Offset};
+
+use super::{Segments, entry::Entry};
+use crate::{RemoteSegment, SegmentState};
+
+/// A remote segment, and the offsets that are read from it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The segment.
+    pub segment: Arc<RemoteSegment>,
+    /// Offsets at which the segment has the log's records. Later ones may be from a replaced leader.
+    pub offsets: Range<Offset>,
+}
+
+/// The packed form of [`Found`].
+pub(crate) struct Link<'a> {
+    pub(crate) entry: &'a Entry,
+    pub(crate) offsets: Range<Offset>,
+}
+
+impl Segments {
+    fn entries_after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.in_state(SegmentState::CopyFinished).ending_after(offset)
+    }
+
+    /// Returns the finished segments that end after `offset`, by their ends.
+    pub fn ending_after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
+        self.entries_after(offset).map(|entry| self.unpack(entry))
+    }
+
+    fn link_at(&self, log: &Lineage, offset: Offset) -> Option<Link<'_>> {
+        self.entries_after(offset).filter(|entry| entry.offsets.start <= offset).find_map(|entry| {
+            let offsets = offset..entry.shared_end(log);
+            (!offsets.is_empty()).then_some(Link { entry, offsets })
+        })
+    }
+
+    fn found(&self, Link { entry, offsets }: Link<'_>) -> Found {
+        Found { segment: self.unpack(entry), offsets }
+    }
+
+    /// Finds a segment that has the log's record at `offset`. The offsets of the result begin there.
+    pub fn find(&self, log: &Lineage, offset: Offset) -> Option<Found> {
+        self.link_at(log, offset).map(|link| self.found(link))
+    }
+
+    /// Finds a segment that has a record of `epoch` at `offset`, for a follower that lacks the leader's
+    /// epochs.
+    pub fn find_in_epoch(&self, epoch: LeaderEpoch, offset: Offset) -> Option<Arc<RemoteSegment>> {
+        self.ending_after(offset).find(|segment| segment.epoch_of(offset) == Some(epoch))
+    }
+
+    /// Returns the log's segments from `from` on, without overlaps. Offsets that no segment has are skipped,
+    /// so readers must compare each start with the previous end.
+    pub fn chain<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = Found> + 'a {
+        self.links(log, from).map(|link| self.found(link))
+    }
+
+    /// Returns the [`chain`](Self::chain) without allocations.
+    pub(crate) fn links<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = Link<'a>> {
+        let first_from = move |offset: Offset| {
+            self.link_at(log, offset).or_else(|| {
+                let later = self
+                    .entries_after(offset)
+                    .filter(|entry| entry.shared_end(log) > offset.max(entry.offsets.start));
+                self.link_at(log, later.map(|entry| entry.offsets.start).min()?)
+            })
+        };
+        std::iter::successors(first_from(from), move |link| first_from(link.offsets.end))
+    }
+
+    /// Returns the first of `offsets` at which no segment has the log's record. Visits all segments before it.
+    pub fn first_gap(&self, log: &Lineage, offsets: Range<Offset>) -> Option<Offset> {
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let Some(link) = self.link_at(log, next) else { return Some(next) };
+            next = link.offsets.end;
+        }
+        None
+    }
+
+    /// Returns the offset up to which the bucket has all local records of the log. It is the local log start
+    /// if the bucket has none of them. Only segments count that have nothing but the log's records, as in
+    /// Kafka.
+    pub fn copied_end(&self, log: &Lineage) -> Offset {
+        let mut end = log.local_start;
+        for entry in self.entries_after(log.local_start) {
+            if entry.offsets.start <= end && entry.shared_end(log) == entry.offsets.end {
+                end = entry.offsets.end;
+            }
+        }
+        end
+    }
+}

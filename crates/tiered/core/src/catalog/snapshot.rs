@@ -1,0 +1,219 @@
+//! The bytes of a catalog, so that a start need not read the whole topic (docs/adr/0043).
+//!
+//! A snapshot has a version, a [`SnapshotHead`], the partitions, and a CRC-32C of all that. Numbers are
+//! big-endian. Each list and each text follows its length.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId, is_topic_name};
+use uuid::Uuid;
+
+use super::{
+    Catalog, KEPT_STATES, Segments,
+    entry::{Details, Entries, Entry},
+};
+use crate::{FormatError, SegmentId, require};
+
+/// Version of the format. A broker ignores other versions, and reads the topic. Also raise the version when
+/// brokers learn a new record, because older snapshots lack its facts.
+const VERSION: u8 = 1;
+
+/// Bytes of a segment without details. A list that claims more segments than can fit is refused.
+const ENTRY_BYTES: usize = 70;
+
+/// Identifies a batch. A log that was lost and written again may repeat offsets and epochs, but no checksums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchMark {
+    /// First offset of the batch.
+    pub base: Offset,
+    /// Offset after the batch.
+    pub next: Offset,
+    /// Leader epoch of the batch.
+    pub epoch: LeaderEpoch,
+    /// Checksum of the batch.
+    pub crc: u32,
+}
+
+/// The records from which a snapshot was made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotHead {
+    /// The partition of `__remote_log_metadata`.
+    pub source: TopicPartitionId,
+    /// Number of partitions of that topic.
+    pub partitions: i32,
+    /// The last applied batch. The snapshot is valid only while the log has this batch.
+    pub last: BatchMark,
+    /// Offset of the first batch with a record that the broker could not use.
+    pub first_skipped: Option<Offset>,
+}
+
+impl From<TryGetError> for FormatError {
+    fn from(_: TryGetError) -> Self {
+        Self("the bytes end too early".to_owned())
+    }
+}
+
+impl Catalog {
+    /// Returns the bytes of a snapshot.
+    pub fn to_snapshot(&self, head: &SnapshotHead) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        write_head(&mut out, head);
+        self.partitions.values().for_each(|segments| write_segments(&mut out, segments));
+        out.put_u32(crc32c::crc32c(&out));
+        out
+    }
+
+    /// Reads a snapshot.
+    ///
+    /// # Errors
+    /// If the bytes are damaged, or have another version.
+    pub fn from_snapshot(bytes: &[u8]) -> Result<(SnapshotHead, Self), FormatError> {
+        let (mut body, mut checksum) = bytes.split_at(bytes.len().saturating_sub(size_of::<u32>()));
+        require(checksum.try_get_u32()? == crc32c::crc32c(body), "the checksum is wrong")?;
+        require(body.try_get_u8()? == VERSION, "another version of Ottla wrote the snapshot")?;
+        let head = read_head(&mut body)?;
+        let mut catalog = Self::default();
+        while !body.is_empty() {
+            let segments = read_segments(&mut body)?;
+            catalog.partitions.insert(segments.partition, segments);
+        }
+        Ok((head, catalog))
+    }
+}
+
+fn write_head(out: &mut Vec<u8>, head: &SnapshotHead) {
+    write_partition(out, head.source);
+    out.put_i32(head.partitions);
+    out.put_i64(head.last.base);
+    out.put_i64(head.last.next);
+    out.put_i32(head.last.epoch);
+    out.put_u32(head.last.crc);
+    out.put_i64(head.first_skipped.unwrap_or(-1));
+}
+
+fn read_head(from: &mut &[u8]) -> Result<SnapshotHead, FormatError> {
+    Ok(SnapshotHead {
+        source: read_partition(from)?,
+        partitions: from.try_get_i32()?,
+        last: BatchMark {
+            base: from.try_get_i64()?,
+            next: from.try_get_i64()?,
+            epoch: from.try_get_i32()?,
+            crc: from.try_get_u32()?,
+        },
+        first_skipped: Some(from.try_get_i64()?).filter(|offset| *offset >= 0),
+    })
+}
+
+fn write_segments(out: &mut Vec<u8>, segments: &Segments) {
+    write_bytes(out, segments.topic.as_bytes());
+    write_partition(out, segments.partition);
+    out.put_i64(segments.deleted_end);
+    out.put_i64(segments.deleted_added_at);
+    for state in KEPT_STATES {
+        out.put_u32(segments.count(state) as u32);
+        segments.in_state(state).sorted.iter().for_each(|entry| write_entry(out, entry));
+    }
+}
+
+fn read_segments(from: &mut &[u8]) -> Result<Segments, FormatError> {
+    let topic = String::from_utf8_lossy(&read_bytes(from)?).into_owned();
+    require(is_topic_name(&topic), "a topic has an illegal name")?;
+    let mut segments = Segments::new(topic.into(), read_partition(from)?);
+    segments.deleted_end = from.try_get_i64()?;
+    segments.deleted_added_at = from.try_get_i64()?;
+    for state in KEPT_STATES {
+        segments.lists[state as usize] = read_entries(from)?;
+    }
+    segments.ends = segments.entries().map(|entry| (entry.id.0.as_u128(), entry.offsets.end)).collect();
+    require(segments.ends.len() == segments.entries().count(), "two segments have the same id")?;
+    Ok(segments)
+}
+
+fn read_entries(from: &mut &[u8]) -> Result<Entries, FormatError> {
+    let count = read_length(from, ENTRY_BYTES)?;
+    let mut entries = Entries { sorted: VecDeque::with_capacity(count), bytes: 0 };
+    for _ in 0..count {
+        let entry = read_entry(from)?;
+        require((0..entry.offsets.end).contains(&entry.offsets.start), "a segment has impossible offsets")?;
+        entries.bytes += u64::from(entry.size);
+        entries.sorted.push_back(entry);
+    }
+    require(entries.sorted.iter().is_sorted_by_key(Entry::key), "the segments are out of order")?;
+    Ok(entries)
+}
+
+fn write_entry(out: &mut Vec<u8>, entry: &Entry) {
+    out.put_u128(entry.id.0.as_u128());
+    out.put_i64(entry.offsets.start);
+    out.put_i64(entry.offsets.end);
+    out.put_i64(entry.max_timestamp);
+    out.put_u32(entry.size);
+    out.put_u8(entry.has_no_aborts.into());
+    out.put_i32(entry.broker);
+    out.put_i64(entry.started.0);
+    out.put_i64(entry.added_at);
+    out.put_i32(entry.epoch);
+    out.put_u8(entry.details.is_some().into());
+    entry.details.iter().for_each(|details| write_details(out, details));
+}
+
+fn read_entry(from: &mut &[u8]) -> Result<Entry, FormatError> {
+    Ok(Entry {
+        id: SegmentId(Uuid::from_u128(from.try_get_u128()?)),
+        offsets: from.try_get_i64()?..from.try_get_i64()?,
+        max_timestamp: from.try_get_i64()?,
+        size: from.try_get_u32()?,
+        has_no_aborts: from.try_get_u8()? != 0,
+        broker: from.try_get_i32()?,
+        started: Millis(from.try_get_i64()?),
+        added_at: from.try_get_i64()?,
+        epoch: from.try_get_i32()?,
+        details: if from.try_get_u8()? == 0 { None } else { Some(Box::new(read_details(from)?)) },
+    })
+}
+
+fn write_details(out: &mut Vec<u8>, details: &Details) {
+    out.put_u32(details.epochs.len() as u32);
+    for (epoch, start) in &details.epochs {
+        out.put_i32(*epoch);
+        out.put_i64(*start);
+    }
+    out.put_u8(details.custom.is_some().into());
+    details.custom.iter().for_each(|custom| write_bytes(out, custom));
+}
+
+fn read_details(from: &mut &[u8]) -> Result<Details, FormatError> {
+    let count = read_length(from, size_of::<LeaderEpoch>() + size_of::<Offset>())?;
+    let epochs = (0..count).map(|_| (from.get_i32(), from.get_i64())).collect();
+    let custom = if from.try_get_u8()? == 0 { None } else { Some(read_bytes(from)?) };
+    Ok(Details { epochs, custom })
+}
+
+fn write_partition(out: &mut Vec<u8>, id: TopicPartitionId) {
+    out.put_u128(id.topic.0.as_u128());
+    out.put_i32(id.partition);
+}
+
+fn read_partition(from: &mut &[u8]) -> Result<TopicPartitionId, FormatError> {
+    let topic = TopicId(Uuid::from_u128(from.try_get_u128()?));
+    Ok(TopicPartitionId { topic, partition: from.try_get_i32()? })
+}
+
+fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+fn read_bytes(from: &mut &[u8]) -> Result<Bytes, FormatError> {
+    let length = read_length(from, 1)?;
+    Ok(from.copy_to_bytes(length))
+}
+
+/// Reads the length of a list whose items have at least `item_bytes` bytes each.
+fn read_length(from: &mut &[u8], item_bytes: usize) -> Result<usize, FormatError> {
+    let length = from.try_get_u32()? as usize;
+    require(length <= from.len() / item_bytes, "a list is longer than the snapshot")?;
+    Ok(length)
+}

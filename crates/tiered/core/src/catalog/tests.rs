@@ -1,0 +1,102 @@
+//! Tests of packing, snapshots and trimming.
+
+use bytes::Bytes;
+use ottla_types::Millis;
+use proptest::prelude::*;
+use uuid::Uuid;
+
+use super::*;
+use crate::samples;
+
+/// Returns a segment. Neighbours have the same offsets, and some segments have details.
+fn segment(number: u16) -> RemoteSegment {
+    let start = i64::from(number / 2) * 10;
+    RemoteSegment {
+        id: SegmentId(Uuid::from_u128(number.into())),
+        offsets: start..start + 10,
+        epochs: if number % 3 == 1 { vec![(3, start), (5, start + 4)] } else { vec![(3, start)] },
+        custom: (number % 4 == 1).then_some(Bytes::from_static(samples::CUSTOM)),
+        ..samples::segment()
+    }
+}
+
+fn record(number: u16, state: SegmentState) -> Record {
+    match state {
+        CopyStarted => Record::Added(segment(number)),
+        _ => Record::change(&segment(number), state, 1, Millis(number.into())),
+    }
+}
+
+/// Returns records in any order, with repeats.
+fn histories() -> impl Strategy<Value = Vec<Record>> {
+    let state = prop::sample::select(vec![CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]);
+    prop::collection::vec((0..6_u16, state).prop_map(|(number, state)| record(number, state)), 0..80)
+}
+
+fn replay(records: &[Record], from: Offset) -> Catalog {
+    let mut catalog = Catalog::default();
+    for (offset, record) in (0..).zip(records).filter(|(offset, _)| *offset >= from) {
+        catalog.apply_at(record.clone(), offset);
+    }
+    catalog
+}
+
+fn head() -> SnapshotHead {
+    let last = BatchMark { base: 5, next: 7, epoch: 2, crc: 99 };
+    SnapshotHead { source: segment(0).partition, partitions: 50, last, first_skipped: Some(0) }
+}
+
+proptest! {
+    #[test]
+    fn has_same_facts_when_read_from_snapshot(records in histories()) {
+        let catalog = replay(&records, 0);
+        prop_assert_eq!(Catalog::from_snapshot(&catalog.to_snapshot(&head())), Ok((head(), catalog)));
+    }
+
+    #[test]
+    fn refuses_snapshot_when_damaged(records in histories(), at: prop::sample::Index, bits in 1_u8..) {
+        let mut bytes = replay(&records, 0).to_snapshot(&head());
+        prop_assert!(Catalog::from_snapshot(&bytes[..at.index(bytes.len())]).is_err());
+        *at.get_mut(&mut bytes) ^= bits;
+        prop_assert!(Catalog::from_snapshot(&bytes).is_err());
+        // With a fitting checksum, wrong lengths must cause no panic.
+        bytes.truncate(bytes.len() - 4);
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        let _ = Catalog::from_snapshot(&bytes);
+    }
+
+    #[test]
+    fn has_same_segments_when_topic_is_trimmed(records in histories()) {
+        let whole = replay(&records, 0);
+        let trimmed = replay(&records, whole.first_needed());
+        let partition = segment(0).partition;
+        prop_assert_eq!(&trimmed.of(partition).lists, &whole.of(partition).lists);
+        // A repeated record can show that a deleted copy was finished after all.
+        prop_assert!(trimmed.of(partition).deleted_end() >= whole.of(partition).deleted_end());
+    }
+}
+
+#[test]
+fn returns_same_segment_when_it_was_packed() {
+    for number in 0..6 {
+        let catalog = replay(&[record(number, CopyStarted), record(number, DeleteStarted)], 0);
+        let deleting: Vec<_> = catalog.of(segment(0).partition).deleting().collect();
+        assert_eq!(deleting, [Arc::new(segment(number))]);
+    }
+}
+
+#[test]
+fn frees_memory_and_records_when_segments_are_deleted() {
+    let states = [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished];
+    let records = states.map(|state| (0..1000).map(|number| record(number, state)).collect::<Vec<_>>());
+    let partition = segment(0).partition;
+    let bytes = |catalog: &Catalog| -> usize {
+        catalog.of(partition).lists.iter().map(|list| list.sorted.capacity() * size_of::<Entry>()).sum()
+    };
+    assert!(bytes(&replay(&records[..3].concat(), 0)) < 100_000);
+    let mut catalog = replay(&records.concat(), 0);
+    assert!(bytes(&catalog) < 2000);
+    assert_eq!(catalog.first_needed(), 999);
+    catalog.forget(partition);
+    assert_eq!(catalog.first_needed(), Offset::MAX);
+}

@@ -1,0 +1,151 @@
+//! Keeps a start short: stores snapshots of the catalogs, and trims the topic (docs/adr/0043).
+//!
+//! A snapshot is only a cache. So it is not synced, and a broker that cannot use it reads the topic.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_tiered_core::{Catalog, SnapshotHead};
+use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId, WarnEachMinute};
+use parking_lot::{RwLock, RwLockWriteGuard};
+use tokio::{task::spawn_blocking, time::sleep};
+use tracing::{debug, info, warn};
+
+use super::{Followed, MetadataLog, Part, Position};
+
+/// Shortest time between two searches for due snapshots.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Number of new records below which a partition gets no new snapshot. A start reads so few records quickly.
+const MIN_RECORDS: usize = 200;
+
+/// A snapshot is due after one new record for this number of segments. That limits the written bytes per
+/// record, and the records that a start reads.
+const SEGMENTS_PER_RECORD: usize = 16;
+
+impl Part {
+    fn is_snapshot_due(&self) -> bool {
+        // A snapshot must have only facts of the topic.
+        self.is_ready
+            && self.unconfirmed.is_empty()
+            && self.unsaved >= MIN_RECORDS
+            && self.unsaved >= self.catalog.segment_count() / SEGMENTS_PER_RECORD
+    }
+}
+
+impl MetadataLog {
+    /// Returns the state of a topic with `count` partitions, as far as snapshots have it. Waits for the disk.
+    pub(super) fn load_all(&self, topic: TopicId, count: usize) -> Followed {
+        let count = i32::try_from(count).unwrap_or(i32::MAX);
+        let load = |partition| self.load(TopicPartitionId { topic, partition }, count).unwrap_or_default();
+        let parts: Vec<_> = (0..count).map(load).collect();
+        let segments: usize = parts.iter().map(|part| part.catalog.segment_count()).sum();
+        if segments > 0 {
+            info!("Loaded {segments} remote segments from snapshots");
+        }
+        Followed { topic, parts: parts.into_iter().map(RwLock::new).collect() }
+    }
+
+    fn load(&self, source: TopicPartitionId, partitions: i32) -> Option<Part> {
+        let path = self.snapshot_path(source.partition)?;
+        let read = match fs::read(&path) {
+            Ok(bytes) => Catalog::from_snapshot(&bytes).map_err(|error| error.to_string()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            Err(error) => Err(error.to_string()),
+        };
+        let report = |reason: &String| {
+            warn!(
+                "{} is ignored: {reason}. This broker reads {REMOTE_METADATA_TOPIC} instead",
+                path.display()
+            );
+        };
+        let (head, catalog) = read.inspect_err(report).ok()?;
+        (head.source == source && head.partitions == partitions).then(|| Part {
+            catalog,
+            position: Position { next: head.last.next, epoch: head.last.epoch },
+            last: Some(head.last),
+            is_unverified: true,
+            first_skipped: head.first_skipped,
+            ..Part::default()
+        })
+    }
+
+    /// Stores snapshots and trims the topic whenever enough records have arrived. Never returns.
+    pub(crate) async fn keep_snapshots(self: &Arc<Self>) {
+        let mut changes = self.changes();
+        let trouble = WarnEachMinute::default();
+        loop {
+            let followed = self.followed();
+            for index in 0..followed.count() {
+                if !followed.part(index).read().is_snapshot_due() {
+                    continue;
+                }
+                let log = Arc::clone(self);
+                let followed = Arc::clone(&followed);
+                if let Ok(Err(reason)) = spawn_blocking(move || log.save(&followed, index)).await
+                    && trouble.warns(self.clock.ticks())
+                {
+                    warn!("{reason}. The next start reads more of {REMOTE_METADATA_TOPIC}. Check the disk");
+                }
+            }
+            sleep(PAUSE).await;
+            // The sender lives as long as `self`.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Stores the snapshot of one partition, and trims that partition. Waits for the disk.
+    fn save(&self, followed: &Followed, index: i32) -> Result<(), String> {
+        let mut part = followed.part(index).write();
+        let (true, Some(last)) = (part.is_snapshot_due(), part.last) else { return Ok(()) };
+        part.unsaved = 0;
+        let part = RwLockWriteGuard::downgrade(part);
+        let head = SnapshotHead {
+            source: TopicPartitionId { topic: followed.topic, partition: index },
+            partitions: followed.count(),
+            last,
+            first_skipped: part.first_skipped,
+        };
+        let bytes = part.catalog.to_snapshot(&head);
+        let first_needed = part.catalog.first_needed();
+        drop(part);
+        self.trim(&head, first_needed);
+        let Some(path) = self.snapshot_path(index) else { return Ok(()) };
+        replace(&path, &bytes).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+    }
+
+    /// Deletes the records before `first_needed`, if this broker leads their partition.
+    fn trim(&self, head: &SnapshotHead, first_needed: Offset) {
+        let Some(replica) = self.replicas.by_id(head.source) else { return };
+        // The last batch proves the snapshot. A later version may understand the skipped records.
+        let start = first_needed.min(head.first_skipped.unwrap_or(head.last.base));
+        let view = replica.view();
+        // After an unclean election, this log may lack facts that came from an earlier leader.
+        let has_facts = view.is_leader && view.leader_epoch == head.last.epoch;
+        if has_facts
+            && start > view.log_start
+            && let Some(Err(error)) = self.replicas.delete_records(&[(&replica, start)]).pop()
+        {
+            debug!("{} is not trimmed to offset {start}: {error}", replica.name());
+        }
+    }
+
+    /// Returns the path of a snapshot, in the first log dir that works. Kafka ignores unknown files there, but
+    /// refuses unknown directories.
+    fn snapshot_path(&self, index: i32) -> Option<PathBuf> {
+        let mut dirs = self.replicas.dir_status().into_iter();
+        let dir = dirs.find(|dir| !dir.hangs && !self.replicas.is_dir_offline(&dir.path))?;
+        Some(dir.path.join(format!("remote-catalog-{index}.cache")))
+    }
+}
+
+/// Replaces a file. The old file stays after an error.
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    let written = fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
+    written.inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
