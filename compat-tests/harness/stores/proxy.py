@@ -1,6 +1,7 @@
 """An HTTP proxy in front of S3. It notes all requests, and adds faults to chosen ones."""
 
 import enum
+import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -69,6 +70,13 @@ class Proxy(ThreadingHTTPServer):
         self.store_port, self.endpoint = store_port, f"http://127.0.0.1:{self.server_port}"
         #: The seconds that each request waits.
         self.delay = 0.0
+        #: The bytes per second of all uploads together, or None for no limit.
+        self.upload_rate: float | None = None
+        self.link = threading.Lock()
+        #: Chooses the requests in whose body a bit is inverted.
+        self.damages_upload: Callable[[Request], bool] = lambda _: False
+        #: The headers that the store does not get, in lower case. The signature must not cover them.
+        self.dropped_headers: set[str] = set()
         #: The number of accepted connections.
         self.connections = 0
         #: All requests in the order of their arrival, and those that the store has answered.
@@ -104,10 +112,21 @@ class _Handler(BaseHTTPRequestHandler):
         with suppress(ConnectionError):  # the broker has given up, or was killed
             super().handle()
 
+    def _receive(self, size: int) -> bytes:
+        if not (rate := self.server.upload_rate):
+            return self.rfile.read(size)
+        self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 128 << 10)
+        body = bytearray()
+        while piece := self.rfile.read(min(size - len(body), 64 << 10)):
+            body += piece
+            with self.server.link:
+                time.sleep(len(piece) / rate)
+        return bytes(body)
+
     def _serve(self) -> None:
         proxy, (path, _, query) = self.server, self.path.partition("?")
         size = int(self.headers.get("Content-Length", 0))
-        if len(body := self.rfile.read(size)) < size:
+        if len(body := self._receive(size)) < size:
             raise ConnectionAbortedError
         name, headers = unquote(path)[1:].partition("/")[2], frozenset(map(str.lower, self.headers))
         request = Request(self.command, name, query, self.headers.get("Range"), headers)
@@ -123,7 +142,10 @@ class _Handler(BaseHTTPRequestHandler):
             return self._respond(503, [], _SLOW_DOWN, fault)
         if fault is Fault.HANG:
             trouble.ended.wait()
-        response = exchange(proxy.store_port, self.command, self.path, dict(self.headers), body)
+        if body and proxy.damages_upload(request):
+            body = body[:-1] + bytes([body[-1] ^ 1])
+        passed = {key: value for key, value in self.headers.items() if key.lower() not in proxy.dropped_headers}
+        response = exchange(proxy.store_port, self.command, self.path, passed, body)
         proxy.answered.append(request)
         if fault is Fault.HOLD_RESPONSE:
             trouble.ended.wait()

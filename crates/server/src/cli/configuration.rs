@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use ottla_bucket::Bucket;
+use ottla_bucket::{Abilities, Bucket};
 use ottla_config::{
     ConfigErrors, FileText, Inputs, Layers, Loaded, ReadFile, describe_broker, environment, load, properties,
 };
@@ -90,7 +90,16 @@ pub fn check_config(loaded: &Loaded) -> String {
     text + "The configuration is valid."
 }
 
-/// Writes, reads, lists and deletes one object in the store, for `--try-bucket`. Returns the line to print.
+/// Checks the options and variables of the store, if there is one. Makes no request.
+///
+/// # Errors
+/// The first wrong setting with its remedy, and without a secret.
+pub fn check_store(loaded: &Loaded) -> Result<(), String> {
+    let Some(store) = &loaded.broker.remote.store else { return Ok(()) };
+    Bucket::open(store).map(drop).map_err(|fault| fault.to_string())
+}
+
+/// Writes, reads, lists and deletes one object in the store, for `--try-bucket`. Returns the lines to print.
 /// `random` makes the object's name unique.
 ///
 /// # Errors
@@ -104,8 +113,14 @@ pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
     let tried = runtime.block_on(async { Bucket::open(store)?.probe(&unique).await });
     // A directory that hangs must not delay the exit.
     runtime.shutdown_background();
-    tried.map_err(|fault| format!("The store {store} does not work: {fault}"))?;
-    Ok(format!("The store {store} works: an object was written, read, listed and deleted."))
+    let Abilities { objects, parts, has_conditional_writes } =
+        tried.map_err(|fault| format!("The store {store} does not work: {fault}"))?;
+    let has = if has_conditional_writes { "has" } else { "lacks" };
+    Ok(format!(
+        "Small uploads are verified by {objects}, and multipart uploads by {parts}.\n\
+         The store {has} conditional writes.\n\
+         The store {store} works: an object was written, read, listed and deleted."
+    ))
 }
 
 /// Returns the output of `--print-config`: one line `key=value` for each key that has a value. Passwords, and

@@ -1,27 +1,57 @@
 //! Reuses the buffers of uploads and downloads. Page faults in new memory cost more than a copy.
+//!
+//! Each buffer is mapped from the system. The allocator would keep freed buffers in the arenas of many
+//! threads, and the process would grow to several times its budget.
 
 use std::{
     collections::VecDeque,
+    io,
     sync::{Arc, Weak},
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use memmap2::MmapMut;
 use parking_lot::Mutex;
 
-/// Minimum size in bytes of a kept buffer. The allocator reuses smaller ones well.
-const MIN_KEPT_BYTES: usize = 64 << 10;
+/// Minimum size of a buffer in bytes. Smaller needs share this size, so that they reuse each other's buffers.
+const MIN_BYTES: usize = 64 << 10;
 
 /// Free buffers of similar sizes. Unlike the buffers of frames, they are never zeroed, and can be freed.
 #[derive(Debug)]
 pub struct Buffers {
     /// Oldest first.
-    free: Mutex<VecDeque<BytesMut>>,
+    free: Mutex<VecDeque<MmapMut>>,
     kept_bytes: usize,
+}
+
+/// Memory of a fixed size, whose beginning is in use.
+pub(crate) struct Buffer {
+    memory: MmapMut,
+    len: usize,
+}
+
+impl Buffer {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Takes more bytes into use, which must fit. The caller must overwrite their old content.
+    pub(crate) fn grow(&mut self, bytes: usize) -> &mut [u8] {
+        self.len += bytes;
+        &mut self.memory[self.len - bytes..self.len]
+    }
+}
+
+impl AsMut<[u8]> for Buffer {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.memory[..self.len]
+    }
 }
 
 /// A buffer that returns when its last slice is dropped.
 struct Lent {
-    buffer: BytesMut,
+    /// `None` only during the drop.
+    buffer: Option<Buffer>,
     owner: Weak<Buffers>,
 }
 
@@ -33,20 +63,20 @@ impl Buffers {
     }
 
     /// Returns an empty buffer with room for `bytes`, and for at most a quarter more.
-    #[must_use]
-    pub fn take(&self, bytes: usize) -> BytesMut {
-        let fits = |buffer: &BytesMut| (bytes..=bytes + bytes / 4).contains(&buffer.capacity());
+    pub(crate) fn take(&self, bytes: usize) -> io::Result<Buffer> {
+        let bytes = bytes.max(MIN_BYTES);
+        let fits = |memory: &MmapMut| (bytes..=bytes + bytes / 4).contains(&memory.len());
         let mut free = self.free.lock();
         let reused = free.iter().rposition(fits).and_then(|at| free.remove(at));
         drop(free);
         // The spare eighth lets the buffer fit a slightly larger need later. Untouched pages cost nothing.
-        reused.unwrap_or_else(|| BytesMut::with_capacity(bytes + bytes / 8))
+        let memory = reused.map_or_else(|| MmapMut::map_anon(bytes + bytes / 8), Ok)?;
+        Ok(Buffer { memory, len: 0 })
     }
 
     /// Shares the bytes of a buffer. The pool gets the buffer back when the last slice is dropped.
-    #[must_use]
-    pub fn lend(self: &Arc<Self>, buffer: BytesMut) -> Bytes {
-        Bytes::from_owner(Lent { buffer, owner: Arc::downgrade(self) })
+    pub(crate) fn lend(self: &Arc<Self>, buffer: Buffer) -> Bytes {
+        Bytes::from_owner(Lent { buffer: Some(buffer), owner: Arc::downgrade(self) })
     }
 
     /// Frees all kept buffers.
@@ -55,32 +85,31 @@ impl Buffers {
         drop(freed);
     }
 
-    fn give_back(&self, mut buffer: BytesMut) {
-        if !(MIN_KEPT_BYTES..=self.kept_bytes).contains(&buffer.capacity()) {
+    fn give_back(&self, Buffer { memory, .. }: Buffer) {
+        if memory.len() > self.kept_bytes {
             return;
         }
-        buffer.clear();
         let mut free = self.free.lock();
-        free.push_back(buffer);
-        let mut kept: usize = free.iter().map(BytesMut::capacity).sum();
+        free.push_back(memory);
+        let mut kept: usize = free.iter().map(|memory| memory.len()).sum();
         while kept > self.kept_bytes
             && let Some(oldest) = free.pop_front()
         {
-            kept -= oldest.capacity();
+            kept -= oldest.len();
         }
     }
 }
 
 impl AsRef<[u8]> for Lent {
     fn as_ref(&self) -> &[u8] {
-        &self.buffer
+        self.buffer.as_ref().map_or(&[], |buffer| &buffer.memory[..buffer.len])
     }
 }
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        if let Some(owner) = self.owner.upgrade() {
-            owner.give_back(std::mem::take(&mut self.buffer));
+        if let Some((owner, buffer)) = self.owner.upgrade().zip(self.buffer.take()) {
+            owner.give_back(buffer);
         }
     }
 }
@@ -92,21 +121,21 @@ mod tests {
     #[test]
     fn reuses_buffer_when_last_slice_is_dropped() {
         let buffers = Buffers::new(1 << 20);
-        let mut buffer = buffers.take(100_000);
-        buffer.extend_from_slice(b"records");
-        let address = buffer.as_ptr();
+        let mut buffer = buffers.take(100_000).expect("memory");
+        buffer.grow(7).copy_from_slice(b"records");
+        let address = buffer.memory.as_ptr();
         let slice = buffers.lend(buffer).slice(1..3);
         assert!(buffers.free.lock().is_empty());
         drop(slice);
-        assert_ne!(buffers.take(70_000).as_ptr(), address, "the buffer is too large");
-        let again = buffers.take(110_000);
-        assert_eq!((again.as_ptr(), again.len()), (address, 0));
+        assert_ne!(buffers.take(70_000).expect("memory").memory.as_ptr(), address, "the buffer is too large");
+        let again = buffers.take(110_000).expect("memory");
+        assert_eq!((again.memory.as_ptr(), again.len()), (address, 0));
     }
 
     #[test]
     fn frees_buffers_when_pool_is_full() {
         let buffers = Buffers::new(300_000);
-        (0..5).for_each(|_| buffers.give_back(BytesMut::with_capacity(100_000)));
+        drop([80_000; 5].map(|bytes| buffers.lend(buffers.take(bytes).expect("memory"))));
         assert_eq!(buffers.free.lock().len(), 3);
     }
 }

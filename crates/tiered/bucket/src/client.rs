@@ -1,91 +1,180 @@
-//! Requests to a store. The caller sets the deadlines.
+//! Single requests to a store.
 
-use std::{
-    io::{self, Read, Seek, SeekFrom},
-    ops::Range,
-    sync::Arc,
-};
+use std::{io, ops::Range, os::unix::fs::FileExt, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use object_store::{
-    GetOptions, GetResult, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt, path::Path,
+    GetOptions, GetResult, GetResultPayload, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt,
+    PutMode,
+    multipart::{MultipartStore, PartId},
+    path::Path,
 };
+use ottla_types::Millis;
 
 use crate::{Listed, error::Cause};
 
 /// The client of a store.
-pub(crate) struct Client(pub(crate) Arc<dyn ObjectStore>);
+pub(crate) struct Client {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    /// The same store, with requests that can repeat a part. `None` for a directory.
+    pub(crate) parts: Option<Arc<dyn MultipartStore>>,
+}
+
+/// The kind of a write.
+#[derive(Clone, Copy)]
+pub(crate) enum Target<'a> {
+    /// Replaces an object that exists.
+    Object,
+    /// Asks the store to keep an object that exists.
+    NewObject,
+    /// The numbers begin at 0.
+    Part { upload: &'a str, number: usize },
+}
 
 /// Keeps the name as it is. `Path::from` would escape some characters, unlike Kafka's plug-in.
 fn path(name: &str) -> Result<Path, Cause> {
     Path::parse(name).map_err(|_| Cause::Name)
 }
 
-/// Appends a body of exactly `expected` bytes.
-async fn receive(answer: GetResult, expected: u64, mut out: BytesMut) -> Result<BytesMut, Cause> {
+fn listed(object: &ObjectMeta) -> Listed {
+    let modified = Millis(object.last_modified.timestamp_millis());
+    Listed { name: object.location.to_string(), size: object.size, modified }
+}
+
+/// Fills the end of `out` with a body of exactly `expected` bytes.
+async fn receive<B>(answer: GetResult, expected: u64, mut out: B) -> Result<B, Cause>
+where
+    B: AsMut<[u8]> + Send + 'static,
+{
     Cause::check_size(expected, answer.range.end.saturating_sub(answer.range.start))?;
-    out.reserve(expected as usize);
-    if let GetResultPayload::File(mut file, _) = answer.payload {
+    let start = out.as_mut().len() - expected as usize;
+    if let GetResultPayload::File(file, _) = answer.payload {
         // The library would read into new memory, whose first use costs more than the read.
-        let read = move || {
-            let mut out = Vec::from(out);
-            file.seek(SeekFrom::Start(answer.range.start))?;
-            let found = file.take(expected).read_to_end(&mut out)?;
-            Cause::check_size(expected, found as u64).map(|()| Bytes::from(out).into())
-        };
-        return tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?;
+        let read = move || file.read_exact_at(&mut out.as_mut()[start..], answer.range.start).map(|()| out);
+        return Ok(tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??);
     }
     let mut body = answer.into_stream();
     let mut found = 0;
     while let Some(bytes) = body.try_next().await? {
-        found += bytes.len() as u64;
-        if found > expected {
-            break;
-        }
-        out.extend_from_slice(&bytes);
+        let at = start + found;
+        found += bytes.len();
+        let Some(room) = out.as_mut().get_mut(at..start + found) else { break };
+        room.copy_from_slice(&bytes);
     }
-    Cause::check_size(expected, found).map(|()| out)
+    Cause::check_size(expected, found as u64).map(|()| out)
 }
 
 impl Client {
-    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Cause> {
-        self.0.put(&path(name)?, bytes.into()).await?;
+    pub(crate) fn of_cloud(store: impl ObjectStore + MultipartStore) -> Self {
+        let store = Arc::new(store);
+        Self { objects: store.clone(), parts: Some(store) }
+    }
+
+    fn parts(&self) -> Result<&dyn MultipartStore, Cause> {
+        self.parts.as_deref().ok_or_else(|| Cause::Wrong("a directory has no parts".to_owned()))
+    }
+
+    /// Returns the id of a part, or an empty text for an object.
+    pub(crate) async fn write(&self, name: &str, target: Target<'_>, bytes: Bytes) -> Result<String, Cause> {
+        let path = path(name)?;
+        let mode = match target {
+            Target::Object => PutMode::Overwrite,
+            Target::NewObject => PutMode::Create,
+            Target::Part { upload, number } => {
+                return Ok(self
+                    .parts()?
+                    .put_part(&path, &upload.to_owned(), number, bytes.into())
+                    .await?
+                    .content_id);
+            }
+        };
+        self.objects.put_opts(&path, bytes.into(), mode.into()).await?;
+        Ok(String::new())
+    }
+
+    pub(crate) async fn begin_file(&self, name: &str) -> Result<Box<dyn MultipartUpload>, Cause> {
+        Ok(self.objects.put_multipart(&path(name)?).await?)
+    }
+
+    /// Returns the id of a new multipart upload.
+    pub(crate) async fn begin(&self, name: &str) -> Result<String, Cause> {
+        Ok(self.parts()?.create_multipart(&path(name)?).await?)
+    }
+
+    pub(crate) async fn complete(&self, name: &str, upload: &str, parts: Vec<String>) -> Result<(), Cause> {
+        let parts = parts.into_iter().map(|content_id| PartId { content_id }).collect();
+        self.parts()?.complete_multipart(&path(name)?, &upload.to_owned(), parts).await?;
         Ok(())
     }
 
-    pub(crate) async fn begin(&self, name: &str) -> Result<Box<dyn MultipartUpload>, Cause> {
-        Ok(self.0.put_multipart(&path(name)?).await?)
+    pub(crate) async fn abort(&self, name: &str, upload: &str) -> Result<(), Cause> {
+        Ok(self.parts()?.abort_multipart(&path(name)?, &upload.to_owned()).await?)
     }
 
-    /// Fails unless the store reports this size in bytes.
-    pub(crate) async fn check_size(&self, name: &str, expected: u64) -> Result<(), Cause> {
-        Cause::check_size(expected, self.0.head(&path(name)?).await?.size)
+    pub(crate) async fn head(&self, name: &str) -> Result<Listed, Cause> {
+        Ok(listed(&self.objects.head(&path(name)?).await?))
+    }
+
+    async fn open(&self, name: &str, range: Option<Range<u64>>) -> Result<GetResult, Cause> {
+        Ok(self.objects.get_opts(&path(name)?, GetOptions::new().with_range(range)).await?)
     }
 
     pub(crate) async fn get(&self, name: &str, max: u64) -> Result<Bytes, Cause> {
-        let answer = self.0.get_opts(&path(name)?, GetOptions::new()).await?;
+        let answer = self.open(name, None).await?;
         let found = answer.meta.size;
         if found > max {
             return Err(Cause::TooLarge { max, found });
         }
-        Ok(receive(answer, found, BytesMut::new()).await?.freeze())
+        Ok(receive(answer, found, BytesMut::zeroed(found as usize)).await?.freeze())
     }
 
-    pub(crate) async fn read(&self, name: &str, range: Range<u64>, out: BytesMut) -> Result<BytesMut, Cause> {
-        let expected = range.end - range.start;
-        let answer = self.0.get_opts(&path(name)?, GetOptions::new().with_range(Some(range))).await?;
-        receive(answer, expected, out).await
+    /// Fills the end of `out` with a range of an object. An empty range needs no request.
+    pub(crate) async fn read<B>(&self, name: &str, range: Range<u64>, out: B) -> Result<B, Cause>
+    where
+        B: AsMut<[u8]> + Send + 'static,
+    {
+        if range.is_empty() {
+            return Ok(out);
+        }
+        receive(self.open(name, Some(range.clone())).await?, range.end - range.start, out).await
+    }
+
+    /// Downloads an object or a range without keeping it. Fails unless the bytes have this CRC-32C.
+    pub(crate) async fn compare(&self, name: &str, range: Option<Range<u64>>, crc: u32) -> Result<(), Cause> {
+        let mut body = self.open(name, range).await?.into_stream();
+        let mut found = 0;
+        while let Some(bytes) = body.try_next().await? {
+            found = crc32c::crc32c_append(found, &bytes);
+        }
+        if found == crc { Ok(()) } else { Err(Cause::Changed) }
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Cause> {
-        Ok(self.0.delete(&path(name)?).await?)
+        Ok(self.objects.delete(&path(name)?).await?)
     }
 
-    /// Lists the objects below a directory, page by page.
-    pub(crate) fn list(&self, directory: &str) -> Result<BoxStream<'static, Result<Listed, Cause>>, Cause> {
+    /// Lists the objects below a directory, page by page. The store may leave out the names up to `after`.
+    pub(crate) fn list(
+        &self,
+        directory: &str,
+        after: &str,
+    ) -> Result<BoxStream<'static, Result<Listed, Cause>>, Cause> {
+        let below = path(directory)?;
+        let below = (!directory.is_empty()).then_some(&below);
+        // The file system would have to read all names anyway.
+        let objects = if after.is_empty() || self.parts.is_none() {
+            self.objects.list(below)
+        } else {
+            self.objects.list_with_offset(below, &path(after)?)
+        };
+        Ok(objects.map_ok(|object| listed(&object)).err_into().boxed())
+    }
+
+    /// Returns the directories in a directory, each with a final slash.
+    pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Cause> {
         let path = path(directory)?;
-        let objects = self.0.list((!directory.is_empty()).then_some(&path)).map_err(Cause::Store);
-        Ok(objects.map_ok(|object| Listed { name: object.location.to_string(), size: object.size }).boxed())
+        let found = self.objects.list_with_delimiter((!directory.is_empty()).then_some(&path)).await?;
+        Ok(found.common_prefixes.iter().map(|name| format!("{name}/")).collect())
     }
 }

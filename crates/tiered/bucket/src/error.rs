@@ -2,9 +2,12 @@
 
 use std::{error::Error, io, time::Duration};
 
+use crate::transport::Stalled;
+
 /// Maximum number of characters of a cause. The rest is cut off.
 const MAX_CAUSE_CHARS: usize = 400;
 
+const CHECK_DAMAGE: &str = "Check the network and the store for damage";
 const CHECK_DIRECTORY: &str = "Check the directory, its permissions and its free space";
 
 /// A failed request. Its text names the object and the remedy, and has no secret.
@@ -24,7 +27,7 @@ pub(crate) enum Cause {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Store(#[from] object_store::Error),
+    Store(object_store::Error),
     #[error("no answer within {} ms", .0.as_millis())]
     Timeout(Duration),
     #[error("the name has an empty part, a part `.` or `..`, or a control character")]
@@ -35,13 +38,43 @@ pub(crate) enum Cause {
     Size { expected: u64, found: u64 },
     #[error("it has {found} bytes, but at most {max} are possible")]
     TooLarge { max: u64, found: u64 },
+    #[error("the store has changed the bytes")]
+    Changed,
+    #[error("the object exists, or another request writes it")]
+    Exists,
+    #[error("this cluster may only read the bucket")]
+    ReadOnly,
     #[error("{0}")]
     Wrong(String),
     #[error("{0}")]
     Settings(String),
 }
 
+impl From<object_store::Error> for Cause {
+    fn from(error: object_store::Error) -> Self {
+        use object_store::Error::{AlreadyExists, Precondition};
+        let mut sources = std::iter::successors(error.source(), |error| (*error).source());
+        if let Some(Stalled(time)) = sources.find_map(|error| error.downcast_ref()) {
+            return Self::Timeout(*time);
+        }
+        if matches!(error, AlreadyExists { .. } | Precondition { .. }) {
+            Self::Exists
+        } else {
+            Self::Store(error)
+        }
+    }
+}
+
 impl Cause {
+    /// True if the store lacks a feature of the request. A conditional write to a directory needs hard links.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        let text = self.to_string();
+        matches!(self, Self::Store(object_store::Error::NotImplemented { .. }))
+            || ["501 Not Implemented", "Operation not supported", "Operation not permitted"]
+                .iter()
+                .any(|words| text.contains(words))
+    }
+
     /// Fails unless two sizes in bytes are equal.
     pub(crate) fn check_size(expected: u64, found: u64) -> Result<(), Self> {
         if expected == found { Ok(()) } else { Err(Self::Size { expected, found }) }
@@ -54,6 +87,7 @@ impl Cause {
                 "Install the system's CA certificates, or set SSL_CERT_FILE"
             }
             _ if lacks_bucket(text) => "Create the bucket, or correct ottla.remote.storage.url",
+            Self::Store(_) if text.contains("BadDigest") || text.contains("Md5Mismatch") => CHECK_DAMAGE,
             Self::Store(_) if text.to_lowercase().contains("checksum") => {
                 "If the store lacks CRC64NVME, add checksum_algorithm=none to ottla.remote.storage.options"
             }
@@ -64,6 +98,9 @@ impl Cause {
             Self::Store(_) | Self::Wrong(_) => {
                 "Check the store, its endpoint and region, and the credentials"
             }
+            Self::Changed => CHECK_DAMAGE,
+            Self::Exists => "Try again",
+            Self::ReadOnly => "Restore the cluster without --drill if it must write",
             Self::Io(_) => CHECK_DIRECTORY,
             Self::NoRoot => "Mount its file system, or create it with mkdir if the store is new",
             Self::Timeout(_) => "Check the store and the network, or raise ottla.remote.request.timeout.ms",

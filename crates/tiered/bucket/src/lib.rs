@@ -1,35 +1,36 @@
 //! Object stores behind one small interface: S3, Google Cloud Storage, Azure, and a directory.
 //!
-//! Names are whole keys of the bucket. Callers begin them with [`Bucket::prefix`]. Each request has a
-//! deadline, which includes its retries.
+//! Names are whole keys of the bucket. Callers begin them with [`Bucket::prefix`]. A request fails when it
+//! makes no progress. A write succeeds only if the store has exactly its bytes.
 
 mod buffers;
 mod client;
 mod directory;
 mod error;
+mod gate;
+mod probe;
 mod settings;
+mod store;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod upload;
+mod write;
 
 use std::{
     fmt, io,
     ops::Range,
-    path::Path,
-    sync::{Arc, Weak},
-    time::Duration,
+    sync::{Arc, Weak, atomic::Ordering},
 };
 
 use bytes::{Bytes, BytesMut};
-use futures::{TryStreamExt, future::BoxFuture};
-use ottla_config::{StoreConfig, StorePlace};
+use futures::{TryFutureExt, future::BoxFuture};
+use ottla_config::StoreConfig;
+use ottla_types::Millis;
 use parking_lot::Mutex;
 
-pub use self::{buffers::Buffers, error::BucketError, upload::Upload};
-use self::{client::Client, error::Cause};
-
-/// Maximum number of objects in a listing. A longer one fails.
-const MAX_LISTED: usize = 10_000_000;
+pub use self::{buffers::Buffers, error::BucketError, probe::Abilities, upload::Upload, write::Verification};
+use self::{client::Target, error::Cause, store::Store};
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct Listed {
     pub name: String,
     /// Size in bytes.
     pub size: u64,
+    /// Time of the last write, by the store's clock. Some stores give whole seconds.
+    pub modified: Millis,
 }
 
 /// An object store. `Display` shows its URL without secrets.
@@ -48,115 +51,47 @@ pub struct Bucket {
     parts: Mutex<Weak<Buffers>>,
 }
 
-/// The part of a bucket that its uploads share.
-struct Store {
-    client: Client,
-    /// `None` unless the store is a directory.
-    root: Option<Arc<Path>>,
-    /// The URL before the names, with the final slash.
-    url: String,
-    timeout: Duration,
-    /// Values of options that no error may show.
-    secrets: Vec<String>,
-}
-
-impl Store {
-    /// Runs a request for an object, with the deadline. `verb` describes the request in errors.
-    async fn request<T>(
-        &self,
-        verb: &str,
-        name: &str,
-        work: impl Future<Output = Result<T, Cause>>,
-    ) -> Result<T, BucketError> {
-        let result = if is_valid_name(name) { self.in_time(work).await } else { Err(Cause::Name) };
-        result.map_err(|cause| self.error(verb, name, &cause))
-    }
-
-    /// Runs a request that creates or deletes an object. `work` must do nothing before it is polled.
-    async fn change<T>(
-        &self,
-        verb: &str,
-        name: &str,
-        work: impl Future<Output = Result<T, Cause>>,
-    ) -> Result<T, BucketError> {
-        let checked = async move {
-            if let Some(root) = &self.root {
-                directory::check_root(Arc::clone(root)).await?;
-            }
-            work.await
-        };
-        self.request(verb, name, checked).await
-    }
-
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, Cause>>) -> Result<T, Cause> {
-        let result = tokio::time::timeout(self.timeout, Box::pin(work)).await;
-        result.unwrap_or(Err(Cause::Timeout(self.timeout)))
-    }
-
-    fn error(&self, verb: &str, name: &str, cause: &Cause) -> BucketError {
-        BucketError::new(&format!("{verb} {}{}", self.url, name.escape_debug()), cause, &self.secrets)
-    }
-
-    /// Lists all objects below a directory. The empty name stands for the whole bucket.
-    async fn list(&self, directory: &str) -> Result<Vec<Listed>, Cause> {
-        if !directory.is_empty() && !is_valid_name(directory) {
-            return Err(Cause::Name);
-        }
-        if let Some(root) = &self.root {
-            self.in_time(directory::check_root(Arc::clone(root))).await?;
-        }
-        let mut objects = self.client.list(directory)?;
-        // Each page is a request with its own deadline.
-        let mut listed = Vec::new();
-        while let Some(object) = self.in_time(objects.try_next()).await? {
-            add_listed(&mut listed, object)?;
-        }
-        Ok(listed)
-    }
-}
-
-/// True if all stores keep the name unchanged, and it cannot leave a directory.
-fn is_valid_name(name: &str) -> bool {
-    !name.contains(|c: char| c.is_ascii_control())
-        && name.split('/').all(|part| !matches!(part, "" | "." | ".."))
-}
-
-fn add_listed(listed: &mut Vec<Listed>, object: Listed) -> Result<(), Cause> {
-    if listed.len() >= MAX_LISTED {
-        return Err(Cause::Wrong(format!("there are more than {MAX_LISTED} objects")));
-    }
-    listed.push(object);
-    Ok(())
-}
-
 impl Bucket {
     /// Prepares the store. Opens no connection and starts no thread.
     ///
     /// # Errors
     /// If the settings are invalid.
     pub fn open(config: &StoreConfig) -> Result<Self, BucketError> {
-        let url = match &config.place {
-            StorePlace::Directory(root) => {
-                format!("file://{}/", root.to_string_lossy().trim_end_matches('/'))
-            }
-            StorePlace::S3 { bucket } => format!("s3://{bucket}/"),
-            StorePlace::Google { bucket } => format!("gs://{bucket}/"),
-            StorePlace::Azure { container } => format!("az://{container}/"),
-        };
-        let prefix = config.prefix.clone();
-        let secrets = settings::secrets(&config.options);
-        let timeout = Duration::from_millis(config.request_timeout_ms.max(1).unsigned_abs());
-        let is_valid = is_valid_name(&format!("{prefix}name"));
-        let client = if is_valid { settings::open(config, timeout).map(Client) } else { Err(Cause::Name) };
-        let root =
-            if let StorePlace::Directory(root) = &config.place { Some(root.as_path().into()) } else { None };
-        let client =
-            client.map_err(|cause| BucketError::new(&format!("use {url}{prefix}"), &cause, &secrets))?;
         Ok(Self {
-            store: Arc::new(Store { client, root, url, timeout, secrets }),
-            prefix,
+            store: Arc::new(Store::open(config)?),
+            prefix: config.prefix.clone(),
             parts: Mutex::default(),
         })
+    }
+
+    /// Makes all further writes and deletions fail before any request. Nothing can undo that.
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        self.store.is_read_only.store(true, Ordering::Relaxed);
+        self
+    }
+
+    /// True after [`read_only`](Self::read_only).
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.store.is_read_only.load(Ordering::Relaxed)
+    }
+
+    /// Limits the memory of all uploads together, in bytes. One part is always allowed.
+    pub fn limit_uploads(&self, bytes: u64) {
+        self.store.memory.set_limit((bytes / self.store.part_bytes() as u64) as usize);
+    }
+
+    /// Returns the memory that uploads have reserved, in bytes.
+    #[must_use]
+    pub fn upload_bytes(&self) -> u64 {
+        (self.store.memory.held() * self.store.part_bytes()) as u64
+    }
+
+    /// Returns the number of writes that were repeated after damage, or after a failure of a large request.
+    #[must_use]
+    pub fn repeated_writes(&self) -> u64 {
+        self.store.repeated_writes.load(Ordering::Relaxed)
     }
 
     /// Returns the beginning of the names of this cluster's objects. It may be empty, and need not end with a
@@ -169,9 +104,54 @@ impl Bucket {
     /// Writes a small object, or replaces it. Afterwards it survives a power cut, also in a directory.
     ///
     /// # Errors
-    /// If the store fails or is too slow. The object may exist all the same.
+    /// If the store fails or stalls. The object may exist all the same.
     pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BucketError>> {
-        Box::pin(async move { self.store.change("write", name, self.store.client.put(name, bytes)).await })
+        self.store.change("write", name, self.store.write(name, Target::Object, bytes).map_ok(drop))
+    }
+
+    /// Writes a small object unless it exists. True if the object has these bytes afterwards.
+    ///
+    /// On a store without conditional writes, two callers within one round trip can both get true.
+    ///
+    /// # Errors
+    /// If the store fails or stalls. The object may exist all the same.
+    pub fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<bool, BucketError>> {
+        let store = &self.store;
+        store.change("create", name, async move {
+            // The test of the store must not come between the read and the write.
+            store.verification_of_objects().await?;
+            let mut found = store.client.get(name, bytes.len() as u64).await;
+            if matches!(found, Err(Cause::Store(object_store::Error::NotFound { .. }))) {
+                match store.write(name, Target::NewObject, bytes.clone()).await {
+                    // A repeated request may have met the object of its own first attempt.
+                    Ok(_) | Err(Cause::Exists) => {}
+                    Err(cause) if cause.is_unsupported() => {
+                        store.write(name, Target::Object, bytes.clone()).await?;
+                    }
+                    Err(cause) => return Err(cause),
+                }
+                found = store.client.get(name, bytes.len() as u64).await;
+            }
+            match found {
+                Err(Cause::TooLarge { .. }) => Ok(false),
+                found => Ok(found? == bytes),
+            }
+        })
+    }
+
+    /// Returns the size and the time of an object. `None` if it does not exist.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub fn head<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Listed>, BucketError>> {
+        self.store.request("check", name, async move {
+            match self.store.client.head(name).await {
+                Err(Cause::Store(object_store::Error::NotFound { .. })) => {
+                    self.store.check_root().await.map(|()| None)
+                }
+                found => found.map(Some),
+            }
+        })
     }
 
     /// Begins a large object. Makes no request yet.
@@ -188,9 +168,7 @@ impl Bucket {
     /// # Errors
     /// If the object is missing or the store fails. Fails before the download if it exceeds `max_bytes`.
     pub fn get<'a>(&'a self, name: &'a str, max_bytes: u64) -> BoxFuture<'a, Result<Bytes, BucketError>> {
-        Box::pin(
-            async move { self.store.request("read", name, self.store.client.get(name, max_bytes)).await },
-        )
+        self.store.request("read", name, self.store.client.get(name, max_bytes))
     }
 
     /// Appends a range of an object to `out`. An empty range needs no request.
@@ -201,13 +179,27 @@ impl Bucket {
         &'a self,
         name: &'a str,
         range: Range<u64>,
-        out: BytesMut,
+        mut out: BytesMut,
     ) -> BoxFuture<'a, Result<BytesMut, BucketError>> {
-        Box::pin(async move {
-            if range.is_empty() {
-                return Ok(out);
-            }
-            self.store.request("read", name, self.store.client.read(name, range, out)).await
+        out.resize(out.len() + range.end.saturating_sub(range.start) as usize, 0);
+        self.store.request("read", name, self.store.client.read(name, range, out))
+    }
+
+    /// Reads a range of an object into a buffer of the pool.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    pub fn read_pooled<'a>(
+        &'a self,
+        name: &'a str,
+        range: Range<u64>,
+        pool: &'a Arc<Buffers>,
+    ) -> BoxFuture<'a, Result<Bytes, BucketError>> {
+        self.store.request("read", name, async move {
+            let bytes = range.end.saturating_sub(range.start) as usize;
+            let mut buffer = pool.take(bytes)?;
+            buffer.grow(bytes);
+            Ok(pool.lend(self.store.client.read(name, range, buffer).await?))
         })
     }
 
@@ -237,42 +229,39 @@ impl Bucket {
     /// slash costs a listing of all objects below its last slash.
     ///
     /// # Errors
-    /// If the store fails, or has more than ten million such objects.
+    /// If the store fails.
     pub fn list<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BucketError>> {
-        Box::pin(async move {
-            let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
-            let listed = self.store.list(directory).await;
-            let mut listed = listed.map_err(|cause| self.store.error("list", prefix, &cause))?;
-            listed.retain(|object| object.name.starts_with(prefix));
-            Ok(listed)
-        })
+        self.list_after(prefix, "")
     }
 
-    /// Writes, reads, lists and deletes an object with this unique name below the prefix.
+    /// Lists like [`list`](Self::list), but only the names that are greater than `after`.
     ///
     /// # Errors
-    /// The first step that fails, or whose answer is wrong.
-    pub fn probe<'a>(&'a self, unique: &'a str) -> BoxFuture<'a, Result<(), BucketError>> {
-        Box::pin(async move {
-            const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
-            let directory = format!("{}{unique}/", self.prefix);
-            let name = format!("{directory}probe");
-            let size = TEXT.len() as u64;
-            self.put(&name, Bytes::from_static(TEXT)).await?;
-            let checked = async {
-                let wrong =
-                    |verb: &str, text: &str| self.store.error(verb, &name, &Cause::Wrong(text.to_owned()));
-                if self.read(&name, 1..size, BytesMut::new()).await?[..] != TEXT[1..] {
-                    return Err(wrong("read", "the store has changed the bytes"));
-                }
-                if !self.list(&directory).await?.iter().any(|object| object.name == name) {
-                    return Err(wrong("list", "the listing lacks the new object"));
-                }
-                Ok::<(), BucketError>(())
-            };
-            let checked = checked.await;
-            checked.and(self.delete(&[name.as_str()]).await)
-        })
+    /// If the store fails.
+    pub fn list_after<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Listed>, BucketError>> {
+        Box::pin(
+            self.store.list(prefix, after).map_err(move |cause| self.store.error("list", prefix, &cause)),
+        )
+    }
+
+    /// Lists the directories that begin with `prefix`, up to their next slash. The names are whole, include
+    /// that slash, and are sorted. Some stores also list empty directories.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub fn list_directories<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, BucketError>> {
+        Box::pin(
+            self.store
+                .list_directories(prefix)
+                .map_err(move |cause| self.store.error("list", prefix, &cause)),
+        )
     }
 }
 

@@ -1,18 +1,28 @@
 //! Builds the client of a store: first the environment, then our defaults, then the options.
 
+mod checks;
+mod credentials;
+
 use std::{str::FromStr, sync::Arc, time::Duration};
 
 use object_store::{
-    BackoffConfig, ClientConfigKey, ObjectStore, RetryConfig,
+    BackoffConfig, ClientConfigKey, RetryConfig,
     aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum},
     azure::{AzureConfigKey, MicrosoftAzureBuilder},
     gcp::{GoogleCloudStorageBuilder, GoogleConfigKey},
 };
 use ottla_config::{StoreConfig, StorePlace};
 
+pub(crate) use self::checks::is_word;
+use self::{
+    checks::{check_azure, check_s3, check_word, is_http},
+    credentials::checked,
+};
 use crate::{
+    client::Client,
     directory,
     error::{Cause, describe},
+    transport::{Connector, SUPPORTED},
 };
 
 /// Maximum number of retries of a request. Afterwards it fails, and the caller's own backoff begins.
@@ -27,13 +37,14 @@ pub(crate) fn secrets(options: &Options) -> Vec<String> {
     secret.map(|(_, value)| value.clone()).collect()
 }
 
-/// Builds the cloud. `timeout` limits each request.
-pub(crate) fn open(config: &StoreConfig, timeout: Duration) -> Result<Arc<dyn ObjectStore>, Cause> {
+/// Builds the client. `timeout` limits the time without progress.
+pub(crate) fn open(config: &StoreConfig, timeout: Duration) -> Result<Client, Cause> {
     let options = config.options.as_slice();
     let cloud = Cloud { timeout, options };
     match &config.place {
         StorePlace::Directory(root) => {
-            options.first().map_or_else(|| directory::open(root), |(name, _)| Err(unknown(name)))
+            options.first().map_or(Ok(()), |(name, _)| Err(unknown(name)))?;
+            Ok(Client { objects: directory::open(root)?, parts: None })
         }
         StorePlace::S3 { bucket } => cloud.s3(bucket),
         StorePlace::Google { bucket } => cloud.google(bucket),
@@ -45,30 +56,6 @@ fn unknown(name: &str) -> Cause {
     Cause::Settings(format!("this kind of store has no option `{name}`"))
 }
 
-/// True if an endpoint has no TLS. Fails if it is no URL, because object_store would panic at a request.
-fn is_http(endpoint: Option<String>) -> Result<bool, Cause> {
-    let Some(endpoint) = endpoint else { return Ok(false) };
-    // The parser accepts more texts than the HTTP client does.
-    let is_plain = endpoint.contains("://") && has_only(&endpoint, "-._~:/[]%@+=");
-    match reqwest::Url::parse(&endpoint) {
-        Ok(url) if is_plain && matches!(url.scheme(), "http" | "https") => Ok(url.scheme() == "http"),
-        _ => Err(Cause::Settings("the endpoint is no URL like https://host:9000".to_owned())),
-    }
-}
-
-/// True if a text has only ASCII letters, digits and these signs.
-fn has_only(text: &str, signs: &str) -> bool {
-    text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
-}
-
-/// Refuses a value for a URL or a header that would make object_store panic. The value may be a secret.
-fn check_word(name: &str, value: Option<String>) -> Result<(), Cause> {
-    if value.is_none_or(|value| has_only(&value, "-._~:/%@+=$!*,;&")) {
-        return Ok(());
-    }
-    Err(Cause::Settings(format!("`{name}` has an invalid character, such as a space or a line break")))
-}
-
 /// The settings that all clouds have.
 struct Cloud<'a> {
     timeout: Duration,
@@ -78,49 +65,39 @@ struct Cloud<'a> {
 impl Cloud<'_> {
     fn retry(&self) -> RetryConfig {
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
-        RetryConfig { backoff, max_retries: MAX_RETRIES, retry_timeout: self.timeout }
+        // The time begins with the first attempt. So a request that stalls is repeated once.
+        RetryConfig { backoff, max_retries: MAX_RETRIES, retry_timeout: self.timeout * 3 / 2 }
     }
 
-    /// Returns the options with parsed names. The timeout comes first, so that an option can replace it.
-    fn keys<K: FromStr>(&self, client_key: fn(ClientConfigKey) -> K) -> Result<Vec<(K, String)>, Cause> {
-        let mut keys =
-            vec![(client_key(ClientConfigKey::Timeout), format!("{}ms", self.timeout.as_millis()))];
+    fn connector(&self) -> Connector {
+        Connector { timeout: self.timeout, azure: None }
+    }
+
+    /// Returns the options with parsed names.
+    fn keys<K: FromStr>(&self) -> Result<Vec<(K, String)>, Cause> {
+        let mut keys = Vec::new();
         for (name, value) in self.options {
+            let plain = ["aws_", "azure_", "google_"].iter().find_map(|cloud| name.strip_prefix(cloud));
+            if plain.unwrap_or(name).parse().is_ok_and(|key: ClientConfigKey| !SUPPORTED.contains(&key)) {
+                return Err(unknown(name));
+            }
             keys.push((name.parse().map_err(|_| unknown(name))?, value.clone()));
         }
         Ok(keys)
     }
 
-    /// Calls `build` with further settings of the HTTP client, which must be set to true.
-    fn build<S: ObjectStore>(
-        &self,
-        is_http: bool,
-        build: impl Fn(&[ClientConfigKey]) -> object_store::Result<S>,
-    ) -> Result<Arc<dyn ObjectStore>, Cause> {
-        use ClientConfigKey::{AllowHttp, NoSystemCertificates};
-        // The only failure is that a provider is installed already.
-        #[allow(deprecated, reason = "ring has no post-quantum algorithms (ADR 0001)")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        // The HTTP client refuses a machine without CA certificates, even if it needs none.
-        let store = if is_http {
-            build(&[AllowHttp]).or_else(|_| build(&[AllowHttp, NoSystemCertificates]))
-        } else {
-            build(&[])
-        };
-        match store {
-            Ok(store) => Ok(Arc::new(store)),
-            Err(error) => Err(Cause::Settings(describe(&error, &secrets(self.options)))),
-        }
+    fn built<S>(&self, store: object_store::Result<S>) -> Result<S, Cause> {
+        store.map_err(|error| Cause::Settings(describe(&error, &secrets(self.options))))
     }
 
-    fn s3(&self, bucket: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
+    fn s3(&self, bucket: &str) -> Result<Client, Cause> {
         // A signed payload costs a SHA-256 of all bytes. A CRC finds damage too, and is many times faster.
         // Objects are deleted one by one, and not every server has the request for many.
         let mut builder = AmazonS3Builder::from_env()
             .with_config(S3Key::UnsignedPayload, "true")
             .with_config(S3Key::DisableBulkDelete, "true");
         let mut wants_checksum = true;
-        for (key, value) in self.keys(S3Key::Client)? {
+        for (key, value) in self.keys()? {
             match key {
                 S3Key::Checksum if value == "none" => wants_checksum = false,
                 // Otherwise the environment's AWS_ENDPOINT_URL_S3 would win.
@@ -131,44 +108,53 @@ impl Cloud<'_> {
         if wants_checksum && builder.get_config_value(&S3Key::Checksum).is_none() {
             builder = builder.with_checksum_algorithm(Checksum::CRC64NVME);
         }
-        let builder = with_shared_credentials(builder).with_bucket_name(bucket).with_retry(self.retry());
-        for key in [S3Key::AccessKeyId, S3Key::Token, S3Key::Region, S3Key::Bucket] {
-            check_word(key.as_ref(), builder.get_config_value(&key))?;
-        }
+        builder = with_shared_credentials(builder).with_bucket_name(bucket).with_retry(self.retry());
+        check_s3(&builder)?;
         let endpoint =
             [S3Key::S3Endpoint, S3Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
-        self.build(is_http(endpoint)?, |keys| {
-            keys.iter().fold(builder.clone(), |all, key| all.with_config(S3Key::Client(*key), "true")).build()
-        })
+        if is_http("endpoint", endpoint)? {
+            builder = builder.with_allow_http(true);
+        }
+        builder = builder.with_http_connector(self.connector());
+        // Only a finished store shows the provider that the library has chosen.
+        let provider = checked(self.built(builder.clone().build())?.credentials());
+        self.built(builder.with_credentials(provider).build()).map(Client::of_cloud)
     }
 
-    fn google(&self, bucket: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
+    fn google(&self, bucket: &str) -> Result<Client, Cause> {
+        use GoogleConfigKey as Key;
         let mut builder = GoogleCloudStorageBuilder::from_env();
-        for (key, value) in self.keys(GoogleConfigKey::Client)? {
+        for (key, value) in self.keys()? {
             builder = builder.with_config(key, value);
         }
-        let builder = builder.with_bucket_name(bucket).with_retry(self.retry());
-        self.build(is_http(builder.get_config_value(&GoogleConfigKey::BaseUrl))?, |keys| {
-            let keys = keys.iter().copied().map(GoogleConfigKey::Client);
-            keys.fold(builder.clone(), |all, key| all.with_config(key, "true")).build()
-        })
-    }
-
-    fn azure(&self, container: &str) -> Result<Arc<dyn ObjectStore>, Cause> {
-        let mut builder = MicrosoftAzureBuilder::from_env();
-        for (key, value) in self.keys(AzureConfigKey::Client)? {
-            builder = builder.with_config(key, value);
-        }
-        let builder = builder.with_container_name(container).with_retry(self.retry());
-        for key in [AzureConfigKey::AccountName, AzureConfigKey::Token] {
+        for key in [Key::BearerToken, Key::Client(ClientConfigKey::DefaultContentType)] {
             check_word(key.as_ref(), builder.get_config_value(&key))?;
         }
-        let is_emulator =
-            builder.get_config_value(&AzureConfigKey::UseEmulator).is_some_and(|on| on == "true");
-        self.build(is_emulator || is_http(builder.get_config_value(&AzureConfigKey::Endpoint))?, |keys| {
-            let keys = keys.iter().copied().map(AzureConfigKey::Client);
-            keys.fold(builder.clone(), |all, key| all.with_config(key, "true")).build()
-        })
+        if is_http("base_url", builder.get_config_value(&Key::BaseUrl))? {
+            builder = builder.with_config(Key::Client(ClientConfigKey::AllowHttp), "true");
+        }
+        builder =
+            builder.with_bucket_name(bucket).with_retry(self.retry()).with_http_connector(self.connector());
+        let provider = checked(self.built(builder.clone().build())?.credentials());
+        self.built(builder.with_credentials(provider).build()).map(Client::of_cloud)
+    }
+
+    fn azure(&self, container: &str) -> Result<Client, Cause> {
+        let mut builder = MicrosoftAzureBuilder::from_env();
+        for (key, value) in self.keys()? {
+            builder = builder.with_config(key, value);
+        }
+        check_azure(&builder)?;
+        if is_http("endpoint", builder.get_config_value(&AzureConfigKey::Endpoint))? {
+            builder = builder.with_allow_http(true);
+        }
+        builder = builder.with_container_name(container).with_retry(self.retry());
+        let first = self.built(builder.clone().with_http_connector(self.connector()).build())?;
+        let provider = checked(first.credentials());
+        let account = builder.get_config_value(&AzureConfigKey::AccountName);
+        let connector = Connector { azure: account.zip(Some(Arc::clone(&provider))), ..self.connector() };
+        self.built(builder.with_http_connector(connector).with_credentials(provider).build())
+            .map(Client::of_cloud)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Tests with a directory, and of the settings for clouds.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
+use ottla_config::StorePlace;
 use tempfile::TempDir;
 
 use super::*;
@@ -33,12 +34,62 @@ async fn keeps_names_when_they_have_unusual_characters() {
     bucket.put(name, Bytes::from_static(b"new")).await.expect("replaced");
     bucket.put("cluster/..-id2/0/c", Bytes::new()).await.expect("written");
     assert_eq!(fs::read(root.join(name)).expect("a file"), b"new");
-    assert_eq!(
-        bucket.list("cluster/..-id/").await.expect("listed"),
-        [Listed { name: name.to_owned(), size: 3 }]
-    );
+    let object = bucket.head(name).await.expect("checked").expect("an object");
+    assert_eq!((object.name.as_str(), object.size), (name, 3));
+    assert_eq!(bucket.list("cluster/..-id/").await.expect("listed"), [object]);
+    assert_eq!(bucket.list_after("", name).await.expect("listed").len(), 1);
     assert_eq!(bucket.list("").await.expect("listed").len(), 2);
     assert!(bucket.list("cluster/other/").await.expect("listed").is_empty());
+}
+
+#[tokio::test]
+async fn keeps_first_object_when_it_is_created_twice() {
+    let (_parent, _, bucket) = directory();
+    assert_eq!(bucket.head("a").await.expect("checked"), None);
+    for (text, expected) in [("one", true), ("two", false), ("", false), ("one", true)] {
+        assert_eq!(bucket.create("a", Bytes::from(text)).await.expect("answered"), expected, "{text}");
+    }
+    let racers = (0..20).map(|number| bucket.create("b", Bytes::from(vec![number])));
+    let results = futures::future::try_join_all(racers).await.expect("answered");
+    assert_eq!(results.into_iter().filter(|has_won| *has_won).count(), 1);
+}
+
+#[tokio::test]
+async fn lists_one_level_when_asked_for_directories() {
+    let (_parent, _, bucket) = directory();
+    for name in ["c/ab/0/x", "c/ab/1/x", "c/aa/x", "c/a", "c/b/x"] {
+        bucket.put(name, Bytes::new()).await.expect("written");
+    }
+    assert_eq!(bucket.list_directories("c/a").await.expect("listed"), ["c/aa/", "c/ab/"]);
+    assert_eq!(bucket.list_directories("").await.expect("listed"), ["c/"]);
+    assert!(bucket.list_directories("d/").await.expect("listed").is_empty());
+}
+
+#[tokio::test]
+async fn changes_nothing_when_it_is_read_only() {
+    let (_parent, root, bucket) = directory();
+    bucket.put("a", Bytes::from("kept")).await.expect("written");
+    let bucket = bucket.read_only();
+    bucket.put("a", Bytes::new()).await.expect_err("refused");
+    bucket.create("b", Bytes::new()).await.expect_err("refused");
+    bucket.upload("a").finish().await.expect_err("refused");
+    bucket.upload("b").write(&vec![1; DIRECTORY_PART_BYTES]).await.expect_err("refused");
+    bucket.delete(&["a"]).await.expect_err("refused");
+    assert_eq!(bucket.get("a", 4).await.expect("read"), "kept");
+    assert_eq!(fs::read_dir(root).expect("a directory").count(), 1);
+}
+
+#[tokio::test]
+async fn waits_when_another_upload_has_the_memory() {
+    let (_parent, _, bucket) = directory();
+    bucket.limit_uploads(1);
+    let mut first = bucket.upload("a");
+    let mut second = bucket.upload("b");
+    first.write(&vec![1; 2 * DIRECTORY_PART_BYTES + 1]).await.expect("written");
+    let mut waiting = second.write(b"b");
+    assert!(futures::poll!(&mut waiting).is_pending());
+    first.finish().await.expect("finished");
+    waiting.await.expect("written");
 }
 
 #[tokio::test]
@@ -176,7 +227,6 @@ async fn gives_up_when_store_never_answers() {
         ("access_key_id", "a"),
         ("secret_access_key", "b"),
         ("proxy_url", endpoint.as_str()),
-        ("timeout", "1h"),
     ];
     let config = config(StorePlace::S3 { bucket: "logs".to_owned() }, &options);
     let bucket = Bucket::open(&StoreConfig { request_timeout_ms: 50, ..config }).expect("valid settings");
@@ -193,6 +243,11 @@ fn refuses_settings_when_a_request_would_panic() {
         ("access_key_id", "hunter2\n"),
         ("session_token", "hunter2\n"),
         ("region", "eu west"),
+        ("region", "eu:west"),
+        ("secret_access_key", "hunter2\n"),
+        ("metadata_endpoint", "host:80"),
+        ("connect_timeout", "soon"),
+        ("timeout", "1h"),
     ] {
         let options = [("access_key_id", "a"), ("secret_access_key", "b"), (name, value)];
         let config = config(StorePlace::S3 { bucket: "logs".to_owned() }, &options);

@@ -1,18 +1,19 @@
 //! Writes a large object in parts of equal size. Some stores refuse other parts.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
-use futures::TryFutureExt;
+use futures::{TryFutureExt, future::BoxFuture};
 use object_store::MultipartUpload;
 use ottla_service::spawn_job_on;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::JoinSet};
 
-use crate::{BucketError, Buffers, Store, error::Cause};
+use crate::{
+    BucketError, Buffers, Store, Verification, buffers::Buffer, client::Target, error::Cause, gate::Pass,
+};
 
 /// Size of a part for a cloud, in bytes. A smaller object is written with one request.
-const CLOUD_PART_BYTES: usize = 8 << 20;
+pub(crate) const CLOUD_PART_BYTES: usize = 8 << 20;
 
 /// Size of a part for a directory, in bytes. Small parts stay in the processor's cache.
 pub(crate) const DIRECTORY_PART_BYTES: usize = 1 << 20;
@@ -27,91 +28,171 @@ pub(crate) const KEPT_BYTES: usize = 5 * CLOUD_PART_BYTES;
 const KEPT_TIME: Duration = Duration::from_secs(5);
 
 /// An object that is being written. Dropping it gives the upload up, and removes its parts if possible.
+///
+/// An upload holds memory for which other uploads may wait. So a task must not write two at a time.
 pub struct Upload {
     store: Arc<Store>,
     name: Arc<str>,
     buffers: Arc<Buffers>,
-    /// The buffer of the next part, which is allocated when the first bytes arrive.
-    part: BytesMut,
-    /// Number of bytes in earlier parts.
-    sent: u64,
+    /// The next part with its share of the memory, from its first byte on.
+    part: Option<(Buffer, Pass)>,
+    /// Number of bytes in all parts.
+    size: u64,
     /// Exists from the first full part until the object is complete. The lock only makes the upload `Sync`.
-    target: Mutex<Option<Box<dyn MultipartUpload>>>,
-    in_flight: JoinSet<Result<(), BucketError>>,
+    begun: Mutex<Option<Begun>>,
+    in_flight: JoinSet<Result<(usize, String), BucketError>>,
+    /// The ids of the stored parts by their numbers.
+    stored: BTreeMap<usize, String>,
+    /// The CRC-32C of each part, if the object must be read back.
+    checksums: Vec<u32>,
     /// The first failure. The object lacks a part then, so it must never be completed.
     failure: Option<BucketError>,
 }
 
-impl Upload {
-    pub(crate) fn new(store: Arc<Store>, name: &str, buffers: Arc<Buffers>) -> Self {
-        let part = BytesMut::new();
-        let target = Mutex::new(None);
-        let in_flight = JoinSet::new();
-        Self { store, name: name.into(), buffers, part, sent: 0, target, in_flight, failure: None }
+/// An unfinished object in the store.
+enum Begun {
+    File(Box<dyn MultipartUpload>),
+    Cloud { upload: String, verification: Verification },
+}
+
+impl Begun {
+    async fn new(store: &Store, name: &str) -> Result<Self, Cause> {
+        if store.root.is_some() {
+            return Ok(Self::File(store.client.begin_file(name).await?));
+        }
+        let verification = store.verification_of_parts().await?;
+        Ok(Self::Cloud { upload: store.client.begin(name).await?, verification })
     }
 
-    /// Adds bytes. Copies them into a reused part, and waits while too many parts are in flight.
+    async fn complete(&mut self, store: &Store, name: &str, parts: Vec<String>) -> Result<(), Cause> {
+        match self {
+            Self::File(file) => Ok(file.complete().await.map(drop)?),
+            Self::Cloud { upload, .. } => store.client.complete(name, upload, parts).await,
+        }
+    }
+
+    async fn abort(self, store: &Store, name: &str) -> Result<(), Cause> {
+        match self {
+            Self::File(mut file) => Ok(file.abort().await?),
+            Self::Cloud { upload, .. } => store.client.abort(name, &upload).await,
+        }
+    }
+}
+
+impl Upload {
+    pub(crate) fn new(store: Arc<Store>, name: &str, buffers: Arc<Buffers>) -> Self {
+        Self {
+            store,
+            name: name.into(),
+            buffers,
+            part: None,
+            size: 0,
+            begun: Mutex::new(None),
+            in_flight: JoinSet::new(),
+            stored: BTreeMap::new(),
+            checksums: Vec::new(),
+            failure: None,
+        }
+    }
+
+    /// Adds bytes. Copies them into a reused part, and waits while the memory for uploads is used up.
     ///
     /// # Errors
     /// If this part or an earlier one has failed. All further calls fail too.
-    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), BucketError> {
-        let part_bytes = if self.store.root.is_some() { DIRECTORY_PART_BYTES } else { CLOUD_PART_BYTES };
-        while !bytes.is_empty() && self.failure.is_none() {
-            if self.part.capacity() == 0 {
-                self.part = self.buffers.take(part_bytes);
+    pub fn write<'a>(&'a mut self, mut bytes: &'a [u8]) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move {
+            let part_bytes = self.store.part_bytes();
+            while !bytes.is_empty() && self.failure.is_none() {
+                let Some((part, _)) = &mut self.part else {
+                    self.failure = self.open_part().await.err();
+                    continue;
+                };
+                let (now, later) = bytes.split_at(bytes.len().min(part_bytes - part.len()));
+                part.grow(now.len()).copy_from_slice(now);
+                self.size += now.len() as u64;
+                bytes = later;
+                if part.len() == part_bytes {
+                    self.failure = self.send_part().await.err();
+                }
             }
-            let (now, later) = bytes.split_at(bytes.len().min(part_bytes - self.part.len()));
-            self.part.extend_from_slice(now);
-            bytes = later;
-            if self.part.len() == part_bytes {
-                self.failure = self.send_part().await.err();
-            }
-        }
-        self.failure.clone().map_or(Ok(()), Err)
+            self.failure.clone().map_or(Ok(()), Err)
+        })
     }
 
-    /// Completes the object, and checks the size that the store reports. Afterwards it survives a power cut.
+    /// Completes and verifies the object. Afterwards it survives a power cut.
     ///
     /// # Errors
-    /// If a request has failed, or the size is wrong. The object may exist all the same.
-    pub async fn finish(mut self) -> Result<(), BucketError> {
-        self.failure.take().map_or(Ok(()), Err)?;
-        let store = Arc::clone(&self.store);
-        let name = Arc::clone(&self.name);
-        let size = self.sent + self.part.len() as u64;
-        if self.sent == 0 {
-            let bytes = self.take_part();
-            store.change("write", &name, store.client.put(&name, bytes)).await?;
-        } else {
-            if !self.part.is_empty() {
-                self.send_part().await?;
+    /// If a request has failed, or the store has other bytes. The object may exist all the same.
+    pub fn finish(mut self) -> BoxFuture<'static, Result<(), BucketError>> {
+        Box::pin(async move {
+            self.failure.take().map_or(Ok(()), Err)?;
+            let store = Arc::clone(&self.store);
+            let name = Arc::clone(&self.name);
+            if self.begun.get_mut().is_none() {
+                let (part, _memory) = self.part.take().unzip();
+                let bytes = part.map(|part| self.buffers.lend(part)).unwrap_or_default();
+                store.change("write", &name, store.write(&name, Target::Object, bytes)).await?;
             }
+            self.send_part().await?;
             self.wait_for_parts(0).await?;
-            if let Some(target) = self.target.get_mut() {
-                store.request("write", &name, target.complete().map_err(Cause::Store)).await?;
+            if let Some(begun) = self.begun.get_mut() {
+                let parts = std::mem::take(&mut self.stored).into_values().collect();
+                store.request("write", &name, begun.complete(&store, &name, parts)).await?;
             }
-            self.target.get_mut().take();
+            self.begun.get_mut().take();
+            store.request("check", &name, self.verify()).await
+        })
+    }
+
+    async fn verify(&self) -> Result<(), Cause> {
+        let client = &self.store.client;
+        Cause::check_size(self.size, client.head(&self.name).await?.size)?;
+        for (start, checksum) in (0..).step_by(CLOUD_PART_BYTES).zip(&self.checksums) {
+            let range = start..self.size.min(start + CLOUD_PART_BYTES as u64);
+            client.compare(&self.name, Some(range), *checksum).await?;
         }
-        store.request("check", &name, store.client.check_size(&name, size)).await
+        Ok(())
     }
 
-    fn take_part(&mut self) -> Bytes {
-        self.buffers.lend(std::mem::take(&mut self.part))
-    }
-
-    async fn send_part(&mut self) -> Result<(), BucketError> {
+    async fn open_part(&mut self) -> Result<(), BucketError> {
         self.wait_for_parts(MAX_IN_FLIGHT - 1).await?;
+        let memory = self.store.memory.enter().await;
+        let buffer = self.buffers.take(self.store.part_bytes()).map_err(|error| self.error(error))?;
+        self.part = Some((buffer, memory));
+        Ok(())
+    }
+
+    /// Starts the request for the open part, if there is one.
+    async fn send_part(&mut self) -> Result<(), BucketError> {
+        let Some((part, memory)) = self.part.take() else { return Ok(()) };
         let store = Arc::clone(&self.store);
         let name = Arc::clone(&self.name);
-        let known = self.target.get_mut().take();
-        let target = match known {
-            Some(target) => target,
-            None => store.change("write", &name, store.client.begin(&name)).await?,
+        let known = self.begun.get_mut().take();
+        let begun = match known {
+            Some(begun) => begun,
+            None => store.change("write", &name, Begun::new(&store, &name)).await?,
         };
-        let bytes = self.take_part();
-        self.sent += bytes.len() as u64;
-        let part = self.target.get_mut().insert(target).put_part(bytes.into()).map_err(Cause::Store);
-        self.in_flight.spawn(async move { store.request("write", &name, part).await });
+        let number = self.stored.len() + self.in_flight.len();
+        let bytes = self.buffers.lend(part);
+        let sent: BoxFuture<'static, Result<String, Cause>> = match self.begun.get_mut().insert(begun) {
+            Begun::File(file) => Box::pin(file.put_part(bytes.into()).map_ok(|()| String::new()).err_into()),
+            Begun::Cloud { upload, verification } => {
+                if *verification == Verification::ReadBack {
+                    self.checksums.push(crc32c::crc32c(&bytes));
+                }
+                let upload = upload.clone();
+                let store = Arc::clone(&store);
+                let name = Arc::clone(&name);
+                Box::pin(
+                    async move { store.write(&name, Target::Part { upload: &upload, number }, bytes).await },
+                )
+            }
+        };
+        self.in_flight.spawn(async move {
+            let id = store.request("write", &name, sent).await?;
+            drop(memory);
+            Ok((number, id))
+        });
         Ok(())
     }
 
@@ -120,10 +201,14 @@ impl Upload {
         while self.in_flight.len() > most
             && let Some(ended) = self.in_flight.join_next().await
         {
-            ended
-                .map_err(|error| self.store.error("write", &self.name, &io::Error::other(error).into()))??;
+            let (number, id) = ended.map_err(|error| self.error(io::Error::other(error)))??;
+            self.stored.insert(number, id);
         }
         Ok(())
+    }
+
+    fn error(&self, error: io::Error) -> BucketError {
+        self.store.error("write", &self.name, &error.into())
     }
 }
 
@@ -131,15 +216,16 @@ impl Drop for Upload {
     fn drop(&mut self) {
         let Ok(runtime) = Handle::try_current() else { return };
         let store = Arc::clone(&self.store);
+        let name = Arc::clone(&self.name);
         let buffers = Arc::clone(&self.buffers);
-        let target = self.target.get_mut().take();
+        let begun = self.begun.get_mut().take();
         let mut in_flight = std::mem::take(&mut self.in_flight);
         spawn_job_on(&runtime, async move {
             // A part that arrives after the abort would stay in the store.
             in_flight.shutdown().await;
             // After a failure, only the bucket's lifecycle rule removes the parts.
-            if let Some(mut upload) = target {
-                drop(store.in_time(upload.abort().map_err(Cause::Store)).await);
+            if let Some(begun) = begun {
+                drop(store.in_time(begun.abort(&store, &name)).await);
             }
             tokio::time::sleep(KEPT_TIME).await;
             drop(buffers);

@@ -1,0 +1,67 @@
+//! Tries each kind of request that brokers make.
+
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+
+use crate::{Bucket, BucketError, Verification, client::Target, error::Cause};
+
+const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
+
+/// The abilities of a store that works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Abilities {
+    /// The verification of objects that have one request.
+    pub objects: Verification,
+    /// The verification of multipart uploads.
+    pub parts: Verification,
+    /// True if the store refuses to create an object that exists.
+    pub has_conditional_writes: bool,
+}
+
+impl Bucket {
+    /// Writes, reads, lists and deletes an object with this unique name below the prefix, also in two parts.
+    ///
+    /// # Errors
+    /// The first step that fails, or whose answer is wrong.
+    pub fn probe<'a>(&'a self, unique: &'a str) -> BoxFuture<'a, Result<Abilities, BucketError>> {
+        Box::pin(async move {
+            let directory = format!("{}{unique}/", self.prefix);
+            let name = format!("{directory}probe");
+            self.create(&name, Bytes::from_static(TEXT)).await?;
+            let tried = self.try_object(&directory, &name).await;
+            let deleted = self.delete(&[name.as_str()]).await;
+            tried.and_then(|abilities| deleted.map(|()| abilities))
+        })
+    }
+
+    async fn try_object(&self, directory: &str, name: &str) -> Result<Abilities, BucketError> {
+        let store = &self.store;
+        self.expect_text(name, 0).await?;
+        if !self.list(directory).await?.iter().any(|object| object.name == name) {
+            return Err(store.error(
+                "list",
+                name,
+                &Cause::Wrong("the listing lacks the new object".to_owned()),
+            ));
+        }
+        let again = store.in_time(store.write(name, Target::NewObject, Bytes::from_static(TEXT))).await;
+
+        // The text lies across the border of two parts.
+        let padding = store.part_bytes() - TEXT.len() / 2;
+        let mut upload = self.upload(name);
+        upload.write(&vec![b' '; padding]).await?;
+        upload.write(TEXT).await?;
+        upload.finish().await?;
+        self.expect_text(name, padding as u64).await?;
+        Ok(Abilities {
+            objects: store.request("write", name, store.verification_of_objects()).await?,
+            parts: store.request("write", name, store.verification_of_parts()).await?,
+            has_conditional_writes: matches!(again, Err(Cause::Exists)),
+        })
+    }
+
+    async fn expect_text(&self, name: &str, at: u64) -> Result<(), BucketError> {
+        let found = self.read(name, at..at + TEXT.len() as u64, BytesMut::new()).await?;
+        if found == TEXT { Ok(()) } else { Err(self.store.error("read", name, &Cause::Changed)) }
+    }
+}

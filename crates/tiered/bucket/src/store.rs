@@ -1,0 +1,174 @@
+//! The part of a bucket that its uploads share, and the checks around each request.
+
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::{TryStreamExt, future::BoxFuture};
+use ottla_config::{StoreConfig, StorePlace};
+use tokio::sync::OnceCell;
+
+use crate::{
+    BucketError, Listed, Verification,
+    client::Client,
+    directory,
+    error::Cause,
+    gate::Gate,
+    settings,
+    upload::{CLOUD_PART_BYTES, DIRECTORY_PART_BYTES},
+};
+
+/// Maximum number of parts in memory until the caller sets a limit. Further uploads wait.
+const DEFAULT_PARTS: usize = 8;
+
+/// Maximum number of large writes at the start. Timeouts lower it, and successes raise it.
+const FIRST_WRITES: usize = 32;
+
+/// Maximum time without progress. A longer setting could overflow a deadline, and is cut to this.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The part of a bucket that its uploads share.
+pub(crate) struct Store {
+    pub(crate) client: Client,
+    /// `None` unless the store is a directory.
+    pub(crate) root: Option<Arc<Path>>,
+    /// The URL before the names, with the final slash.
+    pub(crate) url: String,
+    timeout: Duration,
+    /// Values of options that no error may show.
+    secrets: Vec<String>,
+    pub(crate) is_read_only: AtomicBool,
+    /// Limits the parts in memory.
+    pub(crate) memory: Gate,
+    /// Limits the large writes that share the network.
+    pub(crate) link: Gate,
+    pub(crate) repeated_writes: AtomicU64,
+    /// The object with which the store's checksums are tested.
+    pub(crate) test_name: String,
+    pub(crate) of_objects: OnceCell<Verification>,
+    pub(crate) of_parts: OnceCell<Verification>,
+}
+
+impl Store {
+    pub(crate) fn open(config: &StoreConfig) -> Result<Self, BucketError> {
+        let secrets = settings::secrets(&config.options);
+        let timeout = Duration::from_millis(config.request_timeout_ms.max(1).unsigned_abs()).min(MAX_TIMEOUT);
+        let test_name = format!("{}ottla-checksum-test", config.prefix);
+        let client =
+            if is_valid_name(&test_name) { settings::open(config, timeout) } else { Err(Cause::Name) };
+        let root =
+            if let StorePlace::Directory(root) = &config.place { Some(root.as_path().into()) } else { None };
+        let verification = root.is_some().then_some(Verification::FileSystem);
+        Ok(Self {
+            client: client.map_err(|cause| BucketError::new(&format!("use {config}"), &cause, &secrets))?,
+            root,
+            url: StoreConfig { prefix: String::new(), ..config.clone() }.to_string(),
+            timeout,
+            secrets,
+            is_read_only: AtomicBool::new(false),
+            memory: Gate::new(DEFAULT_PARTS),
+            link: Gate::new(FIRST_WRITES),
+            repeated_writes: AtomicU64::new(0),
+            test_name,
+            of_objects: OnceCell::new_with(verification),
+            of_parts: OnceCell::new_with(verification),
+        })
+    }
+
+    /// Returns the size of the parts of uploads in bytes.
+    pub(crate) fn part_bytes(&self) -> usize {
+        if self.root.is_some() { DIRECTORY_PART_BYTES } else { CLOUD_PART_BYTES }
+    }
+
+    /// Runs a request for an object. `verb` describes the request in errors.
+    pub(crate) fn request<'a, T: 'a>(
+        &'a self,
+        verb: &'a str,
+        name: &'a str,
+        work: impl Future<Output = Result<T, Cause>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, BucketError>> {
+        let work = self.in_time(work);
+        Box::pin(async move {
+            let result = if is_valid_name(name) { work.await } else { Err(Cause::Name) };
+            result.map_err(|cause| self.error(verb, name, &cause))
+        })
+    }
+
+    /// Runs a request that creates or deletes an object. `work` must do nothing before it is polled.
+    pub(crate) fn change<'a, T: 'a>(
+        &'a self,
+        verb: &'a str,
+        name: &'a str,
+        work: impl Future<Output = Result<T, Cause>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, BucketError>> {
+        self.request(verb, name, async move {
+            if self.is_read_only.load(Ordering::Relaxed) {
+                return Err(Cause::ReadOnly);
+            }
+            self.check_root().await?;
+            work.await
+        })
+    }
+
+    /// Limits the time of a step in a directory. In a cloud, the transport watches the progress instead.
+    pub(crate) fn in_time<'a, T: 'a>(
+        &'a self,
+        work: impl Future<Output = Result<T, Cause>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, Cause>> {
+        let work: BoxFuture<'a, _> = Box::pin(work);
+        if self.root.is_none() {
+            return work;
+        }
+        Box::pin(async move {
+            tokio::time::timeout(self.timeout, work).await.unwrap_or(Err(Cause::Timeout(self.timeout)))
+        })
+    }
+
+    pub(crate) fn error(&self, verb: &str, name: &str, cause: &Cause) -> BucketError {
+        BucketError::new(&format!("{verb} {}{}", self.url, name.escape_debug()), cause, &self.secrets)
+    }
+
+    /// Returns the checked directory of a prefix. The empty name stands for the whole bucket.
+    async fn directory_of<'a>(&self, prefix: &'a str) -> Result<&'a str, Cause> {
+        let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
+        if !directory.is_empty() && !is_valid_name(directory) {
+            return Err(Cause::Name);
+        }
+        self.in_time(self.check_root()).await.map(|()| directory)
+    }
+
+    /// Fails if the store is a directory that does not exist.
+    pub(crate) async fn check_root(&self) -> Result<(), Cause> {
+        let Some(root) = &self.root else { return Ok(()) };
+        directory::check_root(Arc::clone(root)).await
+    }
+
+    pub(crate) async fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, Cause> {
+        let mut objects = self.client.list(self.directory_of(prefix).await?, after)?;
+        let mut listed = Vec::new();
+        while let Some(object) = self.in_time(objects.try_next()).await? {
+            if object.name.starts_with(prefix) && *object.name > *after {
+                listed.push(object);
+            }
+        }
+        Ok(listed)
+    }
+
+    pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+        let mut names = self.in_time(self.client.directories(self.directory_of(prefix).await?)).await?;
+        names.retain(|name| name.starts_with(prefix));
+        names.sort_unstable();
+        Ok(names)
+    }
+}
+
+/// True if all stores keep the name unchanged, and it cannot leave a directory.
+fn is_valid_name(name: &str) -> bool {
+    !name.contains(|c: char| c.is_ascii_control())
+        && name.split('/').all(|part| !matches!(part, "" | "." | ".."))
+}

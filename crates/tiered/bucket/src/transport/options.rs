@@ -1,0 +1,73 @@
+//! Builds the HTTP client from the options of a store.
+
+use std::error::Error;
+
+use object_store::{ClientConfigKey as Key, ClientOptions};
+use reqwest::{Certificate, Client, ClientBuilder, NoProxy, Proxy};
+
+/// The options of the HTTP client that have an effect. Others are refused.
+pub(crate) const SUPPORTED: [Key; 10] = [
+    Key::AllowHttp,
+    Key::AllowInvalidCertificates,
+    Key::ConnectTimeout,
+    Key::DefaultContentType,
+    Key::NoSystemCertificates,
+    Key::PoolIdleTimeout,
+    Key::ProxyCaCertificate,
+    Key::ProxyExcludes,
+    Key::ProxyUrl,
+    Key::UserAgent,
+];
+
+/// Maximum number of idle connections to a host. Each keeps its buffers, so further ones are closed.
+const MAX_IDLE_CONNECTIONS: usize = 64;
+
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Returns a client without a limit for the time of a request.
+pub(super) fn client(options: &ClientOptions) -> Result<Client> {
+    // The only failure is that a provider is installed already.
+    #[allow(deprecated, reason = "ring has no post-quantum algorithms (ADR 0001)")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let pem = options.get_config_value(&Key::ProxyCaCertificate).unwrap_or_default();
+    let own = Certificate::from_pem_bundle(pem.as_bytes())?;
+    if !flag(options, Key::NoSystemCertificates)? {
+        let client = builder(options)?.tls_certs_merge(own.clone()).build();
+        // The HTTP client refuses a machine without CA certificates, even if it needs none.
+        if client.is_ok() || !flag(options, Key::AllowHttp)? {
+            return Ok(client?);
+        }
+    }
+    Ok(builder(options)?.tls_certs_only(own).build()?)
+}
+
+fn builder(options: &ClientOptions) -> Result<ClientBuilder> {
+    let text = |key: Key| options.get_config_value(&key);
+    let time = |key: Key| {
+        let parsed = text(key).map(|text| humantime::parse_duration(&text)).transpose();
+        parsed.map_err(|_| format!("`{}` is no time like 5s", key.as_ref()))
+    };
+    let mut builder = Client::builder()
+        .http1_only()
+        .tcp_user_timeout(None)
+        .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
+        .user_agent(text(Key::UserAgent).unwrap_or_else(|| "ottla".to_owned()))
+        .https_only(!flag(options, Key::AllowHttp)?)
+        .tls_danger_accept_invalid_certs(flag(options, Key::AllowInvalidCertificates)?);
+    if let Some(time) = time(Key::ConnectTimeout)? {
+        builder = builder.connect_timeout(time);
+    }
+    if let Some(time) = time(Key::PoolIdleTimeout)? {
+        builder = builder.pool_idle_timeout(time);
+    }
+    if let Some(url) = text(Key::ProxyUrl) {
+        let excluded = text(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
+        builder = builder.proxy(Proxy::all(url).map_err(|_| "`proxy_url` is no URL")?.no_proxy(excluded));
+    }
+    Ok(builder)
+}
+
+fn flag(options: &ClientOptions, key: Key) -> Result<bool> {
+    let text = options.get_config_value(&key).unwrap_or_default().to_lowercase();
+    Ok(text.parse().map_err(|_| format!("`{}` is neither true nor false", key.as_ref()))?)
+}
