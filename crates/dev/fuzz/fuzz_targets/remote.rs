@@ -45,8 +45,8 @@ fn read(manifest: &[u8], indexes: &[u8], log: &[u8]) -> Result<(), FormatError> 
     let segment = manifest.segment()?;
     let indexes = Indexes::decode(&segment, &manifest, indexes, 200)?;
     let _ = indexes.producers_before(segment.offsets.start).kafka_snapshot();
-    assert!(indexes.chunk_of_offset(i64::MAX).max(indexes.chunk_of_time(i64::MAX)) <= indexes.chunks.len());
-    for chunk in &indexes.chunks {
+    assert!(indexes.chunk_of_offset(i64::MAX).max(indexes.chunk_of_time(i64::MAX)) <= indexes.chunks.count());
+    for chunk in indexes.chunks.iter() {
         let range = manifest.stored_range(chunk.bytes.clone());
         let stored = log.get(range.start as usize..range.end as usize).unwrap_or_default();
         let bytes = manifest.unpack(chunk.bytes.clone(), Bytes::copy_from_slice(stored))?;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FormatError, RemoteSegment, manifest::Manifest, require};
 pub use builder::IndexBuilder;
-pub use chunk::Chunk;
+pub use chunk::{Chunk, Chunks};
 
 /// The object with the indexes of a segment.
 #[derive(Clone, Debug)]
@@ -65,9 +65,8 @@ impl Layout {
 /// The parsed indexes of a remote segment. Only the offsets and times that [`Chunk`]s need are kept.
 #[derive(Clone, Debug)]
 pub struct Indexes {
-    /// All chunks in order, without gaps. Each has about `chunk_bytes`, or one larger batch. An empty segment
-    /// has none.
-    pub chunks: Vec<Chunk>,
+    /// Each chunk has about `chunk_bytes`, or one larger batch.
+    pub chunks: Chunks,
     /// Aborted transactions whose markers are in the segment, ordered by them.
     pub aborted: Vec<AbortedTransaction>,
     /// Leader epochs from the log start at the time of the copy to the segment's end.
@@ -106,14 +105,14 @@ impl Indexes {
         });
         let entries = parts::read_offsets(offsets, segment)?;
         let digests = layout.seal.map(|_| parts::read_digests(rest, entries.len())).transpose()?;
-        let chunks = Chunk::split(segment, &entries, digests.as_deref(), chunk_bytes);
+        let chunks = Chunks::new(segment, &entries, digests.as_deref(), chunk_bytes);
         let times = parts::read_times(times, segment)?;
-        let time_of = |chunk: &Chunk| {
-            let at = times.partition_point(|(_, offset)| Some(*offset) < chunk.indexed);
+        let time_of = |indexed: Offset| {
+            let at = times.partition_point(|(_, offset)| *offset < indexed);
             times.get(at).map(|(timestamp, _)| *timestamp)
         };
         Ok(Self {
-            times: chunks.iter().skip(1).map_while(time_of).collect(),
+            times: chunks.indexed().map_while(time_of).collect(),
             chunks,
             aborted: parts::read_aborted(aborted, segment)?,
             epochs: parts::read_epochs(epochs)?,
@@ -124,7 +123,7 @@ impl Indexes {
     /// Returns the number of the first chunk that may have a record at or after `offset`. A later one may be
     /// the first that really has one.
     pub fn chunk_of_offset(&self, offset: Offset) -> usize {
-        self.chunks.partition_point(|chunk| chunk.indexed <= Some(offset)).saturating_sub(1)
+        self.chunks.of_offset(offset)
     }
 
     /// Returns the number of the first chunk that may have a record with this timestamp or a later one.
@@ -135,7 +134,7 @@ impl Indexes {
     /// Returns the memory of this value in bytes, roughly.
     pub fn memory(&self) -> usize {
         size_of::<Self>()
-            + size_of_val(&self.chunks[..])
+            + self.chunks.memory()
             + size_of_val(&self.aborted[..])
             + size_of_val(&self.epochs[..])
             + size_of_val(&self.times[..])

@@ -12,6 +12,7 @@ mod memo;
 mod objects;
 mod problems;
 mod search;
+mod spans;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -38,17 +39,24 @@ use self::{
     caches::{Answer, Caches, version},
     problems::{Problems, Subject},
 };
-use crate::{counts::Counts, metadata::MetadataLog, quota::Quota};
+use crate::{counts::Counts, metadata::MetadataLog, offload::Offloads, quota::Quota};
 
-/// Approximate size of a download in bytes. A download ends with a whole batch.
-const CHUNK_BYTES: u64 = 2 << 20;
+/// Approximate size of a chunk in bytes, which is the smallest download. A chunk ends with a whole batch.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// Approximate size of the largest download in bytes. Further chunks need another request.
+const MAX_SPAN_BYTES: u64 = 2 << 20;
 
 /// Number of parallel downloads for each of `remote.log.reader.threads`. Further ones are queued. Kafka's
 /// threads read much more than a chunk with one request.
 const DOWNLOADS_PER_READER: usize = 3;
 
-/// Time in ms after which an unused chunk is freed.
+/// Time in ms after which a chunk that was read is freed.
 const IDLE_MS: i64 = 30_000;
+
+/// Time in ms after which a chunk that waits for its reader is freed. By default, a consumer may pause so
+/// long between two polls.
+const UNREAD_IDLE_MS: i64 = 300_000;
 
 /// Maximum number of bytes in free buffers for chunks. More are freed.
 const FREE_BUFFER_BYTES: usize = 16 << 20;
@@ -59,6 +67,7 @@ pub(crate) struct Reader {
     runtime: Handle,
     bucket: Arc<Bucket>,
     metadata: Arc<MetadataLog>,
+    offloads: Arc<Offloads>,
     replicas: Arc<ReplicaManager>,
     counts: Arc<Counts>,
     clock: Arc<dyn Clock>,
@@ -70,18 +79,33 @@ pub(crate) struct Reader {
     problems: Mutex<Problems>,
 }
 
+/// Returns the uploads' share of the memory in bytes. It is fixed, so readers can never hold up a copy.
+fn upload_bytes(config: &RemoteConfig) -> u64 {
+    config.cache_bytes / 4
+}
+
 /// Returns the limits for layouts and for chunks.
 fn limits(config: &RemoteConfig) -> (Limits, Limits) {
     let chunks = Limits {
-        bytes: config.cache_bytes,
+        bytes: config.cache_bytes - upload_bytes(config),
         // One consumer then uses the same few buffers again, and does not touch the whole cache.
         spent_bytes: config.cache_bytes / 8,
         running: config.readers.max(1).saturating_mul(DOWNLOADS_PER_READER),
         queued: config.max_pending_reads,
         idle_ms: IDLE_MS,
+        unread_idle_ms: UNREAD_IDLE_MS,
     };
     let idle_ms = if config.index_cache_ttl_ms < 0 { i64::MAX } else { config.index_cache_ttl_ms };
-    (Limits { bytes: config.index_cache_bytes, spent_bytes: u64::MAX, idle_ms, ..chunks }, chunks)
+    (
+        Limits {
+            bytes: config.index_cache_bytes,
+            spent_bytes: u64::MAX,
+            idle_ms,
+            unread_idle_ms: idle_ms,
+            ..chunks
+        },
+        chunks,
+    )
 }
 
 impl Reader {
@@ -89,6 +113,7 @@ impl Reader {
     pub(crate) fn new(
         bucket: Arc<Bucket>,
         metadata: Arc<MetadataLog>,
+        offloads: Arc<Offloads>,
         replicas: Arc<ReplicaManager>,
         counts: Arc<Counts>,
         clock: Arc<dyn Clock>,
@@ -98,6 +123,7 @@ impl Reader {
             runtime: Handle::current(),
             bucket,
             metadata,
+            offloads,
             replicas,
             counts,
             clock,
@@ -111,6 +137,7 @@ impl Reader {
 
     /// Frees idle memory, and wakes readers whose pause after a failure is over. Call it once a second.
     pub(crate) fn upkeep(&self) {
+        self.bucket.limit_uploads(upload_bytes(&self.replicas.config().remote));
         let is_idle = self.with_caches(|caches, now| {
             caches.upkeep(now);
             caches.chunks.bytes() == 0
@@ -143,8 +170,8 @@ impl Reader {
             for (_, segment) in layouts.started {
                 spawn_job_on(&self.runtime, Arc::clone(&this).download_layout(segment));
             }
-            for ((_, number), layout) in chunks.started {
-                spawn_job_on(&self.runtime, Arc::clone(&this).download_chunk(layout, number));
+            for (span, layout) in chunks.started {
+                spawn_job_on(&self.runtime, Arc::clone(&this).download_span(layout, span));
             }
         }
         self.wake(layouts.woken.into_iter().chain(chunks.woken).collect());
@@ -193,6 +220,11 @@ impl Reader {
 impl RemoteLogs for Reader {
     fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset> {
         self.metadata.with(replica.id(), |segments| segments.copied_end(log))
+    }
+
+    fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset {
+        let verified = |all: &Segments| self.offloads.verified_end(all, log, wanted, self.clock.ticks());
+        self.metadata.with(replica.id(), verified).unwrap_or(log.local_start)
     }
 
     fn read(
@@ -245,7 +277,7 @@ impl RemoteLogs for Reader {
         epoch: LeaderEpoch,
     ) -> Poll<Result<RemoteHead, ErrorCode>> {
         let last = end.saturating_sub(1);
-        let find = |segments: &Segments| segments.find_in_epoch(epoch, last).cloned();
+        let find = |segments: &Segments| segments.find_in_epoch(epoch, last);
         let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
         let Some(segment) = found else {
             self.report_no_head(replica, last, epoch);

@@ -9,13 +9,13 @@ use ottla_types::Offset;
 use super::parts::Entry;
 use crate::{FormatError, RemoteSegment, require};
 
-/// A range of whole batches of a segment. It is the unit of downloads.
+/// A range of whole batches of a segment. It can be downloaded and verified alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     /// The chunk's bytes in the segment.
     pub bytes: Range<u64>,
     /// Offset in the index entry at its start. All earlier chunks end below it. `None` for the first chunk.
-    pub(super) indexed: Option<Offset>,
+    indexed: Option<Offset>,
     /// Bounds of the chunk's offsets. Neighbouring chunks overlap, because index entries lack base offsets.
     offsets: Range<Offset>,
     /// Digests of the segment's headers before its start and before its end. Only our segments have them.
@@ -28,51 +28,97 @@ pub(super) fn digest(earlier: u32, batch: &[u8]) -> u32 {
     crc32c::crc32c_append(earlier, &batch[..BatchHeader::CRC_FROM])
 }
 
-impl Chunk {
+/// All chunks of a segment in order, without gaps. An empty segment has none.
+#[derive(Clone, Debug)]
+pub struct Chunks {
+    /// The start of each chunk, and then the end of the last one.
+    cuts: Box<[Cut]>,
+    has_digests: bool,
+}
+
+/// The border between two chunks.
+#[derive(Clone, Copy, Debug)]
+struct Cut {
+    position: u32,
+    /// Digest of all earlier headers.
+    digest: u32,
+    /// All earlier batches end below this offset.
+    indexed: Offset,
+    /// No later batch has an offset below this one.
+    lowest: Offset,
+}
+
+impl Chunks {
     /// Cuts a segment at the first entry at or after each multiple of `chunk_bytes`. `digests` has one more
     /// element than `entries`.
-    pub(super) fn split(
+    pub(super) fn new(
         segment: &RemoteSegment,
         entries: &[Entry],
         digests: Option<&[u32]>,
         chunk_bytes: u64,
-    ) -> Vec<Self> {
-        if segment.size == 0 {
-            return Vec::new();
-        }
+    ) -> Self {
         let step = chunk_bytes.max(1);
-        let mut open = Self {
-            bytes: 0..u64::from(segment.size),
-            indexed: None,
-            offsets: segment.offsets.clone(),
-            digests: digests.map(|all| (0, all[entries.len()])),
-        };
-        let mut chunks = Vec::new();
+        let digest = |at: usize| digests.map_or(0, |all| all[at]);
+        let Range { start: mut lowest, end } = segment.offsets;
+        let mut cuts = vec![Cut { position: 0, digest: 0, indexed: lowest, lowest }];
+        let mut start = 0;
         for (at, entry) in entries.iter().enumerate() {
-            if entry.position / step > open.bytes.start / step {
-                let lowest = entries[..at].last().map_or(segment.offsets.start, |earlier| earlier.offset + 1);
-                chunks.push(open.cut_before(*entry, lowest, digests.map(|all| all[at])));
+            if entry.position / step > start / step {
+                start = entry.position;
+                cuts.push(Cut { position: start as u32, digest: digest(at), indexed: entry.offset, lowest });
             }
+            lowest = entry.offset + 1;
         }
-        chunks.push(open);
-        chunks
+        if segment.size > 0 {
+            cuts.push(Cut { position: segment.size, digest: digest(entries.len()), indexed: end, lowest });
+        }
+        Self { cuts: cuts.into(), has_digests: digests.is_some() }
     }
 
-    /// Removes the batches before `entry`, and returns them. The others have no offset below `lowest`.
-    fn cut_before(&mut self, entry: Entry, lowest: Offset, digest: Option<u32>) -> Self {
-        let head = Self {
-            bytes: self.bytes.start..entry.position,
-            indexed: self.indexed,
-            offsets: self.offsets.start..entry.offset,
-            digests: self.digests.map(|(start, _)| start).zip(digest),
-        };
-        self.bytes.start = entry.position;
-        self.indexed = Some(entry.offset);
-        self.offsets.start = lowest;
-        self.digests = digest.zip(self.digests.map(|(_, end)| end));
-        head
+    /// Returns the number of chunks.
+    pub fn count(&self) -> usize {
+        self.cuts.len() - 1
     }
 
+    /// Returns the chunks with these numbers as one. They must exist.
+    pub fn join(&self, numbers: Range<usize>) -> Chunk {
+        let start = self.cuts[numbers.start];
+        let end = self.cuts[numbers.end];
+        Chunk {
+            bytes: start.position.into()..end.position.into(),
+            indexed: (numbers.start > 0).then_some(start.indexed),
+            offsets: start.lowest..end.indexed,
+            digests: self.has_digests.then_some((start.digest, end.digest)),
+        }
+    }
+
+    /// Returns each chunk.
+    pub fn iter(&self) -> impl Iterator<Item = Chunk> {
+        (0..self.count()).map(|number| self.join(number..number + 1))
+    }
+
+    /// Returns the number of the first chunk after `first` that begins in a later multiple of `bytes`, or
+    /// the number of chunks.
+    pub fn end_of_run(&self, first: usize, bytes: u64) -> usize {
+        let run = |cut: &Cut| u64::from(cut.position) / bytes.max(1);
+        self.cuts[..self.count()].partition_point(|cut| run(cut) <= run(&self.cuts[first]))
+    }
+
+    /// Returns the offset in the index entry of each chunk from the second on.
+    pub(super) fn indexed(&self) -> impl Iterator<Item = Offset> {
+        self.cuts[..self.count()].iter().skip(1).map(|cut| cut.indexed)
+    }
+
+    pub(super) fn of_offset(&self, offset: Offset) -> usize {
+        self.cuts[..self.count()].partition_point(|cut| cut.indexed <= offset).saturating_sub(1)
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        size_of_val(&*self.cuts)
+    }
+}
+
+impl Chunk {
     /// Checks the downloaded bytes: whole batches, their checksums, and offsets and epochs that fit the
     /// segment and the index. Calls `each` with the position in `bytes` and the header of each batch. Only
     /// `Ok` proves these headers.

@@ -54,7 +54,7 @@ impl Copied {
         let epochs = vec![(3, 100)];
         let segment =
             RemoteSegment { offsets: 100..end, size, epochs, has_no_aborts: false, ..samples::segment() };
-        let manifest = Manifest::decode(&Manifest::encode(&segment, &encoded)).expect("our manifest");
+        let manifest = Manifest::decode(&Manifest::encode(&segment, &encoded, None)).expect("our manifest");
         Self { segment, log, object: encoded.bytes, manifest }
     }
 
@@ -70,7 +70,7 @@ fn records() -> impl Strategy<Value = Vec<(i64, i64, usize)>> {
 #[test]
 fn reads_the_indexes_of_kafka() {
     let indexes = kafka_indexes(INDEXES, 200).expect("valid indexes");
-    let ranges: Vec<_> = indexes.chunks.iter().map(|chunk| chunk.bytes.clone()).collect();
+    let ranges: Vec<_> = indexes.chunks.iter().map(|chunk| chunk.bytes).collect();
     assert_eq!(ranges, [0..308, 308..462, 462..616]);
     assert_eq!(read(&samples::segment(), &indexes, PLAIN).map(|found| found.len()), Ok(8));
     assert_eq!([0, 108, 109, 112, 113].map(|offset| indexes.chunk_of_offset(offset)), [0, 0, 1, 1, 2]);
@@ -167,7 +167,8 @@ proptest! {
         prop_assert!(copied.indexes(&object).is_err());
 
         let indexes = copied.indexes(&copied.object).expect("our indexes");
-        let chunk = place.get(&indexes.chunks);
+        let number = place.index(indexes.chunks.count());
+        let chunk = indexes.chunks.join(number..number + 1);
         let bytes = &copied.log[chunk.bytes.start as usize..chunk.bytes.end as usize];
         for at in (0..BatchHeader::CRC_FROM).chain([place.index(bytes.len())]) {
             let mut changed = bytes.to_vec();

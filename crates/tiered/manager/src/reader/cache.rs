@@ -5,17 +5,17 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, HashMap, VecDeque, hash_map},
-    hash::Hash,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     task::Poll,
 };
 
 use ottla_types::{Backoff, Millis, TopicPartitionId};
 
-/// Time in ms for which a new value is evicted only if it is spent. Demands wait meanwhile.
-pub(super) const PROTECTED_MS: i64 = 5000;
+/// Time in ms for which a value that waits for its reader is not evicted. Demands wait meanwhile.
+pub(super) const PROTECTED_MS: i64 = 15_000;
 
-/// Time in ms for which a partly read value stays protected. A reader of a single record never returns.
+/// Time in ms for which a partly read value stays protected, unless its reader is known to go on. A reader
+/// of a single record never returns.
 const SERVED_MS: i64 = 200;
 
 /// Pause after a failed download.
@@ -38,8 +38,10 @@ pub(super) struct Limits {
     pub(super) running: usize,
     /// Number of queued demands. Further readers are woken when the queue has room.
     pub(super) queued: usize,
-    /// Time in ms after which an unused value is freed.
+    /// Time in ms after which an unused, spent value is freed.
     pub(super) idle_ms: i64,
+    /// The same for other values.
+    pub(super) unread_idle_ms: i64,
 }
 
 /// Kind of a failed download.
@@ -92,7 +94,7 @@ struct Entry<V> {
 pub(super) struct Cache<K, V, J> {
     pub(super) limits: Limits,
     pub(super) effects: Effects<K, V, J>,
-    entries: HashMap<K, Entry<V>>,
+    entries: BTreeMap<K, Entry<V>>,
     /// Demands with their expected bytes, oldest first.
     queue: VecDeque<(K, u64, J)>,
     /// Partitions that have found the queue full.
@@ -106,14 +108,14 @@ impl<K, V, J> Default for Cache<K, V, J> {
     fn default() -> Self {
         let limits = Limits::default();
         let effects = Effects::default();
-        let entries = HashMap::new();
+        let entries = BTreeMap::new();
         let queue = VecDeque::new();
         let refused = BTreeSet::new();
         Self { limits, effects, entries, queue, refused, bytes: 0, spent_bytes: 0, running: 0 }
     }
 }
 
-impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
+impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
     /// Returns the bytes of all values and running downloads.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
@@ -122,6 +124,20 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
     /// Returns the numbers of queued and of running downloads.
     pub(super) fn downloads(&self) -> (usize, usize) {
         (self.queue.len(), self.running)
+    }
+
+    /// Returns the last key before `key`, and the first one from `key` on.
+    pub(super) fn keys_around(&self, key: K) -> [Option<K>; 2] {
+        let entries = [self.entries.range(..key).next_back(), self.entries.range(key..).next()];
+        entries.map(|entry| entry.map(|(key, _)| *key))
+    }
+
+    /// Keeps a value for a reader that will return to it.
+    pub(super) fn protect(&mut self, key: K, now: Millis) {
+        self.set_spent(key, false, now);
+        if let Some(Entry { state: State::Ready { protected_until, .. }, .. }) = self.entries.get_mut(&key) {
+            *protected_until = now.plus(PROTECTED_MS);
+        }
     }
 
     /// Returns a value if it is there. Starts nothing.
@@ -228,7 +244,8 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
         for (key, entry) in &mut self.entries {
             let idle_ms = match entry.state {
                 State::Loading => continue,
-                State::Ready { .. } => self.limits.idle_ms.max(PROTECTED_MS),
+                State::Ready { is_spent: true, .. } => self.limits.idle_ms.max(PROTECTED_MS),
+                State::Ready { .. } => self.limits.unread_idle_ms.max(PROTECTED_MS),
                 State::Failed { until, .. } => {
                     self.effects.woken.extend(entry.waiter.take_if(|_| until <= now));
                     FAILURE_IDLE_MS
@@ -239,7 +256,6 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
             }
         }
         idle.into_iter().for_each(|key| self.evict(key));
-        self.entries.shrink_to(2 * self.entries.len());
         // The limit may have been lowered.
         self.make_room(0, now);
         self.dispatch(now);
@@ -260,12 +276,8 @@ impl<K: Copy + Ord + Hash, V: Clone, J: Clone> Cache<K, V, J> {
     }
 
     fn loading(&mut self, key: K, now: Millis) -> &mut Entry<V> {
-        let entry = match self.entries.entry(key) {
-            hash_map::Entry::Occupied(known) => known.into_mut(),
-            hash_map::Entry::Vacant(new) => {
-                new.insert(Entry { state: State::Loading, bytes: 0, used: now, waiter: None, failures: 0 })
-            }
-        };
+        let new = Entry { state: State::Loading, bytes: 0, used: now, waiter: None, failures: 0 };
+        let entry = self.entries.entry(key).or_insert(new);
         entry.state = State::Loading;
         entry
     }
@@ -324,7 +336,14 @@ mod tests {
 
     fn cache(values: u64) -> Numbers {
         let bytes = values * MIB;
-        let limits = Limits { bytes, spent_bytes: bytes, running: 8, queued: 2, idle_ms: 30_000 };
+        let limits = Limits {
+            bytes,
+            spent_bytes: bytes,
+            running: 8,
+            queued: 2,
+            idle_ms: 30_000,
+            unread_idle_ms: 60_000,
+        };
         Numbers { limits, ..Numbers::default() }
     }
 
@@ -367,7 +386,7 @@ mod tests {
         cache.set_spent(2, true, START);
         assert_eq!((started(&mut cache), &cache.effects.evicted), (vec![3], &vec![2]));
 
-        // A slow reader does not renew the protection.
+        // A look at the value does not renew the protection.
         assert_eq!(cache.peek(1, Millis(PROTECTED_MS - 1)), Some(1));
         cache.upkeep(Millis(PROTECTED_MS - 1));
         assert!(started(&mut cache).is_empty());
@@ -428,6 +447,8 @@ mod tests {
         cache.upkeep(Millis(29_999));
         assert_eq!(cache.bytes(), 2 * MIB);
         cache.upkeep(Millis(30_000));
-        assert_eq!((cache.bytes(), cache.spent_bytes, cache.entries.capacity()), (0, 0, 0));
+        assert_eq!(cache.bytes(), MIB);
+        cache.upkeep(Millis(60_000));
+        assert_eq!((cache.bytes(), cache.spent_bytes, cache.entries.len()), (0, 0, 0));
     }
 }

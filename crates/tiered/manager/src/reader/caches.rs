@@ -13,12 +13,13 @@ use ottla_tiered_core::{Found, RemoteSegment, SegmentId, Segments};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{
-    IDLE_MS,
+    CHUNK_BYTES, IDLE_MS, UNREAD_IDLE_MS,
     aborted::{Walk, WalkId},
     cache::{Cache, Damaged, Failure, MIN_ENTRY_BYTES},
     chain::{Chain, weight},
     memo::Memo,
     objects::{Batches, Layout},
+    spans::Span,
     streams::Streams,
 };
 
@@ -68,8 +69,8 @@ pub(super) struct Gathered {
     pub(super) is_transactional: bool,
     /// The segments that the read has passed, each with the offsets that the log shares with it.
     pub(super) segments: Vec<(Arc<Layout>, Range<Offset>)>,
-    /// The chunks of the batches, each with true if it is spent.
-    chunks: Vec<(ChunkId, bool)>,
+    /// The spans of the batches, each with true if it is spent.
+    spans: Vec<(Span, bool)>,
 }
 
 /// All that the reader keeps between calls.
@@ -78,8 +79,8 @@ pub(super) struct Gathered {
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) layouts: Cache<SegmentId, Arc<Layout>, Arc<RemoteSegment>>,
-    pub(super) chunks: Cache<ChunkId, Arc<Batches>, Arc<Layout>>,
-    /// The offset after each recent chunk. An index is too sparse to tell it.
+    pub(super) chunks: Cache<Span, Arc<Batches>, Arc<Layout>>,
+    /// The offset after the last chunk of each recent span. An index is too sparse to tell it.
     ends: Memo<ChunkId, Offset>,
     /// The offset that each unfinished search for a timestamp has reached.
     pub(super) searches: Memo<(TopicPartitionId, LeaderEpoch, i64), Offset>,
@@ -103,29 +104,29 @@ impl Caches {
         Poll::Ready(Ok(layout))
     }
 
-    fn chunk(&mut self, layout: &Arc<Layout>, number: usize, now: Millis) -> Answer<Arc<Batches>> {
-        let segment = &layout.segment;
-        let job = (layout, layout.chunk_bytes(number));
-        self.chunks.demand((segment.id, number), job, segment.partition, now).map_err(Unreadable::from)
+    /// Returns the batches of a span, or demands them.
+    fn batches(&mut self, layout: &Arc<Layout>, span: Span, now: Millis) -> Answer<Arc<Batches>> {
+        let job = (layout, layout.span_bytes(span));
+        self.chunks.demand(span, job, layout.segment.partition, now).map_err(Unreadable::from)
     }
 
-    /// Ends the download of a chunk.
-    pub(super) fn finish_chunk(
+    /// Ends the download of a span.
+    pub(super) fn finish_span(
         &mut self,
         layout: &Layout,
-        number: usize,
+        span: Span,
         result: Result<Batches, Failure>,
         now: Millis,
     ) {
         let id = layout.segment.id;
         if let Ok(batches) = &result {
-            self.ends.insert((id, number), batches.end(), now);
-            if number + 1 == layout.indexes.chunks.len() {
+            self.ends.insert((id, span.end - 1), batches.end(), now);
+            if span.end == layout.indexes.chunks.count() {
                 self.ends.insert((id, LAST_CHUNK), batches.end(), now);
             }
         }
         let result = result.map(|batches| (batches.memory(), batches));
-        self.chunks.finish((id, number), result.map(|(bytes, batches)| (Arc::new(batches), bytes)), now);
+        self.chunks.finish(span, result.map(|(bytes, batches)| (Arc::new(batches), bytes)), now);
     }
 
     /// True if the chunk is known to have no record at or after `offset`.
@@ -136,7 +137,7 @@ impl Caches {
     /// Returns the numbers of the chunks that may have records at or after `offset`.
     fn chunks_from(&mut self, layout: &Layout, offset: Offset, now: Millis) -> Range<usize> {
         let mut first = layout.indexes.chunk_of_offset(offset);
-        let count = layout.indexes.chunks.len();
+        let count = layout.indexes.chunks.count();
         while first < count && self.is_before((layout.segment.id, first), offset, now) {
             first += 1;
         }
@@ -208,13 +209,17 @@ impl Caches {
         out: &mut Gathered,
         now: Millis,
     ) -> Answer<bool> {
-        for number in self.chunks_from(layout, offsets.start, now) {
-            let id = (layout.segment.id, number);
+        // A new reader may be the first of hundreds, so it demands little.
+        let continues = self.streams.continues(layout.segment.partition, read.offsets.start);
+        let span_bytes =
+            if continues { self.streams.span_bytes(self.chunks.limits.bytes) } else { CHUNK_BYTES };
+        let mut numbers = self.chunks_from(layout, offsets.start, now);
+        while let Some(span) = self.next_span(layout, &mut numbers, span_bytes) {
             let is_first = out.bytes == 0;
-            if !is_first && self.chunks.peek(id, now).is_none() {
+            if !is_first && self.chunks.peek(span, now).is_none() {
                 return Poll::Ready(Ok(false));
             }
-            let batches = ready!(self.chunk(layout, number, now))?;
+            let batches = ready!(self.batches(layout, span, now))?;
             let room = read.max_bytes.saturating_sub(out.bytes);
             let run = batches.run(offsets, read.offsets.end, room, is_first && read.at_least_one_batch);
             if !run.bytes.is_empty() {
@@ -222,9 +227,12 @@ impl Caches {
                 out.is_transactional |= run.is_transactional;
                 out.records.end = run.end;
                 out.records.parts.push(run.bytes);
-                out.chunks.push((id, run.end >= batches.end().min(offsets.end)));
+                out.spans.push((span, run.end >= batches.end().min(offsets.end)));
             } else if batches.end() <= offsets.start {
-                self.chunks.set_spent(id, true, now);
+                self.chunks.set_spent(span, true, now);
+            } else if is_first && run.is_cut {
+                // Other partitions have filled the response.
+                self.chunks.protect(span, now);
             }
             if run.is_cut || batches.end() >= offsets.end.min(read.offsets.end) {
                 return Poll::Ready(Ok(!run.is_cut));
@@ -236,13 +244,25 @@ impl Caches {
     /// Notes that a read from `from` was answered with `served`, or still waits. Starts the next downloads.
     fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&Gathered>, now: Millis) {
         let Some(first) = chain.found.first() else { return };
-        for (id, is_spent) in served.into_iter().flat_map(|served| &served.chunks) {
-            self.chunks.set_spent(*id, *is_spent, now);
+        let continues = self.streams.continues(first.segment.partition, from);
+        // The last span comes first, because a spent one starts downloads that may evict it.
+        for (span, is_spent) in served.into_iter().flat_map(|served| served.spans.iter().rev()) {
+            if continues && !is_spent {
+                self.chunks.protect(*span, now);
+            } else {
+                self.chunks.set_spent(*span, *is_spent, now);
+            }
         }
         let (next, bytes) =
             served.map_or((from, 0), |served| (served.records.end.max(from), served.bytes as u64));
         let window =
             self.streams.note(first.segment.partition, (from, next), bytes, self.chunks.limits.bytes, now);
+        self.fill_window(chain, next, window, now);
+    }
+
+    /// Starts the downloads for `window` bytes from the offset `next` on.
+    fn fill_window(&mut self, chain: &Chain, next: Offset, window: u64, now: Millis) {
+        let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
         let mut distance = 0;
         let mut may_start = true;
         // Chunks can only be requested when their layout is there, so layouts are read twice as far ahead.
@@ -254,13 +274,14 @@ impl Caches {
                 distance += weight(segment);
                 continue;
             };
-            let numbers = self.chunks_from(&layout, offsets.start.max(next), now);
+            let mut numbers = self.chunks_from(&layout, offsets.start.max(next), now);
             let last = layout.indexes.chunk_of_offset(offsets.end - 1).saturating_add(1);
-            for number in numbers.take_while(|number| *number <= last) {
-                let bytes = layout.chunk_bytes(number);
+            numbers.end = numbers.end.min(last + 1);
+            while let Some(span) = self.next_span(&layout, &mut numbers, span_bytes) {
+                let bytes = layout.span_bytes(span);
                 may_start = may_start
                     && (distance == 0 || distance < window)
-                    && self.chunks.read_ahead((segment.id, number), (&layout, bytes), now);
+                    && self.chunks.read_ahead(span, (&layout, bytes), now);
                 distance += bytes.max(MIN_ENTRY_BYTES);
                 if distance > 2 * window {
                     return;
@@ -269,7 +290,7 @@ impl Caches {
         }
     }
 
-    /// Searches one chunk for a batch with this timestamp or a later one. Returns the batch if there is one,
+    /// Searches one span for a batch with this timestamp or a later one. Returns the batch if there is one,
     /// and the offset at which the search goes on. That is after the start of `found`.
     pub(super) fn search(
         &mut self,
@@ -279,10 +300,12 @@ impl Caches {
     ) -> Answer<(Option<Bytes>, Offset)> {
         let Found { segment, offsets } = found;
         let layout = ready!(self.layout(segment, now))?;
-        let numbers = self.chunks_from(&layout, offsets.start, now);
-        for number in numbers.start.max(layout.indexes.chunk_of_time(timestamp))..numbers.end {
-            let batches = ready!(self.chunk(&layout, number, now))?;
-            self.chunks.set_spent((segment.id, number), true, now);
+        let mut numbers = self.chunks_from(&layout, offsets.start, now);
+        numbers.start = numbers.start.max(layout.indexes.chunk_of_time(timestamp));
+        let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
+        while let Some(span) = self.next_span(&layout, &mut numbers, span_bytes) {
+            let batches = ready!(self.batches(&layout, span, now))?;
+            self.chunks.set_spent(span, true, now);
             if let Some((batch, next)) = batches.first_at(offsets, timestamp) {
                 return Poll::Ready(Ok((Some(batch), next)));
             }
@@ -299,8 +322,8 @@ impl Caches {
         self.chunks.upkeep(now);
         // A waiting reader may ask again only after a long queue has emptied.
         let is_busy = self.layouts.downloads() != (0, 0) || self.chunks.downloads() != (0, 0);
-        let idle_ms = if is_busy { 10 * IDLE_MS } else { IDLE_MS };
-        self.ends.expire(now, idle_ms);
+        let idle_ms = if is_busy { UNREAD_IDLE_MS } else { IDLE_MS };
+        self.ends.expire(now, UNREAD_IDLE_MS);
         self.searches.expire(now, idle_ms);
         self.walks.expire(now, idle_ms);
         self.awaited.expire(now, idle_ms);

@@ -11,9 +11,10 @@ use ottla_tiered_core::{
 };
 
 use super::{
-    CHUNK_BYTES, Reader, Subject,
+    CHUNK_BYTES, MAX_SPAN_BYTES, Reader, Subject,
     cache::Failure,
     objects::{Batches, Layout},
+    spans::Span,
 };
 
 /// A failed download, with its text for the log.
@@ -47,11 +48,11 @@ impl Reader {
         self.with_caches(|caches, now| caches.layouts.finish(segment.id, result, now));
     }
 
-    /// Loads a chunk into the cache.
-    pub(super) async fn download_chunk(self: Arc<Self>, layout: Arc<Layout>, number: usize) {
+    /// Loads a span of chunks into the cache.
+    pub(super) async fn download_span(self: Arc<Self>, layout: Arc<Layout>, span: Span) {
         let result =
-            self.load_chunk(&layout, number).await.map_err(|failed| self.report(&layout.segment, failed));
-        self.with_caches(|caches, now| caches.finish_chunk(&layout, number, result, now));
+            self.load_span(&layout, span).await.map_err(|failed| self.report(&layout.segment, failed));
+        self.with_caches(|caches, now| caches.finish_span(&layout, span, result, now));
     }
 
     fn names(&self, segment: &RemoteSegment) -> Result<ObjectNames, Failed> {
@@ -68,27 +69,26 @@ impl Reader {
         )?;
         checking(move || {
             let manifest = Manifest::decode(&manifest).map_err(|error| damaged(&names.manifest, &error))?;
-            let indexes = Indexes::decode(&segment, &manifest, &indexes, CHUNK_BYTES)
+            // Each download of a compressed segment has whole blocks of several megabytes.
+            let chunk_bytes = if manifest.is_compressed() { MAX_SPAN_BYTES } else { CHUNK_BYTES };
+            let indexes = Indexes::decode(&segment, &manifest, &indexes, chunk_bytes)
                 .map_err(|error| damaged(&names.indexes, &error))?;
             Ok(Layout { segment, manifest, indexes })
         })
         .await
     }
 
-    async fn load_chunk(&self, layout: &Arc<Layout>, number: usize) -> Result<Batches, Failed> {
+    async fn load_span(&self, layout: &Arc<Layout>, span: Span) -> Result<Batches, Failed> {
         let name = self.names(&layout.segment)?.log;
         let layout = Arc::clone(layout);
-        let range = layout.manifest.stored_range(layout.indexes.chunks[number].bytes.clone());
+        let range = layout.manifest.stored_range(layout.indexes.chunks.join(span.numbers()).bytes);
         let bytes = range.end.saturating_sub(range.start);
         // Compression never makes a segment much larger.
-        if bytes > 2 * u64::from(layout.segment.size) + CHUNK_BYTES {
+        if bytes > 2 * u64::from(layout.segment.size) + MAX_SPAN_BYTES {
             return Err(damaged(&name, &FormatError(format!("its manifest has a chunk of {bytes} bytes"))));
         }
-        let buffer = self.buffers.take(bytes as usize);
-        let buffer = self.bucket.read(&name, range, buffer).await?;
-        let stored = self.buffers.lend(buffer);
-        checking(move || Batches::verify(&layout, number, stored).map_err(|error| damaged(&name, &error)))
-            .await
+        let stored = self.bucket.read_pooled(&name, range, &self.buffers).await?;
+        checking(move || Batches::verify(&layout, span, stored).map_err(|error| damaged(&name, &error))).await
     }
 
     /// True if no reader can want the segment any more. Its objects may be gone then.

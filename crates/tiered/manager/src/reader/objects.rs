@@ -6,6 +6,8 @@ use bytes::Bytes;
 use ottla_tiered_core::{FormatError, RemoteSegment, indexes::Indexes, manifest::Manifest};
 use ottla_types::Offset;
 
+use super::spans::Span;
+
 /// The manifest and the indexes of a segment.
 pub(super) struct Layout {
     pub(super) segment: Arc<RemoteSegment>,
@@ -13,7 +15,7 @@ pub(super) struct Layout {
     pub(super) indexes: Indexes,
 }
 
-/// The batches of a chunk.
+/// The batches of a span.
 pub(super) struct Batches {
     bytes: Bytes,
     marks: Vec<Mark>,
@@ -23,33 +25,33 @@ pub(super) struct Batches {
 struct Mark {
     offsets: Range<Offset>,
     max_timestamp: i64,
-    /// Position of its first byte in the chunk.
+    /// Position of its first byte in the span.
     position: u32,
     is_transactional: bool,
 }
 
-/// Consecutive batches of a chunk. There may be none.
+/// Consecutive batches of a span. There may be none.
 pub(super) struct Run {
     pub(super) bytes: Bytes,
     /// The offset after its last batch. 0 without batches.
     pub(super) end: Offset,
     pub(super) is_transactional: bool,
-    /// True if further wanted batches of the chunk did not fit.
+    /// True if further wanted batches of the span did not fit.
     pub(super) is_cut: bool,
 }
 
 impl Layout {
-    /// Returns the size of a chunk in bytes.
-    pub(super) fn chunk_bytes(&self, number: usize) -> u64 {
-        let bytes = &self.indexes.chunks[number].bytes;
+    /// Returns the size of a span in bytes.
+    pub(super) fn span_bytes(&self, span: Span) -> u64 {
+        let bytes = self.indexes.chunks.join(span.numbers()).bytes;
         bytes.end - bytes.start
     }
 }
 
 impl Batches {
-    /// Unpacks and checks the downloaded bytes of a chunk. This reads each byte, so no worker may call it.
-    pub(super) fn verify(layout: &Layout, number: usize, stored: Bytes) -> Result<Self, FormatError> {
-        let chunk = &layout.indexes.chunks[number];
+    /// Unpacks and checks the downloaded bytes of a span. This reads each byte, so no worker may call it.
+    pub(super) fn verify(layout: &Layout, span: Span, stored: Bytes) -> Result<Self, FormatError> {
+        let chunk = layout.indexes.chunks.join(span.numbers());
         let bytes = layout.manifest.unpack(chunk.bytes.clone(), stored)?;
         let mut marks = Vec::new();
         chunk.verify(&layout.segment, &bytes, |position, header| {
@@ -75,7 +77,7 @@ impl Batches {
         self.marks.last().map_or(0, |mark| mark.offsets.end)
     }
 
-    /// Returns the position of a batch. After the last one, it is the size of the chunk.
+    /// Returns the position of a batch. After the last one, it is the size of the span.
     fn position(&self, batch: usize) -> usize {
         self.marks.get(batch).map_or(self.bytes.len(), |mark| mark.position as usize)
     }

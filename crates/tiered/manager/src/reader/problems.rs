@@ -18,6 +18,9 @@ const QUIET_MS: i64 = 300_000;
 /// Time in ms for which a follower waits silently for a segment. Its catalog may be behind the leader's.
 const HEAD_PATIENCE_MS: i64 = 10_000;
 
+/// Time in ms for which a gap is not logged. The leader's scrub usually fills it meanwhile.
+const GAP_PATIENCE_MS: i64 = 10_000;
+
 /// A problem that is logged once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Subject {
@@ -73,11 +76,12 @@ impl Reader {
                 return Poll::Pending;
             }
             self.counts.of(&replica.name().topic).fetch_errors.add(1);
-            if self.is_news(Subject::Gap(replica.id(), gap.end)) {
+            let subject = Subject::Gap(replica.id(), gap.end);
+            if self.problems.lock().note(subject, GAP_PATIENCE_MS, self.clock.ticks()) {
                 self.counts.damaged.add(1);
                 tracing::error!(
-                    "No remote segment of {} has the offsets {} to {}. Restore the objects and their records \
-                     in __remote_log_metadata, or delete the records before offset {}.",
+                    "No remote segment of {} has the offsets {} to {}. The leader looks for their manifests. \
+                     If they are lost, restore the objects, or delete the records before offset {}.",
                     replica.name(),
                     gap.start,
                     gap.end - 1,

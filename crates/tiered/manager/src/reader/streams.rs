@@ -4,7 +4,7 @@ use std::{collections::HashMap, ops::RangeInclusive};
 
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
-use super::CHUNK_BYTES;
+use super::{CHUNK_BYTES, IDLE_MS, MAX_SPAN_BYTES};
 
 /// Maximum number of bytes that are held or downloaded for one consumer. Later chunks wait.
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
@@ -15,11 +15,10 @@ const GROWTH: u64 = 8;
 /// Maximum number of streams in a partition. A further one replaces the one that has rested longest.
 const MAX_STREAMS: usize = 8;
 
-/// Time in ms after which a stream without reads is forgotten.
-const IDLE_MS: i64 = 10_000;
-
 /// Reads that follow each other.
 struct Stream {
+    /// The start of its first read.
+    first: Offset,
     /// From the start of its last read to the end of the answer. A client may repeat a part of that answer.
     next: RangeInclusive<Offset>,
     bytes: u64,
@@ -45,18 +44,34 @@ impl Streams {
         now: Millis,
     ) -> u64 {
         let streams = self.partitions.entry(partition).or_default();
-        let mut stream = Stream { next: from..=end, bytes, used: now };
+        let mut stream = Stream { first: from, next: from..=end, bytes, used: now };
         let known = streams.iter().position(|stream| stream.next.contains(&from));
         if let Some(earlier) = known.map(|at| streams.remove(at)) {
+            stream.first = earlier.first;
             stream.bytes = earlier.bytes + if end > *earlier.next.end() { bytes } else { 0 };
         } else if streams.len() >= MAX_STREAMS {
             streams.remove(0);
         } else {
             self.count += 1;
         }
-        let window = stream.bytes.saturating_mul(GROWTH).saturating_add(2 * CHUNK_BYTES);
+        let window = stream.bytes.saturating_mul(GROWTH).saturating_add(2 * MAX_SPAN_BYTES);
         streams.push(stream);
-        window.min(MAX_WINDOW_BYTES).min(cache_bytes / 2 / self.count)
+        window.min(MAX_WINDOW_BYTES).min(self.share(cache_bytes))
+    }
+
+    fn share(&self, cache_bytes: u64) -> u64 {
+        cache_bytes / 2 / self.count.max(1)
+    }
+
+    /// Returns the size of downloads in bytes, such that the cache has room for two of each stream.
+    pub(super) fn span_bytes(&self, cache_bytes: u64) -> u64 {
+        1 << self.share(cache_bytes).clamp(CHUNK_BYTES, MAX_SPAN_BYTES).ilog2()
+    }
+
+    /// True if a read from `from` follows earlier answers. Its reader will probably return, too.
+    pub(super) fn continues(&self, partition: TopicPartitionId, from: Offset) -> bool {
+        let mut streams = self.partitions.get(&partition).into_iter().flatten();
+        streams.any(|stream| stream.next.contains(&from) && from > stream.first)
     }
 
     /// Forgets idle streams.

@@ -41,7 +41,14 @@ impl World {
     fn new(local_start: Offset, bytes: u64) -> Self {
         let log = Lineage { epochs: LeaderEpochs::new([(0, 0)]), log_start: 0, local_start, log_end: 1000 };
         let mut world = Self { log, ..Self::default() };
-        let limits = Limits { bytes, spent_bytes: bytes, running: 30, queued: 10, idle_ms: IDLE_MS };
+        let limits = Limits {
+            bytes,
+            spent_bytes: bytes,
+            running: 30,
+            queued: 10,
+            idle_ms: IDLE_MS,
+            unread_idle_ms: UNREAD_IDLE_MS,
+        };
         world.caches.layouts.limits = limits;
         world.caches.chunks.limits = limits;
         world
@@ -77,7 +84,7 @@ impl World {
             broker: 1,
             started: Millis(0),
         };
-        let manifest = Manifest::decode(&Manifest::encode(&segment, &encoded)).expect("a manifest");
+        let manifest = Manifest::decode(&Manifest::encode(&segment, &encoded, None)).expect("a manifest");
         let indexes = Indexes::decode(&segment, &manifest, &encoded.bytes, 128 << 10).expect("indexes");
         self.catalog.apply(Record::Added(segment.clone()));
         self.catalog.apply(Record::change(&segment, SegmentState::CopyFinished, 1, Millis(0)));
@@ -96,12 +103,12 @@ impl World {
         for (id, _) in layouts {
             self.caches.layouts.finish(id, Ok((Arc::clone(&self.objects[&id].0), 1)), self.now);
         }
-        for ((id, number), layout) in chunks {
-            let Range { start, end } = layout.indexes.chunks[number].bytes;
-            let stored = self.objects[&id].1.slice(start as usize..end as usize);
-            let batches = Batches::verify(&layout, number, stored).expect("an intact chunk");
-            self.caches.finish_chunk(&layout, number, Ok(batches), self.now);
-            self.downloaded_chunks += 1;
+        for (span, layout) in chunks {
+            let Range { start, end } = layout.indexes.chunks.join(span.numbers()).bytes;
+            let stored = self.objects[&span.segment].1.slice(start as usize..end as usize);
+            let batches = Batches::verify(&layout, span, stored).expect("an intact chunk");
+            self.caches.finish_span(&layout, span, Ok(batches), self.now);
+            self.downloaded_chunks += span.numbers().len();
         }
     }
 
@@ -154,8 +161,30 @@ fn downloads_each_chunk_once_when_read_in_order() {
         let mut world = World::new(45, cache_bytes);
         [0..20, 20..21, 21..45].into_iter().for_each(|offsets| world.add(offsets));
         assert_eq!(world.consume(max_bytes), Vec::from_iter(0..45));
-        let chunks: usize = world.objects.values().map(|(layout, _)| layout.indexes.chunks.len()).sum();
+        let chunks: usize = world.objects.values().map(|(layout, _)| layout.indexes.chunks.count()).sum();
         assert_eq!(world.downloaded_chunks, chunks, "{cache_bytes} {max_bytes}");
+    }
+}
+
+#[test]
+fn downloads_little_twice_when_readers_exceed_cache() {
+    for cache_bytes in [1 << 20, 4 << 20] {
+        let mut world = World::new(800, cache_bytes);
+        world.caches.layouts.limits.bytes = u64::MAX;
+        let mut readers: Vec<_> = (0..8).map(|number| 100 * number..100 * (number + 1)).collect();
+        readers.iter().for_each(|offsets| world.add(offsets.clone()));
+        while !readers.is_empty() {
+            for offsets in &mut readers {
+                if let Poll::Ready(records) = world.poll(offsets.start, 1) {
+                    offsets.start = records.expect("records").end;
+                }
+            }
+            readers.retain(|offsets| !offsets.is_empty());
+            world.download();
+            world.now = world.now.plus(1000);
+        }
+        let chunks: usize = world.objects.values().map(|(layout, _)| layout.indexes.chunks.count()).sum();
+        assert!(world.downloaded_chunks * 10 <= chunks * 12, "{} of {chunks}", world.downloaded_chunks);
     }
 }
 
