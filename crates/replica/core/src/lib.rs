@@ -22,7 +22,7 @@ mod view;
 
 pub use acks::WaitingAcks;
 pub use epochs::{EpochEnd, LeaderEpochs};
-pub use machine::{Admitted, AppendRefusal, Effects, Event, Partition, Role, Rules};
+pub use machine::{Admitted, AppendRefusal, Doubt, Effects, Event, Partition, Role, Rules};
 pub use perform::ReplicaLog;
 pub use producers::{
     AbortedTransaction, BatchInfo, Marker, Origin, ProducerRefusal, ProducerState, ProducerTable,

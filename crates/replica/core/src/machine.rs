@@ -4,13 +4,17 @@ use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NO_PRODUCER_ID, NodeId, Offset, ProducerEpoch, ProducerId,
 };
 
-pub use self::messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules};
+pub use self::{
+    held::Doubt,
+    messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
+};
 use crate::{
     BatchInfo, EpochEnd, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerState, ProducerTable,
     TransactionEnd, Verdict, Verifications, fetcher::Position, on_demand::OnDemand, recovery::Loss,
     replication::Leader,
 };
 
+mod held;
 mod messages;
 mod queries;
 mod remote;
@@ -39,6 +43,8 @@ pub struct Partition {
     verifications: OnDemand<Verifications>,
     /// True from a crash of the broker until the replica has caught up or leads.
     unclean: bool,
+    /// True if the replica has caught up or led since it was opened.
+    is_proven: bool,
     loss: Option<Box<Loss>>,
 }
 
@@ -67,6 +73,7 @@ impl Partition {
             producers: producers.into(),
             verifications: OnDemand::default(),
             unclean: false,
+            is_proven: false,
             loss: None,
         };
         partition.high_watermark_moved(high_watermark);
@@ -194,6 +201,8 @@ impl Partition {
     pub fn on(&mut self, now: Millis, event: Event, out: &mut Effects) {
         match event {
             Event::PrepareToLead { leader_epoch } => self.prepare_to_lead(leader_epoch, out),
+            Event::Hold { leader_epoch } => self.hold(leader_epoch, out),
+            Event::BehindRemote(head) => self.behind_remote(head, out),
             Event::Lead(term) => self.lead(now, term, out),
             Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
             Event::RulesChanged(rules) => {

@@ -11,6 +11,10 @@ pub use report::{
     Epochs, LogReport, REPORTS_TAG, decode_epochs, decode_reports, encode_epochs, encode_reports,
 };
 
+/// Tag of a private field in a partition of AlterPartition. The field has a leader epoch in four bytes, which
+/// the log or the bucket has used already. The controller gives the leader a higher one (docs/adr/0041).
+pub const USED_EPOCH_TAG: i32 = 0x4f54;
+
 /// Smallest gap that a log cannot avoid. A segment holds offsets up to `i32::MAX` after its base offset, so a
 /// far batch begins a new segment.
 const FAR: Offset = i32::MAX as Offset / 2;

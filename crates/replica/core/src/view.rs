@@ -25,6 +25,8 @@ pub struct View {
     pub epoch_start: Offset,
     /// True if this broker leads.
     pub is_leader: bool,
+    /// True if this broker is elected, but compares its log with the bucket before it leads.
+    pub is_held: bool,
     /// True if the table of producers has aborted transactions. The store may have older ones.
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
@@ -64,6 +66,7 @@ impl View {
             leader_epoch,
             epoch_start: partition.epochs().latest().map_or(0, |(_, start)| start),
             is_leader,
+            is_held: partition.held_in().is_some(),
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
             downloads: 0,
@@ -96,7 +99,7 @@ impl View {
         divergence: impl FnOnce() -> Option<EpochEnd>,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
         self.check_epoch(position.current_leader_epoch)?;
-        if position.leader_only && !self.is_leader {
+        if !self.is_leader && (position.leader_only || self.is_held) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         if position.last_fetched_epoch >= 0 {
@@ -129,6 +132,7 @@ mod tests {
         leader_epoch: 5,
         epoch_start: 12,
         is_leader: true,
+        is_held: false,
         has_aborted: false,
         has_loss: false,
         downloads: 0,

@@ -26,6 +26,7 @@ use crate::{
     hosting::Hosting,
     load,
     parts::Parts,
+    remote::held::{Held, NewlyHeld},
     scrub,
     settings::is_cordoned,
     upkeep::Upkeep,
@@ -45,6 +46,7 @@ pub struct ReplicaManager {
     /// True if the start has found that records are missing which were on disk.
     started_with_loss: bool,
     losses: Arc<Counter>,
+    newly_held: Arc<NewlyHeld>,
     cleaner: Arc<Cleaner>,
 }
 
@@ -67,12 +69,14 @@ impl ReplicaManager {
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
         let losses = hosting.lock().losses();
+        let newly_held = Arc::clone(&hosting.lock().newly_held);
         let upkeep = |dir: &Arc<_>| {
             Arc::new(Upkeep::new(&options, parts.clone(), Arc::clone(dir), Arc::clone(&hosting)))
         };
         let upkeep = parts.dirs.opened().iter().map(upkeep).collect();
         let cleaner = Arc::new(Cleaner::new(Arc::clone(&parts.registry), Arc::clone(&parts.dirs)));
-        let manager = Self { parts, hosting, upkeep, watchdog, started_with_loss, losses, cleaner };
+        let manager =
+            Self { parts, hosting, upkeep, watchdog, started_with_loss, losses, newly_held, cleaner };
         manager.start_threads().map_err(|source| {
             let path =
                 manager.parts.dirs.opened().first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
@@ -197,6 +201,16 @@ impl ReplicaManager {
         for dir in self.parts.dirs.opened() {
             dir.remote.get_or_init(|| remote.clone());
         }
+    }
+
+    /// Waits for elected replicas that may be behind the bucket. Only one task may wait.
+    pub async fn newly_held(&self) -> Vec<Held> {
+        self.newly_held.take().await
+    }
+
+    /// Lets a held replica lead, unless its election is over or its disk hangs. May wait for the disk.
+    pub fn release(&self, held: &Held) {
+        self.hosting.lock().release(held);
     }
 
     /// Finds a topic by name, if this broker has replicas of it.
@@ -428,6 +442,11 @@ impl ReplicaManager {
     pub fn upkeep(&self, now: Millis) -> Duration {
         watchdog::handle_failed_dirs(&self.parts);
         self.upkeep.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
+    }
+
+    /// Brings the next periodic check of retention forward. Does not wait for it.
+    pub fn check_retention_soon(&self) {
+        self.upkeep.iter().for_each(|upkeep| upkeep.retention.make_room());
     }
 
     /// Deletes old segments now, as the periodic check does. Tests with their own clock can call it.

@@ -5,6 +5,7 @@
 //! end of the download wakes the replica's long polls, and the caller asks again.
 
 mod copy;
+pub(crate) mod held;
 
 use std::{ops::Range, sync::Arc, task::Poll};
 
@@ -23,6 +24,10 @@ pub trait RemoteLogs: Send + Sync + 'static {
     /// Returns the offset up to which the bucket has all local records of the log. `None` while the remote
     /// segments of the partition are not known yet.
     fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
+
+    /// Returns the offset, at most `wanted`, up to which this broker has seen the copies in its own store.
+    /// Starts a check of the others, after which retention runs again.
+    fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset;
 
     /// Reads verified batches, from the one that contains the first offset.
     ///
@@ -98,10 +103,10 @@ impl Replica {
         self.place().dir.remote.get()?.upgrade()
     }
 
-    /// Gives up the remote records if the topic is not tiered (any more).
-    pub(crate) fn drop_remote_unless_tiered(&self) {
+    /// Gives up the remote records if the topic's settings order that. Otherwise they stay readable.
+    pub(crate) fn drop_remote_if_switched_off(&self) {
         let view = self.view();
-        if view.log_start < view.local_start && self.tiering().is_none() {
+        if view.log_start < view.local_start && self.settings.load().drops_remote {
             self.wake(self.with(|owned| self.advance_log_start(owned, view.local_start)));
         }
     }

@@ -40,6 +40,13 @@ pub enum Event {
         /// Epoch in which it will lead.
         leader_epoch: LeaderEpoch,
     },
+    /// This broker is elected, but has a [`Doubt`](crate::Doubt). It serves nothing until [`Event::Lead`].
+    Hold {
+        /// Epoch in which it will lead.
+        leader_epoch: LeaderEpoch,
+    },
+    /// This held replica is behind the bucket. It gives up its local log, and continues after the head.
+    BehindRemote(Box<RemoteHead>),
     /// The settings changed. [`Event::Lead`] has settings of its own.
     RulesChanged(Rules),
     /// Brokers registered, were fenced or unfenced, or began to shut down.

@@ -107,6 +107,7 @@ impl Partition {
     /// Notes that this log is the best one again: it has caught up, or the controller has elected it.
     pub(super) fn trusted(&mut self, out: &mut Effects) {
         self.unclean = false;
+        self.is_proven = true;
         out.store_loss |= self.loss.take().is_some();
         out.moved |= out.store_loss;
     }

@@ -96,7 +96,7 @@ impl Replication {
         let mut followers = Vec::new();
         self.registry.each(|replica| {
             let view = replica.view();
-            if !view.is_leader && wanted(replica) {
+            if !view.is_leader && !view.is_held && wanted(replica) {
                 let following = Following { leader: view.leader, leader_epoch: view.leader_epoch };
                 followers.push((Arc::clone(replica), following));
             }

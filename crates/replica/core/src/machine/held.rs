@@ -1,0 +1,148 @@
+//! An elected replica that may be behind the bucket (docs/adr/0041).
+//!
+//! Such a replica is held: it follows itself, and serves nothing. A write would reuse the offsets of remote
+//! records, and a read would reset the position of its consumer.
+
+use ottla_types::LeaderEpoch;
+
+use super::{Effects, Partition, Role, State};
+use crate::{LeaderTerm, RemoteHead, recovery::LogReport};
+
+/// Reason why an elected replica may lack records that the bucket has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    /// The log was closed cleanly, but so was an old copy of the disk. The replica leads if the store fails.
+    Restart,
+    /// The log or the metadata shows signs of a loss. The replica waits until the store answers.
+    Loss,
+}
+
+impl Partition {
+    /// Returns the reason why a tiered replica is held before it leads in `term`. `None` if it leads at once.
+    pub fn doubt(&self, term: &LeaderTerm) -> Option<Doubt> {
+        if self.leader().is_some_and(|leader| leader.leader_epoch >= term.leader_epoch) {
+            return None;
+        }
+        let has_unknown_past = !self.is_proven && term.leader_epoch > 0;
+        let has_wrong_epochs = match self.epochs.latest() {
+            Some((latest, _)) => latest >= term.leader_epoch,
+            None => has_unknown_past,
+        };
+        let is_only_remote = self.log_start < self.local_start && self.local_start == self.log_end;
+        let lacks_markers = is_only_remote && self.has_open_transactions();
+        if term.recovering || self.unclean || self.loss.is_some() || has_wrong_epochs || lacks_markers {
+            return Some(Doubt::Loss);
+        }
+        has_unknown_past.then_some(Doubt::Restart)
+    }
+
+    /// Returns the epoch in which this replica is elected, while it is held.
+    pub fn held_in(&self) -> Option<LeaderEpoch> {
+        match self.role() {
+            Role::Follower { leader, leader_epoch } if leader == self.node => Some(leader_epoch),
+            _ => None,
+        }
+    }
+
+    /// True if the log has a hole, or a transaction without a marker. The bucket mends both if it has all
+    /// offsets of the log, because only records of ended transactions are copied.
+    pub fn is_incomplete(&self) -> bool {
+        self.hole().is_some() || self.has_open_transactions()
+    }
+
+    fn has_open_transactions(&self) -> bool {
+        self.producers().iter().any(|(_, producer)| producer.transaction_start().is_some())
+    }
+
+    pub(super) fn hold(&mut self, leader_epoch: LeaderEpoch, out: &mut Effects) {
+        out.resigned = self.leader().is_some();
+        out.moved = true;
+        self.state = State::Follower { leader: self.node, leader_epoch };
+        if let Some(verifications) = self.verifications.get_mut() {
+            verifications.clear();
+        }
+    }
+
+    pub(super) fn behind_remote(&self, head: Box<RemoteHead>, out: &mut Effects) {
+        let Some(leader_epoch) = self.held_in() else { return };
+        // The history of the election describes the replaced log.
+        let epochs = head.epochs.entries();
+        let mut history = epochs[epochs.len().saturating_sub(LogReport::MAX_EPOCHS - 1)..].to_vec();
+        history.push((leader_epoch, head.local_start));
+        out.store_history = Some(history);
+        out.start_from = Some(head);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{ErrorCode, Millis, Offset};
+
+    use super::*;
+    use crate::{Brokers, Event, FetchPosition, LeaderEpochs, Rules, View, recovery::Loss};
+
+    fn opened(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> Partition {
+        let epochs = LeaderEpochs::new(epochs.iter().copied());
+        Partition::new(1, Rules::default(), (0, end), end, epochs, Default::default())
+    }
+
+    fn term(leader_epoch: LeaderEpoch) -> LeaderTerm {
+        LeaderTerm {
+            leader_epoch,
+            partition_epoch: 0,
+            replicas: vec![1],
+            isr: vec![1],
+            newcomers: Vec::new(),
+            recovering: false,
+            brokers: Brokers::default(),
+            rules: Rules::default(),
+        }
+    }
+
+    fn on(partition: &mut Partition, event: Event) -> Effects {
+        let mut effects = Effects::default();
+        partition.on(Millis(0), event, &mut effects);
+        effects
+    }
+
+    #[test]
+    fn leads_at_once_when_topic_is_new_or_election_is_clean() {
+        assert_eq!(opened(&[], 0).doubt(&term(0)), None);
+        let mut follower = opened(&[(2, 0)], 9).after_restart(true, None);
+        on(&mut follower, Event::LeaderProgress { high_watermark: 9, log_start: 0 });
+        assert_eq!(follower.doubt(&term(3)), None);
+        assert_eq!(follower.doubt(&LeaderTerm { recovering: true, ..term(3) }), Some(Doubt::Loss));
+    }
+
+    #[test]
+    fn doubts_log_when_it_may_be_behind() {
+        let log = || opened(&[(2, 0)], 9);
+        let loss = Some(Loss { synced: 20, hole: None });
+        assert_eq!(log().doubt(&term(3)), Some(Doubt::Restart));
+        assert_eq!(log().doubt(&term(2)), Some(Doubt::Loss), "the metadata is old");
+        assert_eq!(log().after_restart(true, None).doubt(&term(3)), Some(Doubt::Loss));
+        assert_eq!(log().after_restart(false, loss).doubt(&term(3)), Some(Doubt::Loss));
+        assert_eq!(opened(&[], 0).doubt(&term(1000)), Some(Doubt::Loss), "the topic is undeleted");
+    }
+
+    #[test]
+    fn refuses_consumers_when_held() {
+        let mut partition = opened(&[], 0);
+        on(&mut partition, Event::Hold { leader_epoch: 4 });
+        let position =
+            FetchPosition { from: 50, current_leader_epoch: 4, last_fetched_epoch: -1, leader_only: false };
+        let checked = View::of(&partition).check_fetch(&position, || None);
+        assert_eq!(checked, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
+
+    #[test]
+    fn replaces_log_only_when_held() {
+        let head = RemoteHead { local_start: 50, epochs: LeaderEpochs::new([(2, 0)]), ..Default::default() };
+        let behind = Event::BehindRemote(Box::new(head));
+        let mut partition = opened(&[], 0);
+        on(&mut partition, Event::Hold { leader_epoch: 4 });
+        assert_eq!(on(&mut partition, behind.clone()).store_history, Some(vec![(2, 0), (4, 50)]));
+        on(&mut partition, Event::Lead(term(4)));
+        assert_eq!(on(&mut partition, behind), Effects::default());
+    }
+}

@@ -1,0 +1,63 @@
+//! Lets elected replicas lead, at once or after a comparison with the bucket.
+
+use std::sync::Arc;
+
+use ottla_config::TopicConfig;
+use ottla_metadata::{LeaderRecoveryState, Partition as Assigned, directory::WITHDRAWN};
+use ottla_replica_core::{Event, LeaderTerm};
+
+use super::Hosting;
+use crate::{Held, Replica};
+
+impl Hosting {
+    pub(super) fn term(&self, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
+        LeaderTerm {
+            leader_epoch: assigned.leader_epoch,
+            partition_epoch: assigned.partition_epoch,
+            replicas: assigned.replicas.clone(),
+            isr: assigned.isr.clone(),
+            newcomers: assigned.newcomers().collect(),
+            recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
+            brokers: self.brokers.clone(),
+            rules: self.rules(settings),
+        }
+    }
+
+    pub(super) fn lead_or_hold(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
+        let remote = replica.tiering().and_then(|_| replica.remote());
+        let Some(doubt) = remote.and_then(|_| replica.with(|owned| owned.partition.doubt(&term))) else {
+            return self.lead(replica, assigned, term);
+        };
+        let held = Held { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, doubt };
+        if !held.lasts() {
+            replica.on(Event::Hold { leader_epoch: term.leader_epoch });
+            self.changes.held.push(held);
+        }
+    }
+
+    /// Lets a held replica lead, unless its election is over or its disk hangs.
+    pub(crate) fn release(&mut self, held: &Held) {
+        let Held { replica, leader_epoch, .. } = held;
+        let image = self.parts.registry.image();
+        let Some(assigned) = image.partition_by_id(replica.topic_id, replica.name.partition) else { return };
+        if self.closed || !held.lasts() || assigned.leader_epoch != *leader_epoch || replica.is_stuck() {
+            return;
+        }
+        self.lead(replica, assigned, self.term(assigned, &replica.settings()));
+        self.parts.registry.next_generation();
+        self.report_changes();
+    }
+
+    fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
+        if replica.on(Event::Lead(term)) {
+            self.changes.proposing.push(replica.id());
+        }
+        if assigned.replicas.len() > 1 {
+            let has_left =
+                |node: &i32| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(WITHDRAWN);
+            replica
+                .with(|owned| owned.withdrawn = assigned.replicas.iter().copied().filter(has_left).collect());
+            self.parts.in_sync.add_leader(replica);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Elected replicas that wait until tiered storage has compared them with the bucket (docs/adr/0041).
+
+use std::{collections::HashMap, sync::Arc};
+
+use ottla_records::{Batch, BatchBuilder};
+use ottla_replica_core::{BatchInfo, Doubt, Effects, Event, Lineage, Marker, RemoteHead, TransactionEnd};
+use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::{DiskState, Replica, marker, replica::Owned};
+
+/// An elected replica that does not lead yet. [`release`](crate::ReplicaManager::release) lets it lead.
+#[derive(Clone, Debug)]
+pub struct Held {
+    /// The replica.
+    pub replica: Arc<Replica>,
+    /// The epoch in which the replica is elected.
+    pub leader_epoch: LeaderEpoch,
+    /// The reason.
+    pub doubt: Doubt,
+}
+
+/// The state of a held log.
+#[derive(Clone, Debug)]
+pub struct HeldLog {
+    /// Offsets and epochs.
+    pub lineage: Lineage,
+    /// See [`Partition::is_incomplete`](ottla_replica_core::Partition::is_incomplete).
+    pub is_incomplete: bool,
+}
+
+/// The held replicas that tiered storage has not taken yet, at most one for each partition.
+#[derive(Default)]
+pub(crate) struct NewlyHeld {
+    waiting: Mutex<HashMap<TopicPartitionId, Held>>,
+    added: Notify,
+}
+
+impl NewlyHeld {
+    pub(crate) fn add(&self, held: Held) {
+        self.waiting.lock().insert(held.replica.id(), held);
+        self.added.notify_one();
+    }
+
+    pub(crate) async fn take(&self) -> Vec<Held> {
+        self.added.notified().await;
+        std::mem::take(&mut *self.waiting.lock()).into_values().collect()
+    }
+}
+
+impl Held {
+    /// True if the replica is still held in this epoch.
+    #[must_use]
+    pub fn lasts(&self) -> bool {
+        let view = self.replica.view();
+        view.is_held && view.leader_epoch == self.leader_epoch
+    }
+
+    /// Returns the base offset of the active segment.
+    #[must_use]
+    pub fn active_base(&self) -> Offset {
+        self.replica.place().reader.sealed_end()
+    }
+
+    /// Returns the state of the log. `None` if the disk does not answer.
+    #[must_use]
+    pub fn log(&self) -> Option<HeldLog> {
+        self.replica.with_unless(DiskState::Stalls, |owned| HeldLog {
+            lineage: owned.partition.lineage(),
+            is_incomplete: owned.partition.is_incomplete(),
+        })
+    }
+
+    /// Replaces the local log by an empty one after `head`, and aborts the head's open transactions. Waits
+    /// for the disk. False if the hold is over, or the disk fails.
+    #[must_use]
+    pub fn continue_after(&self, head: RemoteHead) -> bool {
+        let replica = &*self.replica;
+        let end = head.local_start;
+        let changed = replica.with_unless(DiskState::Stalls, |owned| {
+            if owned.partition.held_in() != Some(self.leader_epoch) {
+                return None;
+            }
+            let mut effects = Effects::default();
+            owned.partition.on(replica.clock.ticks(), Event::BehindRemote(Box::new(head)), &mut effects);
+            replica.perform(owned, &mut effects);
+            let is_replaced = effects.moved && owned.partition.local_start() == end;
+            let is_done = is_replaced && self.abort_open_transactions(owned, &mut effects).is_some();
+            Some((is_done, replica.publish(owned, &effects)))
+        });
+        let Some((is_done, wakeup)) = changed.flatten() else { return false };
+        replica.wake(wakeup);
+        is_done && replica.sync_log_start()
+    }
+
+    /// Writes lost markers again. The coordinators have completed these transactions, and send no others.
+    fn abort_open_transactions(&self, owned: &mut Owned, effects: &mut Effects) -> Option<()> {
+        let wall = self.replica.clock.wall();
+        let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+        let open = owned.partition.producers().iter().filter(|(_, one)| one.transaction_start().is_some());
+        let mut markers = Vec::new();
+        for ((id, producer), offset) in open.zip(owned.partition.log_end()..) {
+            let batch = marker(BatchBuilder::new(0), (id, producer.epoch().max(0)), end, wall.0);
+            markers.push(Batch::parse(&batch, 0).ok()?.stamp(offset, self.leader_epoch));
+        }
+        if markers.is_empty() {
+            return Some(());
+        }
+        let log = owned.log.as_mut()?;
+        let written = self.replica.on_disk(|| log.append(&markers).and_then(|_| log.flush()));
+        // After an error, the log may still have the first markers.
+        for marker in markers.iter().filter(|marker| marker.header.base_offset < log.log_end()) {
+            let batch = BatchInfo::from(&marker.header);
+            owned.partition.replicated(wall, &batch, self.leader_epoch, Some(end), effects);
+        }
+        written.map(drop)
+    }
+}
