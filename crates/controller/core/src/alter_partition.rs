@@ -6,10 +6,16 @@ use ottla_codec::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_request,
     alter_partition_response,
 };
-use ottla_metadata::{LeaderRecoveryState, Partition, directory::WITHDRAWN};
-use ottla_types::{ErrorCode, NodeId, TopicId};
+use ottla_metadata::{LeaderRecoveryState, Partition, Topic, directory::WITHDRAWN, partition_record};
+use ottla_replica_core::recovery::USED_EPOCH_TAG;
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
 use crate::DecisionBuilder;
+
+/// Number of leader epochs that are skipped after a used one. Clients and followers may have seen later ones.
+const SKIPPED_EPOCHS: LeaderEpoch = 1000;
+/// Limit for a leader epoch that is reported as used. Higher ones are refused, so that elections can go on.
+const MAX_USED_EPOCH: LeaderEpoch = LeaderEpoch::MAX / 4 * 3;
 
 impl DecisionBuilder<'_, '_> {
     /// Records the in-sync sets that a leader requests, and returns the resulting state of each partition.
@@ -54,10 +60,13 @@ impl DecisionBuilder<'_, '_> {
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = wanted_isr(wanted);
         self.check_report(from, &partition, wanted, &isr)?;
-        let after = self.change(&topic, index, |change| {
-            change.isr = isr;
-            change.recovery = LeaderRecoveryState::from_value(wanted.leader_recovery_state);
-        });
+        let after = match wanted.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
+            Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
+            None => self.change(&topic, index, |change| {
+                change.isr = isr;
+                change.recovery = LeaderRecoveryState::from_value(wanted.leader_recovery_state);
+            }),
+        };
         let after = after.unwrap_or_else(|| Arc::clone(&partition));
         if after.leader_epoch != partition.leader_epoch && after.leader != from {
             // This change completed a reassignment that moved leadership away from the sender.
@@ -70,6 +79,27 @@ impl DecisionBuilder<'_, '_> {
             .with_isr(after.isr.iter().copied().map(BrokerId).collect())
             .with_leader_recovery_state(after.leader_recovery_state.value())
             .with_partition_epoch(after.partition_epoch))
+    }
+
+    /// Gives the leader an epoch far above `used`, which is the field of [`USED_EPOCH_TAG`]. A change record
+    /// only adds one to the epoch, so the whole partition is recorded again.
+    fn skip_epochs(
+        &mut self,
+        topic: &Topic,
+        index: i32,
+        old: &Partition,
+        used: &[u8],
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        let used = used.try_into().ok().map(LeaderEpoch::from_be_bytes);
+        let used = used.filter(|used| (old.leader_epoch..MAX_USED_EPOCH).contains(used));
+        let after = Arc::new(Partition {
+            leader_epoch: used.ok_or(ErrorCode::INVALID_REQUEST)? + SKIPPED_EPOCHS,
+            partition_epoch: old.partition_epoch.saturating_add(1),
+            ..old.clone()
+        });
+        self.add(partition_record(topic, index, &after));
+        self.changed.insert((topic.id, index), Arc::clone(&after));
+        Ok(after)
     }
 
     /// Checks a requested in-sync set.

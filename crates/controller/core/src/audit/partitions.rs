@@ -18,7 +18,9 @@ pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes)
     // The number of new partitions of each topic, and their replication factor.
     let mut added: BTreeMap<Uuid, (usize, usize)> = BTreeMap::new();
     for record in facts.iter().filter_map(Fact::record) {
-        if let MetadataRecord::Partition(partition) = record {
+        if let MetadataRecord::Partition(partition) = record
+            && image.partition_by_id(TopicId(partition.topic_id), partition.partition_id).is_none()
+        {
             added.entry(partition.topic_id).or_insert((0, partition.replicas.len())).0 += 1;
         }
     }

@@ -10,7 +10,7 @@ use ottla_controller_core::{
     Asker, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_metadata::Fact;
-use ottla_replica_core::recovery::{LogReport, Loss, REPORTS_TAG, encode_reports};
+use ottla_replica_core::recovery::{LogReport, Loss, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
 use ottla_security_core::{Principal, quotas::Requester};
 use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{Millis, TopicPartitionId};
@@ -314,7 +314,11 @@ impl Runner {
         let isr: String = key(args, "isr")?.unwrap_or_default();
         let topic = self.state.image.topic(&name);
         let partition = topic.and_then(|topic| topic.partition(0));
-        let data = PartitionData::default()
+        let used: Option<i32> = key(args, "used_epoch")?;
+        let used = used.map(|epoch| (USED_EPOCH_TAG, epoch.to_be_bytes().to_vec().into()));
+        let mut data = PartitionData::default();
+        data.unknown_tagged_fields.extend(used);
+        let data = data
             .with_partition_index(key(args, "partition")?.unwrap_or(0))
             .with_leader_epoch(
                 key(args, "leader_epoch")?.unwrap_or(partition.map_or(0, |it| it.leader_epoch)),
