@@ -53,8 +53,57 @@ def test_fires_when_the_store_is_down(tiered, proxy, watch):
     prometheus.until_silent("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld")
 
 
+def test_fires_when_compacted_topics_get_no_backup(tiered, proxy, watch):
+    prometheus = watch(tiered)
+    assert tiering.try_create(tiered, "schemas", {"cleanup.policy": "compact"})["ErrorCode"] == 0
+    until("a backup", lambda: metrics.of(tiered)[metrics.sample("ottla_backup_compacted_bytes_total")])
+    prometheus.until_silent("CompactedBackupIsOld")
+    with proxy.faulty(Fault.REFUSE):
+        prometheus.until_firing("CompactedBackupIsOld")
+        until("failed backups and an old one", lambda: all(prometheus.branches("CompactedBackupIsOld")))
+    prometheus.until_silent("CompactedBackupIsOld")
+
+
+def test_fires_when_the_backup_is_damaged(tiered, bucket, prefix, watch):
+    prometheus = watch(tiered)
+    tiering.offloaded(tiered, "orders")
+    prometheus.until_silent("BackupObjectsDamaged")
+
+    def damage() -> None:
+        for name in bucket.names(f"{prefix}/ottla-backup/"):
+            if "/metadata." in name:
+                bucket.put(name, b"damaged")
+
+    prometheus.until_firing("BackupObjectsDamaged", meanwhile=damage)
+    prometheus.until_silent("BackupObjectsDamaged")
+
+
 def test_fires_when_an_object_is_damaged(tiered, bucket, prefix, watch):
     prometheus, topic = watch(tiered), tiering.offloaded(tiered, "damaged")
     prometheus.until_silent("RemoteObjectsDamaged")
     bucket.put(min(name for name in bucket.names(f"{prefix}/{topic}-") if name.endswith(".rsm-manifest")), b"{")
     prometheus.until_firing("RemoteObjectsDamaged", meanwhile=lambda: tiering.fetch(tiered, topic, 0))
+
+
+def test_fires_when_a_crashed_leader_waits_for_the_store(tiered, proxy, watch):
+    prometheus = watch(tiered)
+    tiering.offloaded(tiered, "orders")
+    prometheus.until_silent("RemoteCheckHoldsPartitions")
+    tiered.kill()
+    with proxy.faulty(Fault.REFUSE):
+        tiered.start()
+        prometheus.until_firing("RemoteCheckHoldsPartitions")
+    prometheus.until_silent("RemoteCheckHoldsPartitions")
+
+
+def test_fires_when_the_scrub_misses_an_object(new_broker, tmp_path, watch):
+    store = tmp_path / "store"
+    scrubs = {"ottla.http.address": f"127.0.0.1:{free_port()}", "ottla.remote.scrub.interval.ms": "300"}
+    broker = new_broker(tiering.properties(store) | scrubs).start()
+    prometheus = watch(broker)
+    topic = tiering.offloaded(broker, "orders")
+    prometheus.until_silent("RemoteSegmentsMissing")
+    tiering.objects(store, topic)[0].unlink()
+    prometheus.until_firing("RemoteSegmentsMissing")
+    tiering.delete_records(broker, topic, 10)
+    prometheus.until_silent("RemoteSegmentsMissing")

@@ -76,13 +76,36 @@ pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
         }
     }
     write_reader(text, counts);
+    let bucket = tiering.bucket();
+    text.gauge("ottla_remote_upload_bytes", "Memory that uploads have reserved").value(bucket.upload_bytes());
+    text.counter("ottla_remote_repeated_writes_total", "Parts and objects that were sent again")
+        .value(bucket.repeated_writes());
 }
 
 fn write_reader(text: &mut Text, counts: &Counts) {
     let queue = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
     for (name, help, gauge) in [
         (queue, "Downloads that wait for their turn", &counts.pending_reads),
+        ("ottla_remote_deleted_topics", "Deleted topics in their grace period", &counts.deleted_topics),
+        ("ottla_remote_orphaned_topics", "Missing or untiered topics with objects", &counts.orphaned_topics),
+        (
+            "ottla_remote_held_partitions",
+            "Elected replicas that wait for the bucket",
+            &counts.held_partitions,
+        ),
+        ("ottla_remote_missing_segments", "Needed segments that the bucket lacks", &counts.missing_segments),
         ("ottla_remote_running_reads", "Downloads that run", &counts.running_reads),
+        ("ottla_remote_not_owner", "1 if this cluster does not own the bucket", &counts.not_owner),
+        (
+            "ottla_remote_deletions_held",
+            "1 if a clone or old metadata stops deletions",
+            &counts.deletions_held,
+        ),
+        (
+            "ottla_remote_unverified_partitions",
+            "Replicas that cannot verify their copies",
+            &counts.unverified_partitions,
+        ),
         ("ottla_remote_cache_bytes", "Bytes of remote records in the cache", &counts.cache_bytes),
         (
             "ottla_remote_unready_partitions",
@@ -93,6 +116,16 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         text.gauge(name, help).value(gauge.get());
     }
     for (name, help, counter) in [
+        (
+            "ottla_remote_resumed_partitions_total",
+            "Leaders that were behind the bucket",
+            &counts.resumed_partitions,
+        ),
+        (
+            "ottla_remote_repaired_segments_total",
+            "Segments that a scrub has repaired",
+            &counts.repaired_segments,
+        ),
         ("ottla_remote_cache_hits_total", "Remote reads from the cache", &counts.cache_hits),
         ("ottla_remote_cache_misses_total", "Remote reads that needed a download", &counts.cache_misses),
         ("ottla_remote_damaged_objects_total", "Objects found missing or damaged", &counts.damaged),

@@ -1,7 +1,7 @@
 //! Names of a segment's three objects.
 
 use ottla_codec::get_varint;
-use ottla_types::{Offset, TopicId, show_id};
+use ottla_types::{Offset, TopicId, TopicPartitionId, show_id};
 
 use crate::{FormatError, RemoteSegment, SegmentId, require};
 
@@ -9,6 +9,8 @@ use crate::{FormatError, RemoteSegment, SegmentId, require};
 const MANIFEST: &str = ".rsm-manifest";
 /// Number of digits of the base offset in a name.
 const OFFSET_DIGITS: usize = 20;
+/// Length of a topic id in a name.
+const ID_CHARACTERS: usize = 22;
 /// Tag of the key prefix in the plug-in's custom bytes.
 const PREFIX_TAG: u32 = 1;
 /// Tag of the name between prefix and suffix in the plug-in's custom bytes.
@@ -44,11 +46,21 @@ impl ObjectNames {
             is_inside && !foreign.contains(char::is_control),
             "the segment's metadata names an object outside of the bucket",
         )?;
-        Ok(Self {
+        Ok(Self::with_stem(&stem))
+    }
+
+    /// Returns the names that differ from `stem` only by their suffixes.
+    pub(crate) fn with_stem(stem: &str) -> Self {
+        Self {
             log: format!("{stem}.log"),
             indexes: format!("{stem}.indexes"),
             manifest: format!("{stem}{MANIFEST}"),
-        })
+        }
+    }
+
+    /// Returns the name of the empty object that marks the segment as deleted, during the grace period.
+    pub fn marker(&self) -> String {
+        format!("{}{}", self.manifest.trim_end_matches(MANIFEST), crate::scan::MARKER)
     }
 
     /// Returns the names that may be deleted with a segment. Clients can write the custom bytes.
@@ -69,6 +81,23 @@ pub fn topic_prefix(prefix: &str, topic: &str, id: TopicId) -> String {
     format!("{prefix}{topic}-{id}/")
 }
 
+/// Returns the common beginning of the names of all backups of compacted topics, with the final slash.
+pub fn all_compacted_prefix(prefix: &str) -> String {
+    format!("{prefix}ottla-logs/")
+}
+
+/// Returns the common beginning of the names of a compacted topic's backup, with the final slash.
+pub fn compacted_prefix(prefix: &str, id: TopicId) -> String {
+    format!("{}{id}/", all_compacted_prefix(prefix))
+}
+
+/// Returns the directory of a partition, and the name after which its segments from `base` on are listed.
+pub fn segments_from(prefix: &str, topic: &str, id: TopicPartitionId, base: Offset) -> (String, String) {
+    let directory = format!("{}{}/", topic_prefix(prefix, topic, id.topic), id.partition);
+    let first = format!("{directory}{base:0OFFSET_DIGITS$}");
+    (directory, first)
+}
+
 /// Returns the partition, base offset and id of the segment with this manifest. `None` for other objects.
 pub fn parse_manifest_name(name: &str) -> Option<(i32, Offset, SegmentId)> {
     let mut parts = name.strip_suffix(MANIFEST)?.rsplit('/');
@@ -79,6 +108,13 @@ pub fn parse_manifest_name(name: &str) -> Option<(i32, Offset, SegmentId)> {
         return None;
     }
     Some((partition.parse().ok()?, base.parse().ok()?, parse_segment_id(id)?))
+}
+
+/// Returns the topic's name and id in a result of [`topic_prefix`]. `None` for other directories.
+pub fn parse_topic_prefix<'a>(prefix: &str, directory: &'a str) -> Option<(&'a str, TopicId)> {
+    let both = directory.strip_prefix(prefix)?.strip_suffix('/')?;
+    let (name, id) = both.split_at_checked(both.len().checked_sub(ID_CHARACTERS)?)?;
+    Some((name.strip_suffix('-')?, id.parse().ok()?))
 }
 
 /// Parses a segment id. It has the same text form as a topic id.

@@ -13,6 +13,7 @@ use ottla_tiered_core::{
     indexes::{EncodedIndexes, IndexBuilder},
     manifest::Manifest,
     names::ObjectNames,
+    owner::Generation,
 };
 use ottla_types::{LeaderEpoch, Offset, millis};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
@@ -20,7 +21,7 @@ use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::{
-    expiry,
+    descriptions, expiry,
     metadata::NOT_READY,
     shared::{JobContext, Leadership, NO_DISK, local},
 };
@@ -40,26 +41,46 @@ pub(crate) fn roll(leadership: &Leadership, base: Offset) -> Result<(), String> 
     })
 }
 
-/// Copies the segment at `base`, if it is still the next one.
+/// The reason for a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The segment is copied if it is still the next one.
+    Next,
+    /// The bucket has lost an earlier copy.
+    Again,
+}
+
+/// Copies the segment at `base`.
 ///
 /// # Errors
 /// The reason with the remedy.
-pub(crate) async fn copy(leadership: &Leadership, base: Offset) -> Result<(), String> {
+pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose) -> Result<(), String> {
+    let generation = leadership.run(leadership.shared.owner.confirm()).await?;
     leadership.shared.probe.pass(leadership).await?;
-    let Some((source, segment)) = block_in_place(|| prepare(leadership, base))? else { return Ok(()) };
+    leadership.run(Box::pin(descriptions::ensure(&leadership.shared, leadership.replica.id().topic))).await?;
+    let Some((source, segment)) = block_in_place(|| prepare(leadership, base, purpose))? else {
+        return Ok(());
+    };
     let shared = &*leadership.shared;
     let began = leadership.shared.clock.ticks();
     let counts = shared.counts.of(&segment.topic);
     counts.copy_requests.add(1);
     let resets = shared.metadata.resets();
     leadership.run(shared.metadata.write(&[Record::Added(segment.clone())], &|| false)).await?;
-    if let Err(reason) = upload(leadership, source, &segment).await {
+    let mut has_manifest = false;
+    if let Err(reason) = upload(leadership, source, &segment, generation, &mut has_manifest).await {
         if leadership.lasts() {
             shared.probe.require();
         }
-        discard(shared, &segment).await;
+        // A later leader may find the manifest, and continue after this segment.
+        if !has_manifest {
+            discard(shared, &segment).await;
+        }
         return Err(reason);
     }
+    // A restore that fences this cluster later finds the manifest. An earlier one may have found it too, so
+    // the objects stay after a refusal.
+    leadership.run(shared.owner.confirm()).await?;
     // Replicas may rely on the objects from here on, even if the write seems to fail.
     let finished = Record::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
     leadership.run(shared.metadata.write(&[finished], &|| leadership.lasts())).await?;
@@ -80,14 +101,20 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset) -> Result<(), St
 
 /// Returns the segment at `base` and the facts about its copy. `None` if it is not the next one. May wait for
 /// the disk.
-fn prepare(leadership: &Leadership, base: Offset) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
+fn prepare(
+    leadership: &Leadership,
+    base: Offset,
+    purpose: Purpose,
+) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let log = leadership.log()?;
     let now = shared.clock.wall();
     // The driver has checked the lag.
     let next = shared.metadata.with(replica.id(), |all| all.next_copy(&local(&log), CopyLag::default(), now));
-    let is_next = next.ok_or(NOT_READY)? == Some(base);
-    let Some(stored) = log.segments.iter().find(|one| is_next && one.base == base) else { return Ok(None) };
+    if purpose == Purpose::Next && next.ok_or(NOT_READY)? != Some(base) {
+        return Ok(None);
+    }
+    let stored = log.segments.iter().find(|one| one.base == base).ok_or("the segment is deleted")?;
     let source = replica.segment_copy(*epoch, base).ok_or("the segment is deleted, or waits for a repair")?;
     let segment = RemoteSegment {
         id: SegmentId(Uuid::from_u64_pair(shared.random(), shared.random())),
@@ -118,8 +145,14 @@ fn epochs_in(epochs: &[(LeaderEpoch, Offset)], offsets: &Range<Offset>) -> Vec<(
         .collect()
 }
 
-/// Writes the three objects, the manifest last.
-async fn upload(leadership: &Leadership, source: SegmentCopy, segment: &RemoteSegment) -> Result<(), String> {
+/// Writes the three objects, the manifest last. Sets `has_manifest` once the manifest may exist.
+async fn upload(
+    leadership: &Leadership,
+    source: SegmentCopy,
+    segment: &RemoteSegment,
+    generation: Generation,
+    has_manifest: &mut bool,
+) -> Result<(), String> {
     let bucket = &leadership.shared.bucket;
     let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.to_string())?;
     let reading = leadership.clone();
@@ -130,7 +163,8 @@ async fn upload(leadership: &Leadership, source: SegmentCopy, segment: &RemoteSe
     let objects = async {
         log.finish().await?;
         bucket.put(&names.indexes, indexes.bytes.clone()).await?;
-        bucket.put(&names.manifest, Manifest::encode(segment, &indexes)).await
+        *has_manifest = true;
+        bucket.put(&names.manifest, Manifest::encode(segment, &indexes, Some(generation))).await
     };
     leadership.run(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
 }

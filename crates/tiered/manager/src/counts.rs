@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metrics::{Counter, Gauge};
+use ottla_tiered_core::{SegmentState, Segments};
 use parking_lot::Mutex;
 
 /// Counters of tiered storage on this broker.
@@ -24,6 +25,24 @@ pub struct Counts {
     pub fetch_throttled: Counter,
     /// Tiered replicas whose remote segments are not known yet.
     pub unready_partitions: Gauge,
+    /// Deleted topics in their grace period that this broker looks after.
+    pub deleted_topics: Gauge,
+    /// Missing or untiered topics whose objects stay, because no deletion is known.
+    pub orphaned_topics: Gauge,
+    /// 1 while this broker must not change the bucket, because its cluster is not the owner.
+    pub not_owner: Gauge,
+    /// 1 while this broker deletes nothing, because a clone runs or the metadata went back.
+    pub deletions_held: Gauge,
+    /// Replicas that keep local segments, because this broker cannot verify their copies.
+    pub unverified_partitions: Gauge,
+    /// Elected replicas that wait for a comparison with the bucket.
+    pub held_partitions: Gauge,
+    /// Leaders that were behind the bucket, and have continued after it.
+    pub resumed_partitions: Counter,
+    /// Segments that leaders need, and that their last scrubs have not found. A gap counts as one.
+    pub missing_segments: Gauge,
+    /// Segments that a scrub has entered into the catalog, or has had copied again.
+    pub repaired_segments: Counter,
     topics: Mutex<Topics>,
 }
 
@@ -144,6 +163,13 @@ pub struct Amount {
 }
 
 impl Amount {
+    /// Counts the segments that have objects in the bucket.
+    pub(crate) fn stored(all: &Segments) -> Self {
+        let states = [SegmentState::CopyStarted, SegmentState::CopyFinished, SegmentState::DeleteStarted];
+        let amounts = states.map(|state| Self { segments: all.count(state) as u64, bytes: all.bytes(state) });
+        amounts.into_iter().fold(Self::default(), Self::and)
+    }
+
     /// Counts the segments with these sizes.
     pub(crate) fn of(sizes: impl Iterator<Item = u64>) -> Self {
         sizes.fold(Self::default(), |sum, bytes| sum.and(Self { segments: 1, bytes }))

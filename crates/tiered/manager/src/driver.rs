@@ -25,6 +25,7 @@ use self::tracked::{JobKind, Stage, Tracked, Work};
 use crate::{
     copy, expiry,
     reader::Reader,
+    repair::scrub,
     shared::{JobContext, Leadership},
 };
 
@@ -59,7 +60,7 @@ struct Driver {
     image: Arc<Image>,
     /// The tiered replicas, and former ones with jobs.
     tracked: HashMap<TopicPartitionId, Tracked>,
-    lanes: [Lane; 2],
+    lanes: [Lane; JobKind::ALL.len()],
     jobs: JoinSet<Done>,
     lagging: WarnEachMinute,
 }
@@ -111,7 +112,7 @@ impl Driver {
             let is_tiered = one.is_hosted && one.replica.tiering().is_some();
             let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
             unready += i64::from(is_tiered && !is_ready);
-            if !is_ready || !one.replica.view().is_leader {
+            if !is_ready || !one.replica.view().is_leader || shared.owner.is_drill() {
                 return one.rest(shared);
             }
             for kind in one.look_if_due(shared, now) {
@@ -127,6 +128,7 @@ impl Driver {
         let config = shared.replicas.config();
         self.start_jobs(JobKind::Copy, config.remote.copiers);
         self.start_jobs(JobKind::Expiry, config.remote.expirers);
+        self.start_jobs(JobKind::Scrub, config.remote.expirers);
         next_tick(next, config.remote.task_interval_ms)
     }
 
@@ -190,6 +192,7 @@ impl Driver {
         match kind {
             JobKind::Copy => counts.copy_errors.add(1),
             JobKind::Expiry => counts.delete_errors.add(1),
+            JobKind::Scrub => {}
         }
         if lane.trouble.warns(now) {
             warn!("{} has failed for {name}, and is tried again: {reason}", kind.name());
@@ -198,7 +201,8 @@ impl Driver {
 
     /// Logs a lagging copy, and the end of problems.
     fn report(&mut self, now: Millis) {
-        for kind in [JobKind::Copy, JobKind::Expiry] {
+        self.shared.counts.missing_segments.set(self.shared.scrubs.missing() as i64);
+        for kind in JobKind::ALL {
             let fails = self.tracked.values().any(|one| one.jobs[kind as usize].failures > 0);
             if !fails && self.lanes[kind as usize].trouble.ends() {
                 info!("{} does not fail any more", kind.name());
@@ -248,7 +252,8 @@ async fn perform(leadership: &Leadership, work: Work) -> Result<(), String> {
     }
     let result = match work {
         Work::Roll(base) => copy::roll(leadership, base),
-        Work::Copy(base) => Box::pin(copy::copy(leadership, base)).await,
+        Work::Copy(base) => Box::pin(copy::copy(leadership, base, copy::Purpose::Next)).await,
+        Work::Scrub => leadership.run(Box::pin(scrub::scrub(leadership))).await,
         Work::Expire => Box::pin(expiry::expire(leadership)).await,
     };
     if leadership.lasts() { result } else { Ok(()) }

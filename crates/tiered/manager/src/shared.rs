@@ -7,17 +7,25 @@ use ottla_config::RemoteConfig;
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
-use ottla_tiered_core::LocalLog;
+use ottla_tiered_core::{
+    LocalLog,
+    sweep::{Grace, Markers},
+};
 use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{Counts, driver::Measured, metadata::MetadataLog, probe::Probe, quota::Quota};
+use crate::{
+    Counts, descriptions::Descriptions, driver::Measured, metadata::MetadataLog, offload::Offloads,
+    owner::Owner, probe::Probe, quota::Quota, repair::scrub::Scrubs,
+};
 
 /// Parts that the driver and its jobs share.
 pub(crate) struct JobContext {
     pub(crate) bucket: Arc<Bucket>,
     pub(crate) metadata: Arc<MetadataLog>,
+    pub(crate) owner: Arc<Owner>,
+    pub(crate) offloads: Arc<Offloads>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) image: Arc<ImageCell>,
     pub(crate) controller: ActiveController,
@@ -27,8 +35,12 @@ pub(crate) struct JobContext {
     pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     pub(crate) copy_quota: Quota,
     pub(crate) probe: Probe,
+    pub(crate) descriptions: Descriptions,
     /// The tiered partitions that this broker leads.
     pub(crate) progress: Mutex<HashMap<TopicPartitionId, Measured>>,
+    /// The known markers of the partitions that this broker leads. Lock it after the catalog.
+    pub(crate) markers: Mutex<HashMap<TopicPartitionId, Markers>>,
+    pub(crate) scrubs: Scrubs,
     pub(crate) stop: watch::Sender<bool>,
 }
 
@@ -43,6 +55,11 @@ impl JobContext {
     /// Returns the wall clock before which an unfinished copy must have begun to count as failed.
     pub(crate) fn abandoned_before(&self, now: Millis) -> Millis {
         now.plus(self.request_timeout_ms.saturating_mul(-2))
+    }
+
+    /// Returns the grace period of deletions, with the store's time.
+    pub(crate) fn grace(&self) -> Grace {
+        Grace { ms: self.replicas.config().remote.delete_grace_ms, store_now: self.owner.store_now() }
     }
 
     /// Returns a random number.

@@ -1,0 +1,249 @@
+"""Leaders that are behind the bucket, and catalogs that differ from it."""
+
+import contextlib
+import shutil
+
+import pytest
+
+from harness import tiering
+from harness.checks import metrics
+from harness.disks import rot
+from harness.ports import free_port
+from harness.tiering import EARLIEST, LAST_TIERED, LATEST, METADATA_TOPIC
+from harness.waiting import until
+from harness.wire.markers import UNVERIFIED
+from harness.wire.raw import build_batch
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka repairs nothing from the bucket")
+
+NOT_LEADER_OR_FOLLOWER = 6
+SCRUBS = {"ottla.remote.scrub.interval.ms": "300"}
+
+
+@pytest.fixture
+def start(new_broker, store):
+    """Starts a tiered broker with metrics, and with further settings."""
+    usual = tiering.properties(store) | UNVERIFIED | {"ottla.http.address": f"127.0.0.1:{free_port()}"}
+    return lambda more=None: new_broker(usual | (more or {})).start()
+
+
+def lose(broker, *topics: str) -> None:
+    """Kills the broker, and removes the logs of these topics."""
+    broker.kill()
+    for topic in topics:
+        logs = list(broker.data.glob(f"{topic}-*"))
+        assert logs
+        for log in logs:
+            shutil.rmtree(log)
+
+
+def until_metric(broker, name: str, expected: int) -> None:
+    until(f"{name} to be {expected}", lambda: metrics.of(broker)[metrics.sample(f"ottla_remote_{name}")] == expected)
+
+
+def check_continues(leader, topic: str, start: int, end: int) -> None:
+    """Checks the leader's first answer about its end. Then checks old and new records from the store."""
+    tiering.until_served(leader, topic)
+    assert tiering.offset(leader, topic, LATEST) == end
+    tiering.fill(leader, topic, 15)
+    tiering.until_remote(leader, topic, end + 10)
+    tiering.fetch_batches(leader, topic, start, end)
+    tiering.check(leader, topic, start, end + 15)
+
+
+def object_of(store, topic: str, base: int, suffix: str):
+    [found] = (file for file in tiering.objects(store, topic) if (int(file.name[:20]), file.suffix) == (base, suffix))
+    return found
+
+
+@contextlib.contextmanager
+def outage(store):
+    away = store.rename(store.with_name("away"))
+    yield
+    away.rename(store)
+
+
+# ---- leaders that are behind
+
+
+def test_continues_after_bucket_when_disk_is_new(new_cluster, store):
+    cluster = new_cluster("1+1", overrides=tiering.properties(store)).start()
+    [broker] = cluster.brokers
+    topic = tiering.offloaded(broker, "orders", replicas=[[broker.number]])
+    broker.kill()
+    shutil.rmtree(broker.data)
+    check_continues(broker.start(), topic, 0, 30)
+    assert rot.lines(broker, "WARN", "orders-0 was behind the bucket")
+
+
+@pytest.mark.parametrize("stop", ["terminate", pytest.param("kill", marks=pytest.mark.long)])
+def test_continues_after_bucket_when_whole_node_is_old(start, tmp_path, stop):
+    """The old metadata hands out the leader epoch of the newest segments again."""
+    broker = start()
+    topic = tiering.offloaded(broker, "orders")
+    getattr(broker, stop)()
+    old = shutil.copytree(broker.data, tmp_path / "old")
+    tiering.fill(broker.start(), topic, 30)
+    tiering.until_remote(broker, topic, 60)
+    used = tiering.list_offset(broker, topic, LATEST)["LeaderEpoch"]
+    broker.kill()
+    shutil.rmtree(broker.data)
+    old.rename(broker.data)
+    check_continues(broker.start(), topic, 0, 60)
+    assert tiering.list_offset(broker, topic, LATEST)["LeaderEpoch"] > used
+    broker.terminate()
+    tiering.until_served(broker.start(), topic)
+    tiering.check(broker, topic, 0, 75)
+
+
+@pytest.mark.long
+def test_continues_after_bucket_when_election_is_unclean(new_cluster, store):
+    cluster = new_cluster("1+3", overrides=tiering.properties(store, 3) | {"min.insync.replicas": "1"}).start()
+    first, second, _ = cluster.brokers
+    unclean = {"unclean.leader.election.enable": "true"}
+    topic = tiering.offloaded(first, "orders", unclean, replicas=[[first.number, second.number]])
+    second.terminate()
+    tiering.fill(first, topic, 30)
+    tiering.until_remote(first, topic, 60)
+    first.terminate()
+    check_continues(second.start(), topic, 0, 60)
+    first.start()
+    until("the old leader to follow", lambda: tiering.fetch(first, topic, 70)["Records"])
+    assert tiering.fetch_batches(first, topic, 0, 75) == tiering.fetch_batches(second, topic, 0, 75)
+
+
+def test_keeps_outcomes_when_markers_were_not_copied(start):
+    broker = start()
+    history = tiering.History(broker, tiering.create(broker, "orders"))
+    history.write(1)
+    history.write(2)
+    tiering.fill(broker, "orders", 5)
+    history.end(1, commit=False)
+    history.end(2, commit=True)
+    tiering.until_remote(broker, "orders", 10)
+    lose(broker, "orders")
+    tiering.until_served(broker.start(), "orders")
+    assert history.fill(5) == 16
+    history.check()
+    until_metric(broker, "resumed_partitions_total", 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lost", [["orders"], ["orders", METADATA_TOPIC]], ids=["log", "both"])
+@pytest.mark.parametrize("below", [20, 30])
+def test_keeps_records_deleted_when_log_is_lost(start, store, lost, below):
+    broker = start({"ottla.remote.delete.grace.ms": "3600000"})
+    topic = tiering.offloaded(broker, "orders")
+    tiering.delete_records(broker, topic, below)
+    until("the markers", lambda: len(list(store.glob("orders-*/0/*.deleted"))) == below // 10)
+    lose(broker, *lost)
+    check_continues(broker.start(), topic, below, 30)
+
+
+@pytest.mark.long
+def test_serves_nothing_when_log_is_lost_and_store_is_down(start, store):
+    broker = start()
+    topic = tiering.offloaded(broker, "orders")
+    lose(broker, topic)
+    with outage(store):
+        broker.start()
+        until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client"))
+        until_metric(broker, "held_partitions", 1)
+        assert tiering.append(broker, topic, build_batch([b"early"]))["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
+        assert tiering.fetch(broker, topic, 20)["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
+    check_continues(broker, topic, 0, 30)
+    until_metric(broker, "held_partitions", 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("suffix", [".rsm-manifest", ".indexes"])
+def test_serves_nothing_when_last_segment_is_damaged(start, store, suffix):
+    broker = start()
+    topic = tiering.offloaded(broker, "orders")
+    lose(broker, topic, METADATA_TOPIC)
+    damaged = object_of(store, topic, 20, suffix)
+    intact = damaged.read_bytes()
+    damaged.write_bytes(bytes(len(intact)))
+    broker.start()
+    until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client", damaged.stem))
+    assert tiering.offset(broker, topic, LATEST) is None
+    damaged.write_bytes(intact)
+    check_continues(broker, topic, 0, 30)
+
+
+@pytest.mark.long
+def test_leads_without_store_when_restart_is_clean(start, store):
+    broker = start()
+    tiering.offloaded(broker, "orders")
+    tiering.create(broker, "empty")
+    broker.terminate()
+    with outage(store):
+        tiering.create(broker.start(), "new")
+        assert [tiering.fill(broker, topic, 5) for topic in ("orders", "empty", "new")] == [40, 5, 5]
+
+
+# ---- the scrub
+
+
+def test_rebuilds_catalog_when_it_is_lost(start, store):
+    broker = start()
+    topic = tiering.offloaded(broker, "orders")
+    tiering.delete_records(broker, topic, 5)
+    lose(broker, METADATA_TOPIC)
+    until_metric(broker.start(), "repaired_segments_total", 3)
+    tiering.check(broker, topic, 5, 35)
+    tiering.delete_records(broker, topic, 20)
+    tiering.until_segments(store, topic, [20])
+
+
+@pytest.mark.long
+def test_reports_gap_when_catalog_and_manifest_are_lost(start, store, tmp_path):
+    broker = start()
+    topic = tiering.offloaded(broker, "orders")
+    lose(broker, METADATA_TOPIC)
+    manifest = object_of(store, topic, 10, ".rsm-manifest")
+    saved = manifest.rename(tmp_path / "saved")
+    until_metric(broker.start(), "missing_segments", 1)
+    tiering.let_tasks_run(broker, topic)
+    assert len(rot.lines(broker, "ERROR", "orders-0", "delete the records before offset 20")) == 1
+    assert tiering.offset(broker, topic, EARLIEST) == 0
+    saved.rename(manifest)
+    until_metric(broker, "missing_segments", 0)
+    tiering.check(broker, topic, 0, 35)
+
+
+@pytest.mark.long
+def test_copies_again_or_alerts_when_objects_vanish(start, store):
+    broker = start(SCRUBS)
+    topic = tiering.offloaded(broker, "orders")
+    tiering.configure(broker, topic, {"local.retention.bytes": "-1"})
+    tiering.fill(broker, topic, 20)
+    tiering.until_offset(broker, topic, LAST_TIERED, 49)
+    for base in (10, 30):
+        object_of(store, topic, base, ".log").unlink()
+    until_metric(broker, "missing_segments", 1)
+    assert rot.lines(broker, "ERROR", "lacks the offsets 10 to 19 of orders-0")
+    tiering.until_segments(store, topic, [0, 20, 30, 40])
+    tiering.configure(broker, topic, {"local.retention.bytes": "1"})
+    tiering.until_remote(broker, topic, 50)
+    assert tiering.offset(broker, topic, EARLIEST) == 0
+    tiering.delete_records(broker, topic, 20)
+    until_metric(broker, "missing_segments", 0)
+    tiering.check(broker, topic, 20, 55)
+
+
+@pytest.mark.long
+def test_deletes_objects_when_no_log_uses_them(start, store):
+    broker = start(SCRUBS | {"ottla.remote.request.timeout.ms": "2000"})
+    topic = tiering.create(broker, "orders", {"local.retention.bytes": "-1"})
+    tiering.fill(broker, topic, 25)
+    tiering.until_offset(broker, topic, LAST_TIERED, 19)
+    lose(broker, METADATA_TOPIC)
+    object_of(store, topic, 10, ".rsm-manifest").unlink()
+    forgotten = set(tiering.objects(store, topic))
+    broker.start()
+    until("the forgotten copies to go", lambda: not forgotten & set(tiering.objects(store, topic)))
+    assert tiering.segments(store, topic) == [0, 10]
+    tiering.configure(broker, topic, {"local.retention.bytes": "1"})
+    tiering.until_remote(broker, topic, 20)
+    tiering.check(broker, topic, 0, 25)

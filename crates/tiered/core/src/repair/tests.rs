@@ -1,0 +1,130 @@
+use ottla_replica_core::{LeaderEpochs, retention::StoredSegment};
+use uuid::Uuid;
+
+use super::*;
+use crate::{Catalog, SegmentId, samples};
+
+const NOW: Millis = Millis(1000);
+
+fn segment(offsets: Range<Offset>, epoch: LeaderEpoch) -> RemoteSegment {
+    let id = SegmentId(Uuid::from_u64_pair(offsets.start as u64, epoch as u64));
+    RemoteSegment { id, epochs: vec![(epoch, offsets.start)], offsets, ..samples::segment() }
+}
+
+/// Returns a log that starts at 0, and has these local offsets.
+fn log(epochs: &[(LeaderEpoch, Offset)], local: Range<Offset>) -> Lineage {
+    let epochs = LeaderEpochs::new(epochs.iter().copied());
+    Lineage { epochs, log_start: 0, local_start: local.start, log_end: local.end }
+}
+
+/// Returns the segments of an empty catalog after a scan.
+fn rebuilt(log: &Lineage, intact: &[RemoteSegment], marked: &[RemoteSegment]) -> Segments {
+    let scan = Scan { intact: intact.to_vec(), marked: marked.to_vec(), ..Scan::default() };
+    let mut catalog = Catalog::default();
+    for record in Segments::default().missing_records(log, &scan, 1, NOW) {
+        catalog.apply(record);
+    }
+    let segments = catalog.of(samples::segment().partition).clone();
+    assert!(segments.missing_records(log, &scan, 1, NOW).is_empty(), "a second scrub has work");
+    segments
+}
+
+#[test]
+fn continues_after_bucket_only_when_log_is_older() {
+    let whole = [segment(0..10, 1), segment(10..20, 3), segment(10..30, 1)];
+    let step = |log: Lineage| next_step(&log, false, 9, &whole);
+    let after = Step::ContinueAfter(&whole[1]);
+    assert_eq!(step(log(&[], 0..0)), after);
+    assert_eq!(step(log(&[(1, 0), (3, 10), (8, 19)], 0..19)), after, "epoch 8 has no record");
+    assert_eq!(step(log(&[(1, 0)], 0..25)), after, "epoch 3 has replaced the last records");
+    assert_eq!(step(log(&[(1, 0), (3, 10)], 0..20)), Step::Lead);
+    assert_eq!(step(log(&[(1, 0), (4, 5)], 0..6)), Step::Lead, "a later leader has written");
+    assert_eq!(step(Lineage { log_start: 20, ..log(&[(1, 20)], 20..25) }), Step::Lead);
+}
+
+#[test]
+fn mends_incomplete_log_only_when_bucket_has_all_of_it() {
+    let whole = [segment(0..10, 1)];
+    assert_eq!(next_step(&log(&[(1, 0)], 0..10), true, 9, &whole), Step::ContinueAfter(&whole[0]));
+    assert_eq!(next_step(&log(&[(1, 0)], 0..11), true, 9, &whole), Step::Lead);
+}
+
+#[test]
+fn skips_epochs_when_log_or_bucket_has_used_them() {
+    assert_eq!(next_step(&log(&[], 0..0), false, 3, &[segment(0..10, 3)]), Step::SkipEpochs(3));
+    assert_eq!(next_step(&log(&[(7, 0)], 0..1), false, 3, &[]), Step::SkipEpochs(7));
+}
+
+#[test]
+fn keeps_local_log_when_it_has_the_only_copy() {
+    let gaps = [0..10, 20..30];
+    assert_eq!(gap_with_local_records(&log(&[], 10..21), &gaps, 0), Some(&gaps[1]));
+    assert_eq!(gap_with_local_records(&log(&[], 10..20), &gaps, 0), None);
+    assert_eq!(gap_with_local_records(&log(&[], 10..21), &gaps, 30), None);
+}
+
+#[test]
+fn finishes_only_segments_that_fill_a_gap() {
+    let intact = [segment(0..10, 1), segment(0..10, 0), segment(10..20, 1)];
+    let segments = rebuilt(&log(&[(1, 0)], 10..25), &intact, &[]);
+    let states = [SegmentState::CopyFinished, SegmentState::CopyStarted, SegmentState::CopyStarted];
+    assert_eq!(intact.map(|one| segments.state(one.id)), states.map(Some));
+}
+
+#[test]
+fn moves_log_start_only_for_markers_before_live_segments() {
+    let marked = [segment(0..10, 1), segment(20..30, 1)];
+    let segments = rebuilt(&log(&[(1, 0)], 30..35), &[segment(10..20, 1)], &marked);
+    assert_eq!(marked.map(|one| segments.state(one.id)), [Some(SegmentState::DeleteStarted); 2]);
+    assert_eq!(segments.deleted_end(), 10);
+}
+
+#[test]
+fn copies_again_only_when_records_are_local() {
+    let all = [segment(0..10, 1), segment(10..20, 1), segment(20..30, 1)];
+    let segments = rebuilt(&log(&[(1, 0)], 30..35), &all, &[]);
+    let later = Lineage { log_start: 10, ..log(&[(1, 10)], 20..35) };
+    let stored = [20, 25, 32].map(|base| StoredSegment { base, size: 1, newest: NOW });
+    let local = LocalLog { lineage: &later, segments: &stored, last_stable_offset: 32 };
+    assert_eq!(segments.remedy(&LocalLog { last_stable_offset: 31, ..local }, &all[2]), Remedy::Alert);
+    let remedies = all.map(|one| segments.remedy(&local, &one));
+    assert_eq!(remedies, [Remedy::Ignore, Remedy::Alert, Remedy::CopyAgain(vec![20, 25])]);
+}
+
+#[test]
+fn retires_parts_only_when_they_are_old_and_replaced() {
+    let part = |base, at| SegmentObjects {
+        stem: format!("{base} at {at}"),
+        base,
+        id: SegmentId::default(),
+        log: Some(1),
+        indexes: None,
+        manifest: None,
+        marked: None,
+        modified: Millis(at),
+    };
+    let listed = [part(0, 999), part(0, 1000), part(10, 999)];
+    let log = log(&[(1, 0)], 10..25);
+    let unused = |segments: Segments| -> Vec<String> {
+        segments.unused(&log, &listed, &Scan::default(), NOW).iter().map(|one| one.stem.clone()).collect()
+    };
+    assert_eq!(unused(rebuilt(&log, &[segment(0..10, 1)], &[])), ["0 at 999"]);
+    assert!(unused(Segments::default()).is_empty(), "the log has a gap");
+}
+
+#[test]
+fn scrubs_again_when_catalog_is_reset_during_a_scrub() {
+    let basis = |resets| Basis { leader_epoch: 1, resets };
+    let due_at = |schedule: &Schedule| (0..).find(|at| schedule.is_due(Millis(*at), 100, 2));
+    let mut schedule = Schedule::new(Millis(0), 740);
+    schedule.look(basis(0), || false);
+    schedule.look(basis(0), || panic!("the segments are walked twice"));
+    assert_eq!(due_at(&schedule), Some(40));
+    schedule.look(basis(1), || true);
+    schedule.scrubbed(basis(0), 0, Millis(0));
+    assert_eq!(due_at(&schedule), Some(0));
+    schedule.scrubbed(basis(1), 1, Millis(0));
+    assert_eq!(due_at(&schedule), Some(20));
+    schedule.scrubbed(basis(1), 0, Millis(0));
+    assert_eq!(due_at(&schedule), Some(100));
+}

@@ -1,0 +1,152 @@
+//! Compares a held replica with the bucket, and lets it continue after the last copied segment.
+
+use std::{collections::HashSet, sync::Arc};
+
+use bytes::Bytes;
+use ottla_codec::messages::{
+    AlterPartitionRequest, BrokerId,
+    alter_partition_request::{BrokerState, PartitionData, TopicData},
+};
+use ottla_net::blocking::block_in_place;
+use ottla_replica_core::{Lineage, NO_BROKER_EPOCH, RemoteHead, recovery::USED_EPOCH_TAG};
+use ottla_replica_manager::{ControllerLink as _, Held, HeldLog};
+use ottla_tiered_core::{
+    RemoteSegment, Segments,
+    repair::{Step, gap_with_local_records, is_behind, next_step},
+};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use tracing::warn;
+
+use super::Survey;
+use crate::{
+    scan,
+    shared::{JobContext, NO_DISK},
+};
+
+/// Remedy for a damaged segment at the end of the bucket.
+const MEND_OBJECTS: &str = "Restore the segment's objects, or delete them to give up its records";
+
+/// Brings the log up to the bucket. Returns false if the replica must wait for its next leader epoch.
+///
+/// # Errors
+/// The reason with the remedy.
+pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, String> {
+    let known = shared.metadata.with(held.replica.id(), Segments::clone).unwrap_or_default();
+    let survey = Survey::take(shared, &held.replica, &known).await?;
+    let HeldLog { lineage: log, is_incomplete } = block_in_place(|| held.log()).ok_or(NO_DISK)?;
+    if known.finished().any(|segment| survey.lacks(&segment) && is_behind(&log, &segment)) {
+        // The objects may have expired, or this broker may see the wrong store.
+        shared.owner.confirm().await?;
+    }
+    let whole = whole_segments(&known, &survey);
+    check_damage(&survey, &whole, held.active_base())?;
+    let deleted_ends = survey.scan.marked.iter().map(|segment| segment.offsets.end);
+    let deleted_end = deleted_ends.fold(known.deleted_end(), Offset::max);
+    let head = match next_step(&log, is_incomplete, held.leader_epoch, &whole) {
+        Step::SkipEpochs(used) => return skip_epochs(shared, held, used).await.map(|()| false),
+        Step::ContinueAfter(last) => {
+            let end = last.offsets.end;
+            read_head(shared, &log, whole, end, deleted_end).await?
+        }
+        // All copied records are deleted, but consumers still have their offsets.
+        Step::Lead if log.log_start == log.log_end && log.log_end < deleted_end => {
+            RemoteHead { log_start: deleted_end, local_start: deleted_end, ..RemoteHead::default() }
+        }
+        Step::Lead => return Ok(true),
+    };
+    let end = head.local_start;
+    if !block_in_place(|| held.continue_after(head)) {
+        return Err(NO_DISK.to_owned());
+    }
+    shared.counts.resumed_partitions.add(1);
+    warn!(
+        "{} was behind the bucket: its log ended at offset {}. It continues at offset {end}, after the last \
+         copied segment. Later records that were not copied are lost",
+        held.replica.name(),
+        log.log_end
+    );
+    Ok(true)
+}
+
+/// Returns the undeleted segments whose objects exist.
+fn whole_segments(known: &Segments, survey: &Survey) -> Vec<RemoteSegment> {
+    let marked = survey.listed.iter().filter(|objects| objects.marked.is_some());
+    let marked: HashSet<_> = marked.map(|objects| objects.id).collect();
+    let finished = known.finished().filter(|one| !survey.lacks(one) && !marked.contains(&one.id));
+    finished.map(Arc::unwrap_or_clone).chain(survey.scan.intact.iter().cloned()).collect()
+}
+
+/// Fails if a damaged segment may be the last one. The log would then reuse its offsets.
+fn check_damage(survey: &Survey, whole: &[RemoteSegment], active_base: Offset) -> Result<(), String> {
+    let end = whole.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
+    let last =
+        survey.scan.damaged.iter().find(|(objects, _)| objects.base >= end && objects.marked.is_none());
+    last.map_or(Ok(()), |(_, damage)| Err(format!("{damage}. {MEND_OBJECTS}")))
+}
+
+/// Returns the head of the log that the bucket has up to `end`.
+async fn read_head(
+    shared: &JobContext,
+    log: &Lineage,
+    whole: Vec<RemoteSegment>,
+    end: Offset,
+    deleted_end: Offset,
+) -> Result<RemoteHead, String> {
+    let read = scan::chain(&shared.bucket, whole, log.log_start..log.local_start).await;
+    let (chain, problems) = read.map_err(|error| error.to_string())?;
+    if chain.head.local_start != end {
+        let damage = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
+        return Err(format!("{damage}. {MEND_OBJECTS}"));
+    }
+    if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
+        return Err(format!(
+            "the bucket lacks the offsets {} to {}, and the outdated local log has some of them. Restore the \
+             objects, or stop the broker and move the partition's directory away",
+            gap.start,
+            gap.end - 1
+        ));
+    }
+    Ok(chain.head)
+}
+
+/// Asks the controller for a leader epoch above `used`.
+async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Result<(), String> {
+    let request = epoch_request(shared, held, used).ok_or("the partition or the broker is gone")?;
+    let response = shared.controller.alter_partition(request).await;
+    let response = response.map_err(|error| format!("the controller has answered {error}"))?;
+    let answer = response.topics.first().and_then(|topic| topic.partitions.first());
+    let error = ErrorCode(answer.map_or(response.error_code, |answer| answer.error_code));
+    let Some(answer) = answer.filter(|answer| answer.leader_epoch > used) else {
+        return Err(format!(
+            "leader epoch {used} was used before, and the controller gives no higher one ({error}). Let an \
+             Ottla node of this version be the active controller"
+        ));
+    };
+    warn!(
+        "The metadata of {} is older than its records, which have leader epoch {used}. The partition goes on \
+         with epoch {}",
+        held.replica.name(),
+        answer.leader_epoch
+    );
+    Ok(())
+}
+
+/// Returns a request that changes nothing in a controller that ignores the private field.
+fn epoch_request(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Option<AlterPartitionRequest> {
+    let image = shared.replicas.image();
+    let id = held.replica.id();
+    let assigned = image.partition_by_id(id.topic, id.partition)?;
+    let broker = image.broker(shared.replicas.node())?;
+    let member =
+        |node| BrokerState::default().with_broker_id(BrokerId(node)).with_broker_epoch(NO_BROKER_EPOCH);
+    let mut partition = PartitionData::default()
+        .with_partition_index(id.partition)
+        .with_leader_epoch(held.leader_epoch)
+        .with_partition_epoch(assigned.partition_epoch)
+        .with_new_isr_with_epochs(assigned.isr.iter().copied().map(member).collect())
+        .with_leader_recovery_state(assigned.leader_recovery_state.value());
+    partition.unknown_tagged_fields.insert(USED_EPOCH_TAG, Bytes::copy_from_slice(&used.to_be_bytes()));
+    let topic = TopicData::default().with_topic_id(id.topic.0).with_partitions(vec![partition]);
+    let request = AlterPartitionRequest::default().with_broker_id(BrokerId(broker.id));
+    Some(request.with_broker_epoch(broker.epoch).with_topics(vec![topic]))
+}

@@ -1,0 +1,202 @@
+//! Compares the catalog of a led partition with its objects: at once after a gap, and otherwise now and then.
+
+use std::{collections::HashMap, sync::Arc};
+
+use ottla_net::blocking::block_in_place;
+use ottla_replica_core::Lineage;
+use ottla_replica_manager::LeaderLog;
+use ottla_tiered_core::{
+    Record, RemoteSegment, SegmentState, Segments,
+    repair::{Basis, Remedy, Schedule},
+};
+use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicPartitionId};
+use parking_lot::Mutex;
+use tracing::{error, warn};
+
+use super::Survey;
+use crate::{
+    copy::{Purpose, copy},
+    metadata::NOT_READY,
+    shared::{JobContext, Leadership, local},
+};
+
+/// Number of records in one write to the catalog. Further ones go into the next write.
+const RECORDS_PER_WRITE: usize = 500;
+
+/// The schedules of the tiered partitions that this broker leads.
+#[derive(Default)]
+pub(crate) struct Scrubs(Mutex<HashMap<TopicPartitionId, Schedule>>);
+
+impl Scrubs {
+    /// Forgets a partition that this broker does not lead any more.
+    pub(crate) fn forget(&self, id: TopicPartitionId) {
+        self.0.lock().remove(&id);
+    }
+
+    /// Returns the number of segments that the last scrubs have missed.
+    pub(crate) fn missing(&self) -> usize {
+        self.0.lock().values().map(Schedule::missing).sum()
+    }
+}
+
+/// Returns the schedule of a partition, after a look for new gaps. `now` is monotonic.
+pub(crate) fn schedule(
+    shared: &JobContext,
+    id: TopicPartitionId,
+    segments: &Segments,
+    log: &LeaderLog,
+    now: Millis,
+) -> Schedule {
+    let basis = Basis { leader_epoch: log.leader_epoch, resets: shared.metadata.resets() };
+    let mut schedules = shared.scrubs.0.lock();
+    let schedule = schedules.entry(id).or_insert_with(|| Schedule::new(now, shared.random()));
+    schedule.look(basis, || segments.remote_gap(&log.lineage).is_some());
+    *schedule
+}
+
+/// Scrubs a partition.
+///
+/// # Errors
+/// The reason with the remedy.
+pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
+    let Leadership { shared, replica, epoch, .. } = leadership;
+    let basis = Basis { leader_epoch: *epoch, resets: shared.metadata.resets() };
+    let before = decide(leadership, |segments, _| segments.clone())?;
+    let survey = Survey::take(shared, replica, &before).await?;
+    enter_found(leadership, &survey).await?;
+    let absent = before.finished().filter(|segment| survey.lacks(segment)).collect();
+    let lost = copy_again(leadership, absent).await?;
+    report(leadership, basis, &survey, &lost)?;
+    retire_unused(leadership, &survey).await
+}
+
+/// Hands objects without a usable manifest to expiry, which deletes only segments of the catalog.
+async fn retire_unused(leadership: &Leadership, survey: &Survey) -> Result<(), String> {
+    let Leadership { shared, replica, epoch, .. } = leadership;
+    let Some(old) = shared.owner.store_now().map(|now| shared.abandoned_before(now)) else { return Ok(()) };
+    let unused = decide(leadership, |segments, log| segments.unused(log, &survey.listed, &survey.scan, old))?;
+    if !unused.is_empty() {
+        shared.owner.confirm().await?;
+    }
+    for objects in unused {
+        // Only the fields in the objects' names are known.
+        let segment = RemoteSegment {
+            id: objects.id,
+            topic: Arc::clone(&replica.name().topic),
+            partition: replica.id(),
+            offsets: objects.base..objects.base.saturating_add(1),
+            max_timestamp: objects.modified.0,
+            size: 0,
+            epochs: vec![(*epoch, objects.base)],
+            has_no_aborts: true,
+            custom: None,
+            broker: shared.replicas.node(),
+            started: shared.clock.wall(),
+        };
+        let deletion = Record::change(&segment, SegmentState::DeleteStarted, segment.broker, segment.started);
+        write(leadership, &[Record::Added(segment), deletion]).await?;
+    }
+    Ok(())
+}
+
+/// Applies a rule to the present catalog and log.
+fn decide<T>(leadership: &Leadership, rule: impl FnOnce(&Segments, &Lineage) -> T) -> Result<T, String> {
+    let Leadership { shared, replica, .. } = leadership;
+    let log = replica.lineage();
+    shared.metadata.with(replica.id(), |segments| rule(segments, &log)).ok_or_else(|| NOT_READY.to_owned())
+}
+
+async fn write(leadership: &Leadership, records: &[Record]) -> Result<(), String> {
+    for batch in records.chunks(RECORDS_PER_WRITE) {
+        leadership.shared.metadata.write(batch, &|| false).await?;
+    }
+    Ok(())
+}
+
+/// Enters the segments that only the bucket knows.
+async fn enter_found(leadership: &Leadership, survey: &Survey) -> Result<(), String> {
+    let Leadership { shared, replica, .. } = leadership;
+    let node = shared.replicas.node();
+    let records = decide(leadership, |segments, log| {
+        segments.missing_records(log, &survey.scan, node, shared.clock.wall())
+    })?;
+    write(leadership, &records).await?;
+    let finishes =
+        |record: &&Record| matches!(record, Record::Changed(it) if it.state == SegmentState::CopyFinished);
+    let count = records.iter().filter(finishes).count();
+    if count > 0 {
+        shared.counts.repaired_segments.add(count as u64);
+        warn!(
+            "{REMOTE_METADATA_TOPIC} lacked {count} segments of {}. They are back from their manifests",
+            replica.name()
+        );
+    }
+    Ok(())
+}
+
+/// Copies segments without objects again. Returns the needed ones that it cannot copy.
+async fn copy_again(
+    leadership: &Leadership,
+    absent: Vec<Arc<RemoteSegment>>,
+) -> Result<Vec<Arc<RemoteSegment>>, String> {
+    let Leadership { shared, replica, .. } = leadership;
+    let mut lost = Vec::new();
+    if !absent.is_empty() {
+        // This broker may see the wrong store.
+        shared.owner.confirm().await?;
+    }
+    for segment in absent {
+        let copies = replica.tiering().is_some_and(|tiering| tiering.copies);
+        let log = block_in_place(|| leadership.log())?;
+        match decide(leadership, |segments, _| segments.remedy(&local(&log), &segment))? {
+            Remedy::Ignore => {}
+            Remedy::CopyAgain(bases) if copies => {
+                for base in bases {
+                    Box::pin(copy(leadership, base, Purpose::Again)).await?;
+                }
+                let node = shared.replicas.node();
+                let record = Record::change(&segment, SegmentState::DeleteStarted, node, shared.clock.wall());
+                write(leadership, &[record]).await?;
+                shared.counts.repaired_segments.add(1);
+                warn!(
+                    "The bucket has lost objects of {} at offset {}. The segment is copied again. Check the \
+                     lifecycle rules of the bucket",
+                    replica.name(),
+                    segment.offsets.start
+                );
+            }
+            Remedy::CopyAgain(_) | Remedy::Alert => lost.push(segment),
+        }
+    }
+    Ok(lost)
+}
+
+/// Ends the scrub in the schedule, and logs missing records if their number has changed.
+fn report(
+    leadership: &Leadership,
+    basis: Basis,
+    survey: &Survey,
+    lost: &[Arc<RemoteSegment>],
+) -> Result<(), String> {
+    let Leadership { shared, replica, .. } = leadership;
+    let gap = decide(leadership, |segments, log| segments.undeleted_gap(log))?;
+    let missing: Vec<_> = lost.iter().map(|segment| segment.offsets.clone()).chain(gap).collect();
+    let mut schedules = shared.scrubs.0.lock();
+    let Some(schedule) = schedules.get_mut(&replica.id()) else { return Ok(()) };
+    let is_news = schedule.missing() != missing.len();
+    schedule.scrubbed(basis, missing.len(), shared.clock.ticks());
+    drop(schedules);
+    if is_news && let Some(first) = missing.iter().min_by_key(|offsets| offsets.start) {
+        let damage = survey.scan.damaged.iter().find(|(objects, _)| first.contains(&objects.base));
+        error!(
+            "The bucket lacks the offsets {} to {} of {}: {}. Restore the objects, or delete the records before \
+             offset {}",
+            first.start,
+            first.end - 1,
+            replica.name(),
+            damage.map_or("their objects are missing", |(_, damage)| damage.as_str()),
+            first.end
+        );
+    }
+    Ok(())
+}
