@@ -87,6 +87,7 @@ def test_repeats_input_when_its_output_is_lost(node):
     assert [value for _, value in tiering.consume(node, "output")] == [tiering.value(at) for at in range(40)]
 
 
+@pytest.mark.long
 def test_asks_when_output_may_be_outside_of_the_store(node):
     tiering.delete_records(node, "input", 5)
     tiering.fill(node, rdkafka.create_topic(node.bootstrap, "plain"), 5)

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ottla_backup::restore::OffsetChoice;
 use ottla_types::{NodeId, TopicId};
 
 /// A command of `ottla storage`.
@@ -64,12 +65,25 @@ pub struct RestoreArgs {
     /// The node ids of all new brokers. Topics then keep their replication factor
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = node_id)]
     pub brokers: Vec<NodeId>,
+    /// Where consumers continue: at the log starts, before their lost output (the default), or at their last
+    /// commits
+    #[arg(long, value_name = "earliest|covered|newest")]
+    pub offsets: Option<OffsetChoice>,
     /// Prints the summary, and writes nothing
     #[arg(long)]
     pub dry_run: bool,
+    /// Makes a cluster that can never write to the bucket. The old cluster may keep running
+    #[arg(long)]
+    pub drill: bool,
     /// Restores the rest if objects are damaged or missing
     #[arg(long)]
     pub accept_damage: bool,
+    /// Restores although this node's settings guard the data less than those of the lost cluster
+    #[arg(long)]
+    pub accept_settings: bool,
+    /// Lets a drill read deleted topics and records, as long as the bucket has them
+    #[arg(long, requires = "drill")]
+    pub with_deleted: bool,
 }
 
 fn node_id(text: &str) -> Result<NodeId, &'static str> {

@@ -1,17 +1,39 @@
-//! The entries of a backup's objects. Metadata and offsets are Kafka's records.
+//! The entries of a backup's objects. The metadata has Kafka's records.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
 use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
-use ottla_config::table;
-use ottla_groups::Record;
+use ottla_config::{BrokerConfig, guards, kept, table};
 use ottla_metadata::{Fact, Image, ResourceType, feature};
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
 /// The offsets of tiered partitions from the log start to the local start. The bucket must have them.
 pub(crate) type Starts = BTreeMap<TopicPartitionId, Range<Offset>>;
+
+/// The values of a broker that restored data depends on. They may come from its `server.properties`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// The defaults of topics, by topic key.
+    pub(crate) inherited: kept::Values,
+    pub(crate) guards: kept::Values,
+}
+
+impl Settings {
+    pub(crate) fn of(config: &BrokerConfig) -> Self {
+        Self { inherited: kept::inherited(&config.layers), guards: guards::of(config) }
+    }
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(&[&self.inherited, &self.guards]).expect("all keys are texts").into()
+    }
+
+    fn decode(json: &[u8]) -> Option<Self> {
+        let [inherited, guards]: [kept::Values; 2] = serde_json::from_slice(json).ok()?;
+        Some(Self { inherited, guards })
+    }
+}
 
 /// Returns the records of an image that a new cluster needs. They leave out facts that change often, such as
 /// in-sync replicas.
@@ -21,6 +43,7 @@ pub(crate) fn lasting_records(image: &Image) -> impl Iterator<Item = MetadataRec
         match record {
             MetadataRecord::RegisterBroker(_)
             | MetadataRecord::RegisterController(_)
+            | MetadataRecord::NoOp(_)
             | MetadataRecord::DelegationToken(_) => None,
             MetadataRecord::Config(config) => is_lasting(&config).then(|| config.into()),
             MetadataRecord::Partition(old) => Some(MetadataRecord::from(PartitionRecord {
@@ -52,10 +75,15 @@ fn is_lasting(config: &ConfigRecord) -> bool {
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
 }
 
-/// Returns the cluster id, and then one entry for each record.
-pub(crate) fn encode_metadata(cluster_id: &str, image: &Image) -> Result<Vec<Bytes>, String> {
+/// Returns the cluster id with the image's offset on a second line, the settings, and one entry for each record.
+pub(crate) fn encode_metadata(
+    cluster_id: &str,
+    image: &Image,
+    settings: &Settings,
+) -> Result<Vec<Bytes>, String> {
     let level = image.feature_level(feature::METADATA_VERSION);
-    let mut entries = vec![Bytes::copy_from_slice(cluster_id.as_bytes())];
+    let mut entries =
+        vec![Bytes::from(format!("{cluster_id}\n{}", image.position.offset)), settings.encode()];
     for record in lasting_records(image) {
         let encoded = record.encode(record.version_at(level));
         entries.push(encoded.map_err(|error| format!("cannot encode a {}: {error}", record.name()))?);
@@ -63,13 +91,20 @@ pub(crate) fn encode_metadata(cluster_id: &str, image: &Image) -> Result<Vec<Byt
     Ok(entries)
 }
 
-/// Returns the cluster id and the metadata. Both are safe to use in files and their names.
-pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image), String> {
-    let (cluster_id, records) = entries.split_first().ok_or("it is empty")?;
-    let cluster_id = std::str::from_utf8(cluster_id).ok();
-    let cluster_id = cluster_id.filter(|id| !id.is_empty() && !id.contains(char::is_control));
+/// Returns the cluster id, the metadata and the settings. Ids and names are safe to use in files and their
+/// names. Earlier releases have stored neither the image's offset nor settings.
+pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Option<Settings>), String> {
+    let (head, mut records) = entries.split_first().ok_or("it is empty")?;
+    let mut lines = str::from_utf8(head).unwrap_or_default().lines();
+    let cluster_id = lines.next().filter(|id| !id.is_empty() && !id.contains(char::is_control));
     let cluster_id = cluster_id.ok_or("its cluster id is invalid")?;
     let mut image = Image::new();
+    let mut settings = None;
+    if let Some(offset) = lines.next() {
+        image.position.offset = offset.parse().map_err(|_| "its offset is invalid")?;
+        let stored = records.split_off_first().and_then(|json| Settings::decode(json));
+        settings = Some(stored.ok_or("its settings are malformed")?);
+    }
     for entry in records {
         let record = MetadataRecord::decode(entry).map_err(|error| error.to_string())?;
         match &record {
@@ -86,37 +121,7 @@ pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image), Stri
         }
         image.apply(&Fact::Record(record, 0));
     }
-    Ok((cluster_id.to_owned(), image))
-}
-
-/// Gives committed offsets the ids of their topics. The images are from before and after their collection.
-/// Drops the offsets of a name that does not mean the same topic in both.
-pub(crate) fn add_topic_ids(offsets: &mut Vec<Record>, before: &Image, after: &Image) {
-    offsets.retain_mut(|record| {
-        let Record::Offset { topic, value, .. } = record else { return false };
-        let Some(topic) = before.topic(topic) else { return false };
-        value.topic_id = topic.id;
-        after.topic_by_id(topic.id).is_some()
-    });
-}
-
-/// Returns two entries for each committed offset: key and value.
-pub(crate) fn encode_offsets(offsets: &[Record]) -> Result<Vec<Bytes>, String> {
-    let mut entries = Vec::with_capacity(2 * offsets.len());
-    for offset in offsets {
-        let (key, value) = offset.encode().map_err(|error| error.0.to_owned())?;
-        entries.extend([key, value.unwrap_or_default()]);
-    }
-    Ok(entries)
-}
-
-/// Returns committed offsets. Each is a [`Record::Offset`].
-pub(crate) fn decode_offsets(entries: &[Bytes]) -> Result<Vec<Record>, String> {
-    let decode = |pair: &[Bytes]| match Record::decode(&pair[0], pair.get(1).map(|value| &value[..])) {
-        Ok(Some(offset @ Record::Offset { .. })) => Ok(offset),
-        _ => Err("a committed offset is malformed".to_owned()),
-    };
-    entries.chunks(2).map(decode).collect()
+    Ok((cluster_id.to_owned(), image, settings))
 }
 
 /// Returns one entry for each partition: topic id, partition, log start and local start, all big-endian.
@@ -152,7 +157,6 @@ pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, remote: Range<Off
 #[cfg(test)]
 pub(crate) mod tests {
     use ottla_codec::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord, TopicRecord};
-    use ottla_groups::CommittedOffset;
 
     use super::*;
 
@@ -189,21 +193,8 @@ pub(crate) mod tests {
         ConfigRecord { resource_type: kind.0, resource_name, name, value, ..Default::default() }.into()
     }
 
-    /// Returns a committed offset with the topic id 9.
-    pub(crate) fn committed(topic: &str, offset: Offset, leader_epoch: i32) -> Record {
-        let value = CommittedOffset {
-            offset,
-            leader_epoch,
-            metadata: "note".into(),
-            commit_timestamp_ms: 0,
-            expire_timestamp_ms: None,
-            topic_id: TopicId(Uuid::from_u128(9)),
-        };
-        Record::Offset { group: "g".into(), topic: topic.into(), partition: 0, value }
-    }
-
     fn encoded(records: impl IntoIterator<Item = MetadataRecord>) -> Vec<Bytes> {
-        encode_metadata("cluster", &image(records)).expect("encodes")
+        encode_metadata("cluster", &image(records), &Settings::default()).expect("encodes")
     }
 
     #[test]
@@ -217,12 +208,20 @@ pub(crate) mod tests {
             DelegationTokenRecord::default().into(),
         ];
         let entries = encoded(topic("t", 9, &[1]).into_iter().chain(others));
-        let (cluster_id, image) = decode_metadata(&entries).expect("decodes");
+        let (cluster_id, image, _) = decode_metadata(&entries).expect("decodes");
         let keys: Vec<&str> =
             image.configs.iter().flat_map(|(_, values)| values.keys()).map(|key| &**key).collect();
         assert_eq!((cluster_id.as_str(), keys), ("cluster", vec!["preallocate", "log.preallocate"]));
         assert!(image.security.tokens.is_empty());
         assert_eq!(image.partition("t", 0).map(|one| (one.replicas.len(), one.leader_epoch)), Some((3, 4)));
+    }
+
+    #[test]
+    fn reads_metadata_when_an_earlier_release_wrote_it() {
+        let mut entries = encoded(topic("t", 9, &[1]));
+        entries.splice(..2, [Bytes::from_static(b"cluster")]);
+        let (_, image, settings) = decode_metadata(&entries).expect("decodes");
+        assert!(image.topic("t").is_some() && settings.is_none());
     }
 
     #[test]
@@ -236,20 +235,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn keeps_offset_only_when_its_topic_stays_the_same() {
-        let topics = |id| image(topic("a", 5, &[1]).into_iter().chain(topic("b", id, &[1])));
-        let mut offsets = vec![committed("a", 1, 1), committed("b", 1, 1), committed("c", 1, 1)];
-        add_topic_ids(&mut offsets, &topics(6), &topics(7));
-        assert!(matches!(&offsets[..], [Record::Offset { value, .. }] if value.topic_id.0.as_u128() == 5));
-    }
-
-    #[test]
-    fn reads_offsets_and_starts_back() {
-        let offsets = vec![committed("a", 5, 2), committed("b", 0, -1)];
-        let entries = encode_offsets(&offsets).expect("encodes");
-        assert_eq!(decode_offsets(&entries), Ok(offsets));
-        assert!(decode_offsets(&entries[..3]).is_err());
-
+    fn reads_starts_back() {
         let id = TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 2 };
         let mut starts = Starts::new();
         [7..8, 3..9].into_iter().for_each(|remote| raise(&mut starts, id, remote));

@@ -78,7 +78,7 @@ pub(crate) struct Positions {
     groups: Snapshot,
     /// The offset at which each log with Connect's source offsets must end.
     pub(crate) source_ends: BTreeMap<TopicPartitionId, Offset>,
-    /// The greatest leader epoch in the commits of each partition. Consumers ignore a leader with a lower one.
+    /// The greatest leader epoch in the commits of each partition. Consumers ignore older leaders.
     pub(crate) leader_epochs: BTreeMap<TopicPartitionId, LeaderEpoch>,
     /// Number of offsets that each group reads again, if there are any.
     repeats: BTreeMap<Arc<str>, i64>,

@@ -4,96 +4,118 @@
 //! The node looks like one after a clean shutdown, so it leads all partitions without an unclean election.
 
 mod backup;
-mod chain;
+mod compacted;
 mod node;
+mod positions;
 mod segments;
+mod settings;
 mod summary;
+mod topics;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
-use ottla_config::{Layers, TopicConfig};
-use ottla_groups::Record;
+use ottla_config::{BrokerConfig, Overrides, TopicConfig};
 use ottla_metadata::{Image, Topic};
-use ottla_tiered_core::names::topic_prefix;
-use ottla_types::{LeaderEpoch, Millis, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicId, TopicPartitionId};
+use ottla_replica_core::retention::RetentionLimits;
+use ottla_tiered_core::{RemoteSegment, scan::Chain};
+use ottla_types::{LeaderEpoch, Millis, TRANSACTIONS_TOPIC, TopicId, TopicPartitionId};
 
 pub use self::node::{BROKER_EPOCH, Target};
-use self::{backup::Backup, chain::Chain};
+use self::{backup::Backup, topics::Described};
+pub use crate::positions::OffsetChoice;
+use crate::{logs::Logs, positions::Positions};
 
 /// Number of objects that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 32;
 
-/// Names and sizes of the objects below the bucket's prefix.
-type Listing = BTreeMap<String, u64>;
-
 /// A function that gets the number of finished steps, and the number of all steps.
 pub type Progress<'a> = &'a dyn Fn(usize, usize);
+
+/// The operator's choices.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The incarnation to restore. `None` for the bucket's owner.
+    pub from: Option<TopicId>,
+    /// True if deleted topics and records come back, as far as the bucket still has them. Only for a drill.
+    pub with_deleted: bool,
+    /// The positions of consumers. `None` takes the covered ones, unless an application may then skip input.
+    pub offsets: Option<OffsetChoice>,
+    /// Wall clock of the restore. Consumers get no position among the records that expire by then.
+    pub now: Millis,
+}
 
 /// All that a restore takes from the bucket.
 #[derive(Debug)]
 pub struct Plan {
     backup: Backup,
+    /// The configuration of this node, with the restored dynamic defaults.
+    config: BrokerConfig,
     /// The partitions of tiered topics.
     chains: BTreeMap<TopicPartitionId, Chain>,
-    /// Directories with segments that belong to no tiered topic of the backup.
-    unknown: Vec<String>,
+    /// Deleted segments whose objects still exist.
+    deleted: BTreeMap<TopicPartitionId, Vec<RemoteSegment>>,
+    /// The partitions of compacted topics.
+    logs: Logs,
+    positions: Positions,
+    /// Damaged segments after the ends of their partitions.
+    given_up: Vec<RemoteSegment>,
+    /// Names of the topics that only their descriptions have brought back.
+    added: Vec<String>,
+    /// Defaults of the lost cluster that are now set on topics, each as `key=value`.
+    kept: BTreeSet<String>,
+    /// Lines of the summary about data that is not restored, and is no damage.
+    left_out: Vec<String>,
     damage: Vec<String>,
-    /// One line for each partition whose first records are missing, and may have expired.
-    expired: Vec<String>,
-    /// Number of committed offsets that were beyond the end of their partition.
-    lowered: usize,
-    /// Number of committed offsets whose partitions are not restored.
-    dropped: usize,
 }
 
 impl Plan {
-    /// Reads a backup and the manifests of its tiered topics. `from` chooses among several backups. `layers`
-    /// is the configuration of this node. The steps of `progress` are manifests.
+    /// Reads a backup and the manifests of its tiered topics. `config` is the configuration of this node. The
+    /// steps of `progress` are partitions.
     ///
     /// # Errors
     /// A text with the remedy: the bucket fails, has no usable backup, or has those of several clusters.
     /// Other damage is no error, see [`damage`](Self::damage).
     pub fn read<'a>(
         bucket: &'a Bucket,
-        layers: &'a Layers,
-        from: Option<TopicId>,
+        config: &'a BrokerConfig,
+        options: &'a Options,
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<Self, String>> {
         Box::pin(async move {
-            let prefix = bucket.prefix();
-            let objects = bucket.list(prefix).await.map_err(|error| error.to_string())?;
-            let listing: Listing = objects.into_iter().map(|object| (object.name, object.size)).collect();
-
-            let mut damage = Vec::new();
-            let backup = Backup::read(bucket, &listing, from, &mut damage).await?;
-            let image = &backup.image;
-            let tiered = image.topics.iter().filter(|topic| {
-                TopicConfig::resolve(image.topic_config(&topic.name), layers).tiering.is_some()
-            });
-            let tiered: BTreeMap<String, &Topic> =
-                tiered.map(|topic| (topic_prefix(prefix, &topic.name, topic.id), &**topic)).collect();
-            let (manifests, unknown) = segments::find_manifests(prefix, &listing, &tiered);
-            let mut found = segments::read_all(bucket, &listing, &manifests, progress, &mut damage).await?;
-            for topic in tiered.values() {
-                // Partitions may have been added after the backup.
-                let last =
-                    found.range(partitions_of(topic.id)).next_back().map_or(0, |(id, _)| id.partition + 1);
-                for partition in 0..topic.partition_count().max(last) {
-                    found.entry(TopicPartitionId { topic: topic.id, partition }).or_default();
-                }
-            }
-            let chains = segments::read_chains(bucket, found, &backup.starts, &mut damage).await?;
-            let mut plan =
-                Self { backup, chains, unknown, damage, expired: Vec::new(), lowered: 0, dropped: 0 };
-            plan.report_absent(|image, topic| {
-                let config = TopicConfig::resolve(image.topic_config(topic), layers);
-                config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
-            });
-            plan.fit_offsets();
+            let described = Described::read(bucket).await?;
+            let backup =
+                Backup::read(bucket, options.from, &described.intact, config.remote.metadata_partitions)
+                    .await?;
+            let mut plan = Self::new(backup, config);
+            plan.merge_topics(&described, options.with_deleted);
+            let read = plan.read_segments(bucket, &described, options.with_deleted, progress).await;
+            read.map_err(|error| error.to_string())?;
+            plan.report_absent();
+            plan.read_compacted(bucket).await?;
+            plan.choose_positions(bucket, options).await?;
             Ok(plan)
         })
+    }
+
+    fn new(mut backup: Backup, config: &BrokerConfig) -> Self {
+        Self {
+            config: config.start_with(backup.image.configs.broker_default(), &Overrides::new()),
+            damage: std::mem::take(&mut backup.damage),
+            backup,
+            chains: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            logs: Logs::default(),
+            positions: Positions::default(),
+            given_up: Vec::new(),
+            added: Vec::new(),
+            kept: BTreeSet::new(),
+            left_out: Vec::new(),
+        }
     }
 
     /// Returns the id of the old cluster, which the new one keeps.
@@ -102,22 +124,28 @@ impl Plan {
         &self.backup.cluster_id
     }
 
+    /// Gives the new cluster another id, for a drill.
+    pub fn set_cluster_id(&mut self, id: String) {
+        self.backup.cluster_id = id;
+    }
+
     /// Returns one line for each damaged object, and for each gap between segments. The plan leaves them out.
     #[must_use]
     pub fn damage(&self) -> &[String] {
         &self.damage
     }
 
-    /// Reports missing records at the beginning of partitions. They are damage unless the topic `expires`.
-    fn report_absent(&mut self, expires: impl Fn(&Image, &str) -> bool) {
+    /// Reports missing records at the beginning of partitions. They are damage unless they can expire.
+    fn report_absent(&mut self) {
         for (id, chain) in self.chains.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
             let Some(topic) = self.backup.image.topic_by_id(id.topic) else { continue };
             let first = chain.absent.start;
             let last = chain.absent.end - 1;
             let offsets = format!("offsets {first} to {last}");
             let name = format!("{}-{}", topic.name, id.partition);
-            if expires(&self.backup.image, &topic.name) {
-                self.expired.push(format!("{offsets} of {name}, which may have expired since the backup"));
+            let RetentionLimits { ms, bytes } = self.retention_of(topic);
+            if ms >= 0 || bytes >= 0 {
+                self.left_out.push(format!("{offsets} of {name}, which may have expired since the backup"));
             } else {
                 self.damage.push(format!(
                     "{name} has no segment for {offsets}, and its records never expire. They are lost, \
@@ -127,27 +155,9 @@ impl Plan {
         }
     }
 
-    /// Drops the committed offsets of partitions that start empty, and of other topics with the same name.
-    /// Lowers those beyond the end of a partition, because their groups would skip new records.
-    fn fit_offsets(&mut self) {
-        let Self { backup: Backup { image, offsets, .. }, chains, lowered, dropped, .. } = self;
-        let before = offsets.len();
-        offsets.retain_mut(|record| {
-            let Record::Offset { topic, partition, value, .. } = record else { return false };
-            let partition = *partition;
-            let topic = image.topic(topic).filter(|topic| topic.id == value.topic_id);
-            let id = topic.map(|topic| TopicPartitionId { topic: topic.id, partition });
-            let Some(chain) = id.and_then(|id| chains.get_mut(&id)) else { return false };
-            chain.newest_epoch = chain.newest_epoch.max(value.leader_epoch);
-            let end = chain.head.local_start;
-            if value.offset > end {
-                value.offset = end;
-                value.leader_epoch = -1;
-                *lowered += 1;
-            }
-            true
-        });
-        *dropped = before - offsets.len();
+    /// Returns the effective configuration of a topic in the new cluster.
+    fn config_of(&self, topic: &Topic) -> TopicConfig {
+        TopicConfig::resolve(self.image().topic_config(&topic.name), &self.config.layers)
     }
 
     /// Returns the topics of the new cluster, sorted by name. Coordinators create the missing ones again.
@@ -168,7 +178,9 @@ impl Plan {
     fn newest_epoch(&self, id: TopicPartitionId) -> LeaderEpoch {
         let in_metadata =
             self.image().partition_by_id(id.topic, id.partition).map_or(0, |old| old.leader_epoch);
-        self.chains.get(&id).map_or(0, |chain| chain.newest_epoch).max(in_metadata)
+        let in_commits = self.positions.leader_epochs.get(&id).copied().unwrap_or(0);
+        let in_records = self.chains.get(&id).map_or(self.logs.newest_epoch(id), |chain| chain.newest_epoch);
+        in_records.max(in_metadata).max(in_commits)
     }
 
     fn image(&self) -> &Image {
@@ -177,7 +189,7 @@ impl Plan {
 }
 
 fn is_left_out(topic: &str) -> bool {
-    topic == TRANSACTIONS_TOPIC || topic == SHARE_STATE_TOPIC
+    topic == TRANSACTIONS_TOPIC
 }
 
 fn partitions_of(topic: TopicId) -> std::ops::RangeInclusive<TopicPartitionId> {

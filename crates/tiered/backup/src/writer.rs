@@ -1,36 +1,31 @@
 //! The task that writes this broker's parts of the backup, in rounds.
 
-use std::{
-    collections::HashMap,
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-    sync::Arc,
-    time::Duration,
-};
+mod generations;
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use ottla_bucket::Bucket;
-use ottla_coordinator_manager::Coordinators;
-use ottla_groups::{CommittedOffset, ListGroups, OffsetFetch, Record};
+use ottla_coordinator_manager::{Coordinators, StateStore};
+use ottla_membership::controller::ActiveController;
 use ottla_metadata::Image;
-use ottla_net::blocking::{block_in_place, block_in_place_if};
+use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::ReplicaManager;
 use ottla_service::Task;
+use ottla_tiered_manager::owner::Owner;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
-use tokio::time::timeout;
-use tracing::warn;
 
 use crate::{
     BackupCounts,
     contents::{self, Starts},
     health::{Health, Outcome},
-    object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
+    object::{Name, Part, one_backup},
+    positions,
 };
 
 /// Number of partitions of `__consumer_offsets` that are collected and written at a time. Others wait.
 const PARALLEL_SHARDS: usize = 8;
-/// Longest wait for the offsets of one such partition. Afterwards, the round leaves the partition out.
-const SHARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of entries that an async worker encodes. With more, another thread takes its tasks.
 const MANY_ENTRIES: usize = 500;
 /// Longest pause after a round that has left a partition out, and while the backup has no metadata.
@@ -40,12 +35,18 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct BackupParts {
     /// The bucket of tiered storage.
     pub bucket: Arc<Bucket>,
+    /// Confirms that this cluster may write to the bucket.
+    pub owner: Arc<Owner>,
     /// The cluster's id.
     pub cluster_id: Arc<str>,
     /// This broker's replica manager, which also has the metadata and the configuration.
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
+    /// The client of the share coordinators.
+    pub share_states: Arc<StateStore>,
+    /// Confirms that this broker's metadata is current.
+    pub controller: ActiveController,
     /// Counters for the page of metrics.
     pub counts: Arc<BackupCounts>,
     /// Source of time.
@@ -97,25 +98,26 @@ struct Memory {
     starts: Option<Starts>,
     /// True if the backup has metadata, from any broker. A restore needs it.
     has_metadata: bool,
+    /// Number of rounds so far.
+    rounds: u64,
 }
 
-/// Writes the parts that have changed, and deletes their older objects.
+/// Writes the parts that have changed, and deletes their oldest generations.
 async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<Outcome, String> {
+    parts.owner.confirm().await?;
     let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
     let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
     let listed: Vec<Name> =
         objects.iter().filter_map(|object| Name::parse(object.name.strip_prefix(dir.as_str())?)).collect();
-    let round = Round { parts, dir, listed, at, before: std::mem::take(&mut memory.written) };
+    memory.rounds += 1;
+    let round =
+        Round { parts, dir, listed, at, number: memory.rounds, before: std::mem::take(&mut memory.written) };
     let outcome = round.write_all(memory).await;
     memory.has_metadata =
         round.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
     // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
-    let mut replaced = Vec::new();
-    for old in &round.listed {
-        if memory.written.get(&old.part).is_some_and(|(newest, _)| old < newest) {
-            replaced.push(round.path(old));
-        }
-    }
+    let replaced = generations::replaced(&round.listed, &memory.written);
+    let replaced: Vec<String> = replaced.iter().map(|old| round.path(old)).collect();
     let replaced: Vec<&str> = replaced.iter().map(String::as_str).collect();
     let deleted = parts.bucket.delete(&replaced).await;
     let outcome = outcome?;
@@ -133,6 +135,7 @@ struct Round<'a> {
     /// The objects of the backup before this round.
     listed: Vec<Name>,
     at: Millis,
+    number: u64,
     /// The objects that were up to date in the previous round.
     before: HashMap<Part, (Name, u64)>,
 }
@@ -145,30 +148,11 @@ impl Round<'_> {
         let starts = self.starts(&image, &mut memory.starts).await?;
         memory.written.insert(Part::Starts(node), self.store(Part::Starts(node), 0, starts).await?);
 
-        let mut outcome = Outcome::Complete;
-        let shards = self.led(&image, OFFSETS_TOPIC);
-        for some in shards.chunks(PARALLEL_SHARDS) {
-            let mut running = Vec::new();
-            for (shard, epoch) in some {
-                running.push(self.store_offsets(&image, *shard, *epoch));
-            }
-            let results = join_all(running).await;
-            for ((shard, _), result) in some.iter().zip(results) {
-                match result? {
-                    Some(stored) => _ = memory.written.insert(stored.0.part, stored),
-                    None => {
-                        outcome = Outcome::Incomplete(format!(
-                            "the groups of {OFFSETS_TOPIC}-{shard} do not answer. Check its replicas"
-                        ));
-                    }
-                }
-            }
-        }
+        let outcome = self.write_positions(&image, memory).await?;
 
         let first = self.led(&image, REMOTE_METADATA_TOPIC).first().copied();
         if let Some((0, epoch)) = first {
-            let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, &image))?;
-            memory.written.insert(Part::Metadata, self.store(Part::Metadata, epoch, entries).await?);
+            self.store_metadata(&image, epoch, memory).await?;
         }
 
         let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
@@ -201,60 +185,79 @@ impl Round<'_> {
         }))
     }
 
-    /// Reads the log starts that this broker's previous process has written. Damaged ones are replaced.
+    /// Reads the log starts that this broker's previous process has written, from the newest intact object.
     async fn earlier_starts(&self) -> Result<Starts, String> {
-        let Some(name) = self.newest(Part::Starts(self.parts.replicas.node())) else {
-            return Ok(Starts::new());
-        };
-        let path = self.path(&name);
-        let object =
-            self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await.map_err(|error| error.to_string())?;
-        let starts = name.decode(object).and_then(|entries| contents::decode_starts(&entries));
-        Ok(starts.inspect_err(|why| warn!("Replacing the backup object {path}: {why}")).unwrap_or_default())
+        let part = Part::Starts(self.parts.replicas.node());
+        let mut names: Vec<Name> = self.listed.iter().copied().filter(|name| name.part == part).collect();
+        names.sort();
+        while let Some(name) = names.pop() {
+            if let Some(entries) = self.read(name).await?
+                && let Ok(starts) = contents::decode_starts(&entries)
+            {
+                return Ok(starts);
+            }
+        }
+        Ok(Starts::new())
     }
 
-    /// Stores the offsets in a partition of `__consumer_offsets`. `None` if its coordinator does not answer.
-    async fn store_offsets(
-        &self,
-        image: &Image,
-        shard: i32,
-        epoch: LeaderEpoch,
-    ) -> Result<Option<(Name, u64)>, String> {
-        let Ok(Some(mut offsets)) = timeout(SHARD_TIMEOUT, committed(&self.parts.groups, shard)).await else {
-            return Ok(None);
+    /// Writes the positions of consumers, and then the log ends that have all their output.
+    async fn write_positions(&self, image: &Image, memory: &mut Memory) -> Result<Outcome, String> {
+        let node = self.parts.replicas.node();
+        let mut outcome = Outcome::Complete;
+        for some in self.led(image, OFFSETS_TOPIC).chunks(PARALLEL_SHARDS) {
+            let mut running = Vec::new();
+            for (shard, epoch) in some {
+                running.push(self.store_offsets(*shard, *epoch));
+            }
+            let results = join_all(running).await;
+            for ((shard, _), result) in some.iter().zip(results) {
+                match result? {
+                    Some(stored) => _ = memory.written.insert(stored.0.part, stored),
+                    None => {
+                        outcome = Outcome::Incomplete(format!(
+                            "the groups of {OFFSETS_TOPIC}-{shard} do not answer. Check its replicas, and \
+                             the share coordinators"
+                        ));
+                    }
+                }
+            }
+        }
+        if let Some(entries) = positions::collect_sources(self.parts) {
+            memory.written.insert(Part::Sources(node), self.store(Part::Sources(node), 0, entries).await?);
+        }
+        let mut known = self.listed.clone();
+        known.extend(memory.written.values().map(|(name, _)| *name));
+        let Some(entries) = positions::collect_ends(self.parts, &known).await else {
+            let why = "no controller confirms this broker's metadata. Check the controllers. With an \
+                       authorizer, allow Describe on the cluster for the brokers' principal";
+            return Ok(Outcome::Incomplete(why.into()));
         };
-        let entries = block_in_place_if(offsets.len() > MANY_ENTRIES, || {
-            contents::add_topic_ids(&mut offsets, image, &self.parts.replicas.image());
-            contents::encode_offsets(&offsets)
-        })?;
+        memory.written.insert(Part::Ends(node), self.store(Part::Ends(node), 0, entries).await?);
+        Ok(outcome)
+    }
+
+    /// Stores the positions in a partition of `__consumer_offsets`. `None` if a coordinator does not answer.
+    async fn store_offsets(&self, shard: i32, epoch: LeaderEpoch) -> Result<Option<(Name, u64)>, String> {
+        let Some(entries) = positions::collect_groups(self.parts, shard).await? else { return Ok(None) };
         self.store(Part::Offsets(shard), epoch, entries).await.map(Some)
     }
 
-    /// Writes a part, unless the bucket has the same entries from the same epoch.
-    async fn store(
+    /// Stores the metadata twice, so that one damaged object costs no change of it.
+    async fn store_metadata(
         &self,
-        part: Part,
+        image: &Image,
         epoch: LeaderEpoch,
-        entries: Vec<Bytes>,
-    ) -> Result<(Name, u64), String> {
-        let mut hasher = DefaultHasher::new();
-        block_in_place_if(entries.len() > MANY_ENTRIES, || entries.hash(&mut hasher));
-        let hash = hasher.finish();
-        match self.before.get(&part) {
-            Some(&(name, known)) if known == hash && name.epoch == epoch && self.listed.contains(&name) => {
-                Ok((name, hash))
-            }
-            _ => Ok((self.put(part, epoch, &entries).await?, hash)),
+        memory: &mut Memory,
+    ) -> Result<(), String> {
+        if let Some(reason) = self.parts.owner.hold() {
+            return Err(format!("the backup keeps its metadata, because {reason}"));
         }
-    }
-
-    async fn put(&self, part: Part, epoch: LeaderEpoch, entries: &[Bytes]) -> Result<Name, String> {
-        // The name must grow, even if the clock was set back.
-        let previous = self.newest(part).filter(|name| name.epoch == epoch);
-        let name = Name { part, epoch, at: previous.map_or(self.at, |name| self.at.max(name.at.plus(1))) };
-        let object = block_in_place_if(entries.len() > MANY_ENTRIES, || name.encode(entries))?;
-        self.parts.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;
-        Ok(name)
+        let settings = contents::Settings::of(&self.parts.replicas.config());
+        let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, image, &settings))?;
+        for part in [Part::MetadataCopy, Part::Metadata] {
+            memory.written.insert(part, self.store(part, epoch, entries.clone()).await?);
+        }
+        Ok(())
     }
 
     fn newest(&self, part: Part) -> Option<Name> {
@@ -264,35 +267,4 @@ impl Round<'_> {
     fn path(&self, name: &Name) -> String {
         format!("{}{name}", self.dir)
     }
-}
-
-/// Returns the committed offsets in a partition of `__consumer_offsets`, in a fixed order and without times.
-/// `None` unless the partition is loaded on this broker.
-async fn committed(groups: &Coordinators, shard: i32) -> Option<Vec<Record>> {
-    let mut offsets = Vec::new();
-    let listed = groups.submit_to(shard, ListGroups::default()).outcome().await.ok()?;
-    for group in listed {
-        let group_id = group.group_id.clone();
-        let group = group.group_id;
-        let fetch =
-            OffsetFetch { group_id, member_id: None, member_epoch: -1, topics: None, require_stable: false };
-        let answer = groups.submit_to(shard, fetch).outcome().await.ok()?;
-        for topic in answer.topics {
-            for one in topic.partitions {
-                let value = CommittedOffset {
-                    offset: one.offset,
-                    leader_epoch: one.leader_epoch,
-                    metadata: one.metadata,
-                    commit_timestamp_ms: 0,
-                    expire_timestamp_ms: None,
-                    topic_id: TopicId::ZERO,
-                };
-                let group = group.clone();
-                let topic = topic.name.clone();
-                offsets.push(Record::Offset { group, topic, partition: one.partition, value });
-            }
-        }
-        tokio::task::yield_now().await;
-    }
-    Some(offsets)
 }

@@ -47,7 +47,7 @@ impl Positions {
     }
 }
 
-/// Returns an empty share group that knows its partitions. Otherwise the first join would replace their state.
+/// Returns an empty share group that knows its partitions. Otherwise a join would replace their state.
 fn share_group(id: &Arc<str>, group: &Group, image: &Image) -> Vec<Record> {
     let mut partitions = StatePartitions::default();
     for partition in group.positions.keys() {

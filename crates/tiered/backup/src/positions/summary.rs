@@ -35,7 +35,7 @@ impl Positions {
             "the bucket lacks the records of these topics: {}. An application that wrote them would skip its \
              input, so nothing was restored. Choose where consumers continue:\n  \
              --offsets earliest   at the log starts, so applications write all output again\n  \
-             --offsets covered    early enough to write the lost output in tiered and compacted topics again\n  \
+             --offsets covered    early enough to repeat the lost output in tiered and compacted topics\n  \
              --offsets newest     at their last commits, so lost output stays lost",
             self.outside_names()
         )

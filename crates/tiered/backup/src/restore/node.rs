@@ -234,7 +234,9 @@ impl Plan {
         let deleted = deleted.flat_map(|one| {
             [Record::Added(one.clone()), Record::change(one, SegmentState::DeleteStarted, one.broker, now)]
         });
-        let entries: Vec<Entry> = live.chain(deleted).map(|record| (None, Some(record.encode()))).collect();
+        let given_up = self.given_up.iter().filter(|one| is_here(&one.partition)).cloned().map(Record::Added);
+        let entries: Vec<Entry> =
+            live.chain(deleted).chain(given_up).map(|record| (None, Some(record.encode()))).collect();
         batches(&entries, now)
     }
 

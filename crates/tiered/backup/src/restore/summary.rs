@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_groups::Record;
 use ottla_metadata::Topic;
-use ottla_types::{Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicPartitionId, is_internal_topic};
+use ottla_tiered_core::scan::Chain;
+use ottla_types::{Millis, TopicPartitionId, is_protected_topic};
 
-use super::{Plan, Target, chain::Chain, partitions_of, show_time};
-use crate::object::Part;
+use super::{Plan, Target, partitions_of, show_time};
 
 impl Plan {
     /// Returns the summary, as lines that end with a line break.
@@ -15,7 +14,7 @@ impl Plan {
     pub fn summary(&self, target: &Target) -> String {
         let topics = self.topics().into_iter().map(|topic| &**topic);
         let (tiered, empty): (Vec<&Topic>, Vec<&Topic>) = topics
-            .filter(|topic| !is_internal_topic(&topic.name) && &*topic.name != REMOTE_METADATA_TOPIC)
+            .filter(|topic| !is_protected_topic(&topic.name) && !self.logs.has_topic(topic.id))
             .partition(|topic| self.chains.range(partitions_of(topic.id)).next().is_some());
         let mut lines =
             vec![format!("Cluster {}, from backup {}", self.backup.cluster_id, self.backup.incarnation)];
@@ -23,7 +22,11 @@ impl Plan {
             let chains = self.chains.range(partitions_of(topic.id));
             lines.extend(chains.map(|(id, chain)| partition_line(topic, *id, chain)));
         }
+        lines.extend(self.logs.lines());
         lines.extend(self.totals(tiered.len()));
+        lines.extend(self.positions.totals());
+        lines.extend(self.settings_lines(target.now));
+        lines.extend(self.expiry_lines(&tiered, target.now));
         lines.push("Not restored:".into());
         lines.extend(self.losses(target, &empty).into_iter().map(|loss| format!("  {loss}")));
         lines.join("\n") + "\n"
@@ -31,7 +34,6 @@ impl Plan {
 
     fn totals(&self, topics: usize) -> Vec<String> {
         let security = &self.image().security;
-        let offsets = &self.backup.offsets;
         let bytes: u64 = self.chains.values().map(|chain| chain.bytes).sum();
         let newest = || self.chains.values().filter_map(|chain| chain.newest_record);
         let records = newest().min().zip(newest().max()).map_or_else(String::new, |(first, last)| {
@@ -40,17 +42,11 @@ impl Plan {
                 [first, last] => format!(". They end between {first} and {last}"),
             }
         });
-        let groups: BTreeSet<&str> = offsets
-            .iter()
-            .filter_map(
-                |record| if let Record::Offset { group, .. } = record { Some(&**group) } else { None },
-            )
-            .collect();
         let users: BTreeSet<&String> = security.scram.keys().map(|(user, _)| user).collect();
-        let until =
-            |at: Option<Millis>| at.map_or_else(String::new, |at| format!(", up to {}", show_time(at)));
-        let metadata_until = until(self.backup.valid_until.get(&Part::Metadata).copied());
-        let offsets_until = until(self.shards_valid_until().flatten().min());
+        let metadata_until = match self.backup.source {
+            Some(_) => format!(", up to {}", show_time(self.backup.valid_until)),
+            None => String::new(),
+        };
         vec![
             format!("Records:   {topics} topics, {} partitions, {bytes} bytes{records}", self.chains.len()),
             format!(
@@ -59,19 +55,40 @@ impl Plan {
                 users.len(),
                 security.quotas.len()
             ),
-            format!(
-                "Offsets:   {} groups, {} offsets{offsets_until}. Lowered to their partition's end: {}",
-                groups.len(),
-                offsets.len(),
-                self.lowered
-            ),
         ]
     }
 
-    /// Returns for each partition of `__consumer_offsets` the time up to which the backup has it.
-    fn shards_valid_until(&self) -> impl Iterator<Item = Option<Millis>> {
-        let shards = self.image().topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
-        (0..shards).map(|shard| self.backup.valid_until.get(&Part::Offsets(shard)).copied())
+    fn settings_lines(&self, now: Millis) -> Vec<String> {
+        let mut lines = Vec::new();
+        if !self.added.is_empty() {
+            lines.push(format!("Added:     topics that the backup lacks: {}", self.added.join(", ")));
+        }
+        if !self.kept.is_empty() {
+            let kept: Vec<&str> = self.kept.iter().map(String::as_str).collect();
+            lines.push(format!("Kept:      the old defaults are now set on the topics: {}", kept.join(", ")));
+        }
+        lines.extend(self.risks(now).iter().map(|risk| format!("ACCEPTED:  {risk}")));
+        lines
+    }
+
+    fn expiry_lines(&self, tiered: &[&Topic], now: Millis) -> Vec<String> {
+        let mut lines = vec!["Expires at the start:".to_owned()];
+        for topic in tiered {
+            let limits = self.retention_of(topic);
+            let by = format!("retention.ms={}, retention.bytes={}", limits.ms, limits.bytes);
+            for (partition, offsets) in self.expiring(topic, limits, now) {
+                let last = offsets.end - 1;
+                lines.push(format!(
+                    "  offsets {} to {last} of {}-{partition} ({by})",
+                    offsets.start, topic.name
+                ));
+            }
+        }
+        lines.extend(self.expiring_compacted(now));
+        if lines.len() == 1 {
+            lines.push("  no remote records".to_owned());
+        }
+        lines
     }
 
     fn losses(&self, target: &Target, empty: &[&Topic]) -> Vec<String> {
@@ -81,19 +98,11 @@ impl Plan {
             losses
                 .push(format!("records of topics without tiering, which start empty: {}", names.join(", ")));
         }
-        losses.extend(self.expired.iter().cloned());
-        if self.dropped > 0 {
-            losses
-                .push(format!("{} committed offsets of topics whose records are not restored", self.dropped));
+        if self.backup.source.is_none() {
+            losses.push("all but the tiered topics, because the bucket has no backup of the metadata".into());
         }
-        let missing = self.shards_valid_until().filter(Option::is_none).count();
-        if missing > 0 {
-            losses.push(format!("groups in {missing} partitions of {OFFSETS_TOPIC}, which the backup lacks"));
-        }
-        if !self.unknown.is_empty() {
-            let names = self.unknown.join(", ");
-            losses.push(format!("segments of topics that the backup does not list as tiered: {names}"));
-        }
+        losses.extend(self.logs.losses());
+        losses.extend(self.left_out.iter().cloned());
         let brokers = target.others.len() + 1;
         let has_more = |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.len() > brokers);
         let reduced = self.topics().into_iter().filter(|topic| has_more(topic)).count();
@@ -102,8 +111,9 @@ impl Plan {
                 "the replication factor of {reduced} topics, which is now {brokers}. See --brokers"
             ));
         }
-        losses
-            .push("open transactions, share groups, delegation tokens, passwords, per-broker configs".into());
+        losses.push(
+            "open transactions, delivery counts, delegation tokens, passwords, per-broker configs".into(),
+        );
         losses.extend(self.damage.iter().map(|damage| format!("DAMAGE: {damage}")));
         losses
     }
