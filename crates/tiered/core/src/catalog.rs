@@ -1,5 +1,6 @@
 //! The remote segments of all partitions, as the records of `__remote_log_metadata` describe them.
 
+mod entries;
 mod entry;
 mod search;
 mod snapshot;
@@ -10,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
-use self::entry::{Entries, Entry};
+use self::{entries::Entries, entry::Entry};
 pub use self::{
     search::Found,
     snapshot::{BatchMark, SnapshotHead},
@@ -125,8 +126,9 @@ impl Segments {
     }
 
     fn change(&mut self, Change { id, state, custom, .. }: Change) {
-        let Some((known, position)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
-        let Some(mut entry) = self.lists[known as usize].remove(position) else { return };
+        let Some((known, entry)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
+        let key = entry.key();
+        let Some(mut entry) = self.lists[known as usize].remove(key) else { return };
         if known == CopyFinished && entry.offsets.end >= self.deleted_end {
             self.deleted_end = entry.offsets.end;
             self.deleted_added_at = entry.added_at;
@@ -146,13 +148,12 @@ impl Segments {
     }
 
     fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.lists.iter().flat_map(|list| &list.sorted)
+        self.lists.iter().flat_map(Entries::iter)
     }
 
-    /// Returns the state of a segment, and its position in the list of that state.
-    fn locate(&self, id: SegmentId) -> Option<(SegmentState, usize)> {
+    fn locate(&self, id: SegmentId) -> Option<(SegmentState, &Entry)> {
         let end = *self.ends.get(&id.0.as_u128())?;
-        KEPT_STATES.into_iter().find_map(|state| Some((state, self.in_state(state).position(end, id)?)))
+        KEPT_STATES.into_iter().find_map(|state| Some((state, self.in_state(state).get((end, id))?)))
     }
 
     fn unpack(&self, entry: &Entry) -> Arc<RemoteSegment> {
@@ -160,7 +161,7 @@ impl Segments {
     }
 
     fn unpack_all(&self, state: SegmentState) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
-        self.in_state(state).sorted.iter().map(|entry| self.unpack(entry))
+        self.in_state(state).iter().map(|entry| self.unpack(entry))
     }
 
     /// True if the partition has no segment in any state.
@@ -175,7 +176,7 @@ impl Segments {
 
     /// Returns the number of segments in a state.
     pub fn count(&self, state: SegmentState) -> usize {
-        self.in_state(state).sorted.len()
+        self.in_state(state).count
     }
 
     /// Returns the size in bytes of the segments in a state.
@@ -190,7 +191,7 @@ impl Segments {
 
     /// Returns a segment with its [`state`](Self::state).
     pub fn get(&self, id: SegmentId) -> Option<(Arc<RemoteSegment>, SegmentState)> {
-        self.locate(id).map(|(state, position)| (self.unpack(&self.in_state(state).sorted[position]), state))
+        self.locate(id).map(|(state, entry)| (self.unpack(entry), state))
     }
 
     /// Returns all segments with their states: first the finished ones, oldest first.

@@ -1,12 +1,15 @@
 //! The packed form of remote segments. Each broker keeps millions of them in memory.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_replica_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
 use crate::{RemoteSegment, SegmentId, segment::shared_end};
+
+/// End offset and id of a segment. Entries are sorted by it.
+pub(super) type Key = (Offset, SegmentId);
 
 /// A [`RemoteSegment`] without its partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,48 +88,7 @@ impl Entry {
         }
     }
 
-    pub(super) fn key(&self) -> (Offset, SegmentId) {
+    pub(super) fn key(&self) -> Key {
         (self.offsets.end, self.id)
-    }
-}
-
-/// Entries by their end offsets and ids. Most arrive at the back and leave at the front.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Entries {
-    pub(super) sorted: VecDeque<Entry>,
-    /// Sum of the segments' sizes.
-    pub(super) bytes: u64,
-}
-
-impl Entries {
-    pub(super) fn position(&self, end: Offset, id: SegmentId) -> Option<usize> {
-        self.sorted.binary_search_by_key(&(end, id), Entry::key).ok()
-    }
-
-    pub(super) fn ending_after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = &Entry> {
-        self.sorted.range(self.sorted.partition_point(|entry| entry.offsets.end <= offset)..)
-    }
-
-    pub(super) fn insert(&mut self, entry: Entry) {
-        if self.sorted.len() == self.sorted.capacity() {
-            self.sorted.reserve_exact(self.spare());
-        }
-        self.bytes += u64::from(entry.size);
-        self.sorted.insert(self.sorted.partition_point(|other| other.key() < entry.key()), entry);
-    }
-
-    pub(super) fn remove(&mut self, position: usize) -> Option<Entry> {
-        let entry = self.sorted.remove(position)?;
-        self.bytes -= u64::from(entry.size);
-        if self.sorted.capacity() > self.sorted.len() + 4 * self.spare() {
-            self.sorted.shrink_to(self.sorted.len() + self.spare());
-        }
-        Some(entry)
-    }
-
-    /// Returns the number of free places after a change of the capacity. A ring touches all its memory over
-    /// time, so the usual doubling would double the resident size.
-    fn spare(&self) -> usize {
-        self.sorted.len() / 16 + 1
     }
 }

@@ -3,15 +3,14 @@
 //! A snapshot has a version, a [`SnapshotHead`], the partitions, and a CRC-32C of all that. Numbers are
 //! big-endian. Each list and each text follows its length.
 
-use std::collections::VecDeque;
-
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
 use super::{
     Catalog, KEPT_STATES, Segments,
-    entry::{Details, Entries, Entry},
+    entries::Entries,
+    entry::{Details, Entry},
 };
 use crate::{FormatError, SegmentId, require};
 
@@ -55,9 +54,10 @@ impl From<TryGetError> for FormatError {
 }
 
 impl Catalog {
-    /// Returns the bytes of a snapshot.
-    pub fn to_snapshot(&self, head: &SnapshotHead) -> Vec<u8> {
-        let mut out = vec![VERSION];
+    /// Returns the bytes of a snapshot, in the memory of `out`.
+    pub fn to_snapshot(&self, head: &SnapshotHead, mut out: Vec<u8>) -> Vec<u8> {
+        out.clear();
+        out.put_u8(VERSION);
         write_head(&mut out, head);
         self.partitions.values().for_each(|segments| write_segments(&mut out, segments));
         out.put_u32(crc32c::crc32c(&out));
@@ -113,7 +113,7 @@ fn write_segments(out: &mut Vec<u8>, segments: &Segments) {
     out.put_i64(segments.deleted_added_at);
     for state in KEPT_STATES {
         out.put_u32(segments.count(state) as u32);
-        segments.in_state(state).sorted.iter().for_each(|entry| write_entry(out, entry));
+        segments.in_state(state).iter().for_each(|entry| write_entry(out, entry));
     }
 }
 
@@ -133,14 +133,12 @@ fn read_segments(from: &mut &[u8]) -> Result<Segments, FormatError> {
 
 fn read_entries(from: &mut &[u8]) -> Result<Entries, FormatError> {
     let count = read_length(from, ENTRY_BYTES)?;
-    let mut entries = Entries { sorted: VecDeque::with_capacity(count), bytes: 0 };
+    let mut entries = Entries::default();
     for _ in 0..count {
         let entry = read_entry(from)?;
         require((0..entry.offsets.end).contains(&entry.offsets.start), "a segment has impossible offsets")?;
-        entries.bytes += u64::from(entry.size);
-        entries.sorted.push_back(entry);
+        entries.insert(entry);
     }
-    require(entries.sorted.iter().is_sorted_by_key(Entry::key), "the segments are out of order")?;
     Ok(entries)
 }
 

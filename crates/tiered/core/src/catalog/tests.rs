@@ -48,14 +48,31 @@ fn head() -> SnapshotHead {
 
 proptest! {
     #[test]
+    fn keeps_order_when_blocks_are_split(numbers in prop::collection::vec(0..400_u16, 0..600), after in 0..2100_i64) {
+        let mut entries = Entries::default();
+        let mut expected = BTreeMap::new();
+        for entry in numbers.into_iter().map(|number| Entry::pack(segment(number), 0)) {
+            prop_assert_eq!(entries.get(entry.key()), expected.get(&entry.key()));
+            let removed = entries.remove(entry.key());
+            prop_assert_eq!(&removed, &expected.remove(&entry.key()));
+            if removed.is_none() {
+                expected.insert(entry.key(), entry.clone());
+                entries.insert(entry);
+            }
+        }
+        prop_assert_eq!(entries.count, expected.len());
+        prop_assert!(entries.ending_after(after).eq(expected.values().filter(|entry| entry.offsets.end > after)));
+    }
+
+    #[test]
     fn has_same_facts_when_read_from_snapshot(records in histories()) {
         let catalog = replay(&records, 0);
-        prop_assert_eq!(Catalog::from_snapshot(&catalog.to_snapshot(&head())), Ok((head(), catalog)));
+        prop_assert_eq!(Catalog::from_snapshot(&catalog.to_snapshot(&head(), Vec::new())), Ok((head(), catalog)));
     }
 
     #[test]
     fn refuses_snapshot_when_damaged(records in histories(), at: prop::sample::Index, bits in 1_u8..) {
-        let mut bytes = replay(&records, 0).to_snapshot(&head());
+        let mut bytes = replay(&records, 0).to_snapshot(&head(), Vec::new());
         prop_assert!(Catalog::from_snapshot(&bytes[..at.index(bytes.len())]).is_err());
         *at.get_mut(&mut bytes) ^= bits;
         prop_assert!(Catalog::from_snapshot(&bytes).is_err());
@@ -90,12 +107,11 @@ fn frees_memory_and_records_when_segments_are_deleted() {
     let states = [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished];
     let records = states.map(|state| (0..1000).map(|number| record(number, state)).collect::<Vec<_>>());
     let partition = segment(0).partition;
-    let bytes = |catalog: &Catalog| -> usize {
-        catalog.of(partition).lists.iter().map(|list| list.sorted.capacity() * size_of::<Entry>()).sum()
-    };
+    let bytes =
+        |catalog: &Catalog| -> usize { catalog.of(partition).lists.iter().map(Entries::memory).sum() };
     assert!(bytes(&replay(&records[..3].concat(), 0)) < 100_000);
     let mut catalog = replay(&records.concat(), 0);
-    assert!(bytes(&catalog) < 2000);
+    assert_eq!(bytes(&catalog), 0);
     assert_eq!(catalog.first_needed(), 999);
     catalog.forget(partition);
     assert_eq!(catalog.first_needed(), Offset::MAX);

@@ -3,7 +3,8 @@
 //! A snapshot is only a cache. So it is not synced, and a broker that cannot use it reads the topic.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Read},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -26,6 +27,10 @@ const MIN_RECORDS: usize = 200;
 /// A snapshot is due after one new record for this number of segments. That limits the written bytes per
 /// record, and the records that a start reads.
 const SEGMENTS_PER_RECORD: usize = 16;
+
+/// First capacity in bytes of a snapshot's buffer. Unused pages cost no memory. glibc always returns such a large
+/// buffer to the system, but keeps a smaller one for each thread.
+const BUFFER_BYTES: usize = 33 << 20;
 
 impl Part {
     fn is_snapshot_due(&self) -> bool {
@@ -52,7 +57,7 @@ impl MetadataLog {
 
     fn load(&self, source: TopicPartitionId, partitions: i32) -> Option<Part> {
         let path = self.snapshot_path(source.partition)?;
-        let read = match fs::read(&path) {
+        let read = match read_file(&path) {
             Ok(bytes) => Catalog::from_snapshot(&bytes).map_err(|error| error.to_string()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => Err(error.to_string()),
@@ -110,7 +115,7 @@ impl MetadataLog {
             last,
             first_skipped: part.first_skipped,
         };
-        let bytes = part.catalog.to_snapshot(&head);
+        let bytes = part.catalog.to_snapshot(&head, Vec::with_capacity(BUFFER_BYTES));
         let first_needed = part.catalog.first_needed();
         drop(part);
         self.trim(&head, first_needed);
@@ -141,6 +146,13 @@ impl MetadataLog {
         let dir = dirs.find(|dir| !dir.hangs && !self.replicas.is_dir_offline(&dir.path))?;
         Some(dir.path.join(format!("remote-catalog-{index}.cache")))
     }
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = fs::File::open(path)?;
+    let mut bytes = Vec::with_capacity(BUFFER_BYTES);
+    file.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Replaces a file. The old file stays after an error.

@@ -22,10 +22,10 @@ const WAIT_MS: u16 = 5_000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum bytes of one partition in one read. The next read brings the rest.
-const PARTITION_BYTES: i32 = 256 << 10;
+const PARTITION_BYTES: i32 = 128 << 10;
 
-/// Maximum bytes of one Fetch response. The next one brings the rest.
-const RESPONSE_BYTES: i32 = 4 << 20;
+/// Maximum bytes of all partitions in one read. The next read brings the rest.
+const RESPONSE_BYTES: i32 = 512 << 10;
 
 /// A partition to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +87,7 @@ impl<'a> Source<'a> {
     async fn read_here(&self, wanted: &[Wanted], wait_ms: u16) -> Vec<(Wanted, Read)> {
         let poll = LongPoll::new(1);
         let mut is_idle = true;
+        let mut bytes = 0;
         let mut reads = Vec::new();
         for &one in wanted {
             let id = TopicPartitionId { topic: self.topic, partition: one.index };
@@ -102,7 +103,11 @@ impl<'a> Source<'a> {
                 });
             let read = read.unwrap_or_else(|error| Read::Failed(explain(self.leader, one.index, error)));
             is_idle &= matches!(&read, Read::Batches { batches, .. } if batches.is_empty());
+            bytes += read.bytes();
             reads.push((one, read));
+            if bytes >= RESPONSE_BYTES as usize {
+                break;
+            }
         }
         if is_idle && wait_ms > 0 {
             poll.until(Instant::now() + Duration::from_millis(wait_ms.into())).await;
