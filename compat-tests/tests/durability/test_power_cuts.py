@@ -60,11 +60,11 @@ def test_ends_when_sync_fails_while_controller_waits(new_machines):
     machines.disks[node].sync()
     machines.disks[node].refuse_writes()
     machines.expect_end(node)
-    # These changes are larger than the blocks that the store has reserved.
+    # This change is larger than the blocks that the store has reserved. So it waits before the metadata log syncs.
     rate = [{"Key": "producer_byte_rate", "Value": 1e9}]
     users = ([{"EntityType": "user", "EntityName": f"{number:030000}"}] for number in range(200))
     connection = Connection(node)
-    connection.send(*(Request("AlterClientQuotas", 0, {"Entries": [{"Entity": it, "Ops": rate}]}) for it in users))
+    connection.send(Request("AlterClientQuotas", 0, {"Entries": [{"Entity": it, "Ops": rate} for it in users]}))
     machines.until("the wait for space", lambda: "waits for disk space" in node.log)
     connection.close()
     machines.watch(seconds=0.5)  # two heartbeats
