@@ -79,6 +79,15 @@ groups:
         for: 10m
         annotations:
           summary: "{{ $labels.instance }} does not back up metadata and offsets, so a restore would get old ones. Its log names the cause"
+      - alert: BackupObjectsDamaged
+        expr: increase(ottla_backup_damaged_objects_total[5m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has read damaged objects of the backup, and writes them again. Check the store"
+      - alert: CompactedBackupIsOld
+        expr: increase(ottla_backup_compacted_errors_total[5m]) > 0 or time() - (ottla_backup_compacted_timestamp_seconds > 0) > 900
+        for: 10m
+        annotations:
+          summary: "{{ $labels.instance }} is behind with the backup of compacted topics, so a restore would get old records. Check its log, and its link to the store"
       - alert: ConsumerGroupLags
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 100000
         for: 10m
@@ -112,6 +121,35 @@ groups:
         expr: increase(ottla_remote_damaged_objects_total[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} has found missing or damaged objects in the bucket. Its log names them"
+      - alert: RemoteRecordsOrphaned
+        expr: ottla_remote_orphaned_topics > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} keeps objects of {{ $value }} missing or untiered topics. Its log has the remedy"
+      - alert: RemoteSegmentsMissing
+        expr: ottla_remote_missing_segments > 0
+        annotations:
+          summary: "The bucket lacks {{ $value }} segments that {{ $labels.instance }} needs. Its log names the offsets"
+      - alert: RemoteCheckHoldsPartitions
+        expr: ottla_remote_held_partitions > 0
+        for: 1m
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} are offline until they are compared with the bucket. Its log has the reason"
+      - alert: BucketIsNotOwned
+        expr: ottla_remote_not_owner > 0
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} does not own its bucket, so it copies nothing and its disks fill up. Its log names the remedy"
+      - alert: RemoteDeletionsHeld
+        expr: ottla_remote_deletions_held > 0
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} deletes no objects, because a clone runs or the metadata went back. Its log names the remedy"
+      - alert: RemoteCopiesUnverified
+        expr: ottla_remote_unverified_partitions > 0
+        for: 10m
+        annotations:
+          summary: "{{ $labels.instance }} keeps local segments, because it cannot verify their copies. Its log names the remedy"
       - alert: RemoteSegmentsUnknown
         expr: ottla_remote_unready_partitions > 0
         for: 5m

@@ -7,16 +7,21 @@
 //! This crate has no files, no clock and no tasks. `ottla-tiered-manager` is its driver.
 
 mod catalog;
+pub mod description;
 pub mod indexes;
 pub mod manifest;
 pub mod names;
+pub mod owner;
 mod plan;
 mod record;
+pub mod repair;
 #[cfg(test)]
 mod samples;
+pub mod scan;
 mod segment;
+pub mod sweep;
 
-pub use catalog::{Catalog, Found, Segments};
+pub use catalog::{BatchMark, Catalog, Found, Segments, SnapshotHead};
 pub use plan::{CopyLag, LocalLog};
 pub use record::{Change, Record, metadata_partition};
 pub use segment::{RemoteSegment, SegmentId, SegmentState};

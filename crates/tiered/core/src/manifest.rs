@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::{
     FormatError, RemoteSegment,
     indexes::{EncodedIndexes, Layout},
+    owner::Generation,
     require,
 };
 use blocks::Blocks;
@@ -34,18 +35,23 @@ pub struct Manifest {
     pub(crate) layout: Layout,
     /// Early versions of the plug-in did not write these facts.
     segment: Option<RemoteSegment>,
+    generation: Option<Generation>,
 }
 
 impl Manifest {
     /// Returns the JSON for a segment whose batches are stored unchanged. `indexes` is its second object.
-    pub fn encode(segment: &RemoteSegment, indexes: &EncodedIndexes) -> Bytes {
+    pub fn encode(
+        segment: &RemoteSegment,
+        indexes: &EncodedIndexes,
+        generation: Option<Generation>,
+    ) -> Bytes {
         let document = Document {
             version: "1".to_owned(),
             chunk_index: ChunkIndex::fixed(segment.size, PLUG_IN_CHUNK_BYTES),
             segment_indexes: SegmentIndexes::of(&indexes.layout),
             compression: false,
             encryption: None,
-            remote_log_segment_metadata: Some(Metadata::of(segment, indexes.layout.seal)),
+            remote_log_segment_metadata: Some(Metadata::of(segment, indexes.layout.seal, generation)),
         };
         serde_json::to_vec(&document).expect("all keys are texts or numbers").into()
     }
@@ -71,6 +77,7 @@ impl Manifest {
             log_bytes,
             blocks: document.chunk_index.blocks(document.compression)?,
             layout,
+            generation: metadata.as_ref().and_then(|facts| facts.ottla_generation),
             segment: metadata.map(|facts| facts.segment(log_bytes, layout.aborted == 0)).transpose()?,
         })
     }
@@ -85,6 +92,11 @@ impl Manifest {
             .ok_or_else(|| FormatError("the manifest lacks the segment's metadata".to_owned()))
     }
 
+    /// Returns the generation of the owner that has copied the segment. `None` if Kafka has copied it.
+    pub fn generation(&self) -> Option<Generation> {
+        self.generation
+    }
+
     /// True if nothing in the manifest belongs to another segment.
     pub(crate) fn describes(&self, segment: &RemoteSegment) -> bool {
         let is_same = |own: &RemoteSegment| {
@@ -96,6 +108,11 @@ impl Manifest {
     /// Returns the size of the batches in bytes, before any compression.
     pub fn log_bytes(&self) -> u64 {
         u64::from(self.log_bytes)
+    }
+
+    /// True if the plug-in has compressed the segment.
+    pub fn is_compressed(&self) -> bool {
+        self.blocks.is_some()
     }
 
     /// Returns the size of the object with the indexes, in bytes.

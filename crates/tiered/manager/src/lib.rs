@@ -6,21 +6,33 @@
 //! | Part | Task |
 //! |---|---|
 //! | `metadata` | follows and writes `__remote_log_metadata` |
+//! | `owner` | confirms that this cluster owns the bucket |
+//! | `offload` | checks copies before a replica deletes its local segments |
 //! | `driver` | looks at the tiered partitions that this broker leads, and starts their jobs |
 //! | `copy` | copies one segment |
 //! | `probe` | holds back copies while the store fails |
 //! | `expiry` | moves the log start, and deletes remote segments |
-//! | `sweep` | deletes the segments of topics that are deleted, or not tiered any more |
+//! | `sweep` | looks after the objects of topics that are deleted, missing, or not tiered any more |
+//! | `notices` | reads and writes the evidence of deleted topics |
+//! | `descriptions` | keeps a description of each tiered topic in the bucket |
+//! | `scan` | finds the segments of a partition in the bucket, without the catalog |
+//! | `repair` | compares logs and the catalog with the bucket, and repairs them |
 //! | `reader` | reads remote records |
 
 mod copy;
 mod counts;
+pub mod descriptions;
 mod driver;
 mod expiry;
 mod metadata;
+pub mod notices;
+mod offload;
+pub mod owner;
 mod probe;
 mod quota;
 mod reader;
+mod repair;
+pub mod scan;
 mod shared;
 mod sweep;
 
@@ -36,16 +48,22 @@ use ottla_metadata::ImageCell;
 use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
 use ottla_service::Task;
+use ottla_tiered_core::owner::is_drill;
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
 pub use self::counts::{Amount, Counts, Progress, TopicCounts};
-use self::{metadata::MetadataLog, probe::Probe, quota::Quota, reader::Reader, shared::JobContext};
+use self::{
+    metadata::MetadataLog, offload::Offloads, owner::Owner, probe::Probe, quota::Quota, reader::Reader,
+    shared::JobContext,
+};
 
 /// Parts of the broker that tiered storage needs.
 pub struct TieringParts {
+    /// The cluster's id. That of a restore drill makes the bucket read-only.
+    pub cluster_id: Arc<str>,
     /// This broker's replica manager, which must not have an image yet.
     pub replicas: Arc<ReplicaManager>,
     /// The metadata that the replicas have applied.
@@ -74,18 +92,29 @@ impl Tiering {
     /// # Errors
     /// If the settings of the store are invalid.
     pub fn start(store: &StoreConfig, parts: TieringParts) -> Result<Arc<Self>, BucketError> {
-        let TieringParts { replicas, image, controller, listener, peers, clock, random } = parts;
-        let bucket = Arc::new(Bucket::open(store)?);
+        let TieringParts { cluster_id, replicas, image, controller, listener, peers, clock, random } = parts;
+        let bucket = Bucket::open(store)?;
+        let bucket = Arc::new(if is_drill(&cluster_id) { bucket.read_only() } else { bucket });
+        let owner = Arc::new(Owner::new(bucket.clone(), cluster_id, image.clone()));
+        let offloads = Arc::new(Offloads::default());
         let counts = Arc::new(Counts::default());
         info!("Tiered storage uses {bucket}");
         let metadata = Arc::new(MetadataLog::new(replicas.clone(), listener, peers, clock.clone()));
-        let reader =
-            Reader::new(bucket.clone(), metadata.clone(), replicas.clone(), counts.clone(), clock.clone());
+        let reader = Reader::new(
+            bucket.clone(),
+            metadata.clone(),
+            offloads.clone(),
+            replicas.clone(),
+            counts.clone(),
+            clock.clone(),
+        );
         let remote: Weak<Reader> = Arc::downgrade(&reader);
         replicas.use_remote(remote as Weak<dyn RemoteLogs>);
         let shared = Arc::new(JobContext {
             bucket,
             metadata,
+            owner,
+            offloads,
             replicas,
             image,
             controller,
@@ -95,12 +124,17 @@ impl Tiering {
             random: Mutex::new(random),
             copy_quota: Quota::default(),
             probe: Probe::new(),
+            descriptions: descriptions::Descriptions::default(),
             progress: Mutex::default(),
+            scrubs: Default::default(),
+            markers: Mutex::default(),
             stop: watch::Sender::new(false),
         });
         let tasks = vec![
             Task::start("tiered-copies", driver::run(shared.clone(), reader)),
+            Task::start("tiered-held", repair::held::run(shared.clone())),
             Task::start("tiered-metadata", run_beside_driver(shared.clone())),
+            Task::start("tiered-owner", run_as_owner(shared.clone())),
         ];
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
     }
@@ -109,6 +143,17 @@ impl Tiering {
     #[must_use]
     pub fn bucket(&self) -> &Arc<Bucket> {
         &self.shared.bucket
+    }
+
+    /// Asks for the creation of `__remote_log_metadata`, without which a cluster cannot own the bucket.
+    pub fn want_catalog(&self) {
+        self.shared.metadata.want_topic();
+    }
+
+    /// Returns this broker's knowledge of the bucket's owner.
+    #[must_use]
+    pub fn owner(&self) -> &Arc<Owner> {
+        &self.shared.owner
     }
 
     /// Returns the counters.
@@ -151,7 +196,22 @@ async fn run_beside_driver(shared: Arc<JobContext>) {
     tokio::select! {
         () = shared.stopped() => {}
         () = shared.metadata.follow(&shared.image) => {}
+        () = shared.metadata.keep_snapshots() => {}
         () = shared.metadata.create_topic(&shared.controller) => {}
-        () = sweep::run(&shared) => {}
+        () = sweep::run(&shared), if !shared.owner.is_drill() => {}
+    }
+}
+
+/// Writes heartbeats and checks copies, until the broker stops. A drill does neither.
+async fn run_as_owner(shared: Arc<JobContext>) {
+    if shared.owner.is_drill() {
+        info!("This cluster is a restore drill. It reads {}, and never writes there", shared.bucket);
+        return shared.stopped().await;
+    }
+    tokio::select! {
+        () = shared.stopped() => {}
+        () = owner::run(&shared) => {}
+        () = descriptions::run(&shared) => {}
+        () = offload::run(&shared) => {}
     }
 }

@@ -10,6 +10,7 @@ use crate::{
     FormatError, RemoteSegment,
     indexes::{Layout, Seal},
     names::parse_segment_id,
+    owner::Generation,
     record::check_segment,
     require,
 };
@@ -133,6 +134,8 @@ pub(super) struct Metadata {
     txn_idx_empty: bool,
     /// Our checksums. The plug-in refuses unknown keys at the top of a manifest, but skips this object.
     pub(super) ottla: Option<Seal>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ottla_generation: Option<Generation>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -156,7 +159,7 @@ struct TopicPartition {
 }
 
 impl Metadata {
-    pub(super) fn of(segment: &RemoteSegment, seal: Option<Seal>) -> Self {
+    pub(super) fn of(segment: &RemoteSegment, seal: Option<Seal>, generation: Option<Generation>) -> Self {
         let TopicPartitionId { topic, partition } = segment.partition;
         let topic_partition = TopicPartition { topic: segment.topic.to_string(), partition };
         let topic_id_partition = TopicIdPartition { topic_id: topic.to_string(), topic_partition };
@@ -170,6 +173,7 @@ impl Metadata {
             segment_leader_epochs: segment.epochs.iter().copied().collect(),
             txn_idx_empty: segment.has_no_aborts,
             ottla: seal,
+            ottla_generation: generation,
         }
     }
 

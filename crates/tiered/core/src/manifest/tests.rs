@@ -36,7 +36,7 @@ fn reads_manifests_of_the_plug_in() {
 fn writes_the_manifest_of_the_plug_in_with_a_seal() {
     let seal = Some(Seal { indexes_crc32c: u32::MAX, digests_size: 4 });
     let layout = Layout { seal, ..decode(PLAIN_MANIFEST).layout };
-    let json = Manifest::encode(&segment(), &EncodedIndexes { bytes: Bytes::new(), layout });
+    let json = Manifest::encode(&segment(), &EncodedIndexes { bytes: Bytes::new(), layout }, None);
     let sealed = r#"true,"ottla":{"indexesCrc32c":4294967295,"digestsSize":4}}}"#;
     assert_eq!(json, PLAIN_MANIFEST.replace("true}}", sealed));
     assert_eq!(Manifest::decode(&json).map(|manifest| manifest.layout), Ok(layout));

@@ -1,0 +1,238 @@
+//! Decides which cluster owns a bucket (docs/adr/0039).
+//!
+//! Each change of the owner adds a [`Claim`] with the next generation. The highest one counts.
+
+mod heartbeat;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use bytes::Bytes;
+use ottla_types::{NodeId, TopicId, show_id};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::heartbeat::{CloneWatch, Clones, Heartbeat, heartbeat_interval_ms, silence_ms};
+
+/// Maximum size of a claim or a heartbeat in bytes. A larger object is damaged.
+pub const MAX_OBJECT_BYTES: u64 = 64 << 10;
+
+/// Beginning of a drill's cluster id. These characters are nine bytes in Base64, so the id stays a UUID.
+const DRILL: &str = "ottla-drill-";
+
+/// Number of a claim. The first one is 1.
+pub type Generation = u32;
+
+/// True if the cluster is a restore drill, which must never write to the bucket.
+pub fn is_drill(cluster_id: &str) -> bool {
+    cluster_id.starts_with(DRILL)
+}
+
+/// Returns the cluster id for a new drill.
+pub fn drill_id(random: Uuid) -> String {
+    format!("{DRILL}{}", &show_id(random)[DRILL.len()..])
+}
+
+/// An object in the owner's directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Object {
+    /// A [`Claim`], which never changes.
+    Claim(Generation),
+    /// The newest [`Heartbeat`] of a broker.
+    Heartbeat(Generation, NodeId),
+    /// An empty object that stops all deletions, because the owner's metadata went back.
+    Hold(Generation),
+}
+
+impl Object {
+    /// Returns the common beginning of the names, with the final slash.
+    pub fn directory(prefix: &str) -> String {
+        format!("{prefix}ottla-owner/")
+    }
+
+    /// Returns the whole name.
+    pub fn name(self, prefix: &str) -> String {
+        let directory = Self::directory(prefix);
+        match self {
+            Self::Claim(generation) => format!("{directory}claim-{generation}"),
+            Self::Heartbeat(generation, node) => format!("{directory}heartbeat-{generation}-{node}"),
+            Self::Hold(generation) => format!("{directory}hold-{generation}"),
+        }
+    }
+
+    /// Parses a whole name. `None` for other objects.
+    pub fn parse(prefix: &str, name: &str) -> Option<Self> {
+        let mut words = name.rsplit('/').next()?.split('-');
+        let kind = words.next()?;
+        let generation = words.next()?.parse().ok()?;
+        let object = match kind {
+            "claim" => Self::Claim(generation),
+            "heartbeat" => Self::Heartbeat(generation, words.next()?.parse().ok()?),
+            "hold" => Self::Hold(generation),
+            _ => return None,
+        };
+        (object.name(prefix) == name).then_some(object)
+    }
+}
+
+/// One incarnation of a cluster. Each format and each restore begins another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The cluster's id, which a restore keeps.
+    pub cluster_id: String,
+    /// The topic id of `__remote_log_metadata`.
+    pub incarnation: TopicId,
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cluster {} (incarnation {})", self.cluster_id.escape_debug(), self.incarnation)
+    }
+}
+
+/// A change of the bucket's owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The new owner.
+    pub identity: Identity,
+    /// The generation whose logs the new owner continues.
+    pub parent: Option<Generation>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ClaimDocument {
+    cluster_id: String,
+    incarnation: String,
+    parent: Option<Generation>,
+}
+
+impl Claim {
+    /// Returns the JSON.
+    pub fn encode(&self) -> Bytes {
+        let document = ClaimDocument {
+            cluster_id: self.identity.cluster_id.clone(),
+            incarnation: self.identity.incarnation.to_string(),
+            parent: self.parent,
+        };
+        serde_json::to_vec(&document).expect("all keys are texts").into()
+    }
+
+    /// Parses the JSON. `None` if it is damaged.
+    pub fn decode(json: &[u8]) -> Option<Self> {
+        let ClaimDocument { cluster_id, incarnation, parent } = serde_json::from_slice(json).ok()?;
+        Some(Self { identity: Identity { cluster_id, incarnation: incarnation.parse().ok()? }, parent })
+    }
+}
+
+/// All claims of a bucket. `None` stands for a damaged claim.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claims(pub BTreeMap<Generation, Option<Claim>>);
+
+/// The generations that have written the logs of one incarnation. The default admits all segments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    incarnations: Vec<TopicId>,
+    foreign: BTreeSet<Generation>,
+}
+
+impl History {
+    /// True unless a segment of this generation is known to belong to another history. Manifests from Kafka
+    /// have no generation. A lost claim must not hide records.
+    pub fn admits(&self, generation: Option<Generation>) -> bool {
+        generation.is_none_or(|generation| !self.foreign.contains(&generation))
+    }
+
+    /// Returns the incarnation and its ancestors, newest first.
+    pub fn incarnations(&self) -> &[TopicId] {
+        &self.incarnations
+    }
+}
+
+impl Claims {
+    /// Returns the highest generation. `None` if the bucket has no claim.
+    pub fn newest(&self) -> Option<Generation> {
+        self.0.keys().next_back().copied()
+    }
+
+    /// Returns the highest claim, unless it is damaged.
+    pub fn owner(&self) -> Option<&Claim> {
+        self.0.values().next_back()?.as_ref()
+    }
+
+    /// Returns the newest claim of an incarnation.
+    pub fn of(&self, incarnation: TopicId) -> Option<&Claim> {
+        self.0.get(&self.source(Some(incarnation))?)?.as_ref()
+    }
+
+    /// Returns the generation in which a cluster owns the bucket.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the cluster is not the owner.
+    pub fn generation_of(&self, identity: &Identity) -> Result<Generation, String> {
+        let reason = match self.0.last_key_value() {
+            Some((generation, Some(claim))) if claim.identity == *identity => return Ok(*generation),
+            Some((_, Some(claim))) => format!("the bucket belongs to {}, not to {identity}", claim.identity),
+            Some((generation, None)) => format!("{} is damaged", Object::Claim(*generation).name("")),
+            None => "the bucket has no owner".to_owned(),
+        };
+        Err(format!(
+            "{reason}. Check ottla.remote.storage.url. If no other cluster uses the bucket, run ottla remote \
+             claim"
+        ))
+    }
+
+    /// Returns the generation that a restore continues: the last one of `from`, or else the owner's.
+    pub fn source(&self, from: Option<TopicId>) -> Option<Generation> {
+        match from {
+            Some(from) => self.last_where(|identity| identity.incarnation == from),
+            None => self.newest(),
+        }
+    }
+
+    /// Returns the generation that a running cluster continues. A cluster whose catalog was created again
+    /// is known only by its id. A damaged claim may have been its own.
+    pub fn continued_by(&self, own: &Identity) -> Option<Generation> {
+        if self.owner().is_none() || is_drill(&own.cluster_id) {
+            return self.newest();
+        }
+        self.last_where(|identity| identity == own)
+            .or_else(|| self.last_where(|identity| identity.cluster_id == own.cluster_id))
+    }
+
+    /// Returns the history of the incarnation `from`, or else that of the owner.
+    pub fn history_of(&self, from: Option<TopicId>) -> History {
+        let mut history = self.history(self.source(from));
+        if history.incarnations.is_empty() {
+            history.incarnations.extend(from);
+        }
+        history
+    }
+
+    /// Returns the history that ends with a generation. With `None`, all claims are foreign.
+    pub fn history(&self, last: Option<Generation>) -> History {
+        let mut history = History::default();
+        let mut next = last;
+        for (generation, claim) in self.0.iter().rev() {
+            // A damaged or missing claim counts as a child of the claim before it.
+            let Some(claim) = claim else { continue };
+            if next.is_some_and(|next| *generation <= next) {
+                history.incarnations.push(claim.identity.incarnation);
+                next = claim.parent;
+            } else {
+                history.foreign.insert(*generation);
+            }
+        }
+        history.incarnations.dedup();
+        history
+    }
+
+    fn last_where(&self, fits: impl Fn(&Identity) -> bool) -> Option<Generation> {
+        let found = self.0.iter().rfind(|(_, claim)| claim.as_ref().is_some_and(|one| fits(&one.identity)));
+        found.map(|(generation, _)| *generation)
+    }
+}

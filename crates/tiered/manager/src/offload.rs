@@ -1,0 +1,151 @@
+//! Checks remote segments in this broker's own store, before a replica deletes its local copies.
+//!
+//! The catalog only says that the leader has written the objects somewhere. This broker may see another
+//! store, or its cluster may have lost the bucket to a restore.
+
+use std::{collections::HashMap, mem, sync::Arc};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use ottla_bucket::Bucket;
+use ottla_replica_core::Lineage;
+use ottla_tiered_core::{
+    RemoteSegment, SegmentId, Segments,
+    manifest::{MAX_MANIFEST_BYTES, Manifest},
+    names::ObjectNames,
+};
+use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute, millis};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+use tracing::warn;
+
+use crate::shared::JobContext;
+
+/// Maximum number of a partition's segments in one request for a check. The next request has the others.
+const MAX_SEGMENTS: usize = 32;
+/// Number of partitions that are checked at a time. Others wait.
+const PARALLEL_CHECKS: usize = 16;
+/// Time in ms for which a check counts. A replica that offloads later needs another one.
+const VALID_MS: i64 = 60_000;
+
+/// The segments that replicas want to offload, and those that they may.
+#[derive(Default)]
+pub(crate) struct Offloads {
+    wanted: Mutex<HashMap<TopicPartitionId, Vec<Arc<RemoteSegment>>>>,
+    /// The monotonic times of successful checks.
+    verified: Mutex<HashMap<SegmentId, Millis>>,
+    has_work: Notify,
+}
+
+impl Offloads {
+    /// Returns the offset up to which verified segments have all local records of the log. Requests a check
+    /// of the other segments before `wanted`.
+    pub(crate) fn verified_end(
+        &self,
+        segments: &Segments,
+        log: &Lineage,
+        wanted: Offset,
+        now: Millis,
+    ) -> Offset {
+        let verified = self.verified.lock();
+        let is_verified = |id| verified.get(&id).is_some_and(|at| now.since(*at) < VALID_MS);
+        let mut end = log.local_start;
+        let mut unverified = Vec::new();
+        // Reads use the same segments.
+        for found in segments.chain(log, end).take_while(|found| found.offsets.start < wanted) {
+            if !is_verified(found.segment.id) {
+                unverified.push(found.segment);
+            } else if found.offsets.start == end {
+                end = found.offsets.end;
+            }
+            if unverified.len() == MAX_SEGMENTS {
+                break;
+            }
+        }
+        if let Some(partition) = unverified.first().map(|first| first.partition) {
+            self.wanted.lock().insert(partition, unverified);
+            self.has_work.notify_one();
+        }
+        end.min(wanted)
+    }
+}
+
+/// Checks the wanted segments, and lets retention run again. Never returns.
+pub(crate) async fn run(shared: &JobContext) {
+    let offloads = &shared.offloads;
+    let trouble = WarnEachMinute::default();
+    // The monotonic time of each partition's last failure.
+    let mut failed = HashMap::<TopicPartitionId, Millis>::new();
+    loop {
+        let _ = timeout(millis(VALID_MS), offloads.has_work.notified()).await;
+        let wanted = mem::take(&mut *offloads.wanted.lock());
+        let checks: Vec<BoxFuture<'_, _>> = wanted
+            .into_iter()
+            .map(|(id, segments)| async move { (id, verify_all(shared, &segments).await) }.boxed())
+            .collect();
+        let results =
+            FutureExt::boxed(stream::iter(checks).buffer_unordered(PARALLEL_CHECKS).collect::<Vec<_>>())
+                .await;
+        let now = shared.clock.ticks();
+        let have_all_failed = !results.is_empty() && results.iter().all(|(_, result)| result.is_err());
+        for (id, result) in results {
+            failed.remove(&id);
+            let (Err(reason), Some(replica)) = (result, shared.replicas.by_id(id)) else { continue };
+            failed.insert(id, now);
+            if trouble.warns(now) {
+                warn!("{} keeps its copied segments on this broker's disk: {reason}", replica.name());
+            }
+        }
+        // A replica that still waits asks again with each check of its retention.
+        let asks_ms = shared.replicas.config().dirs.log_retention_check_interval_ms.saturating_add(VALID_MS);
+        failed.retain(|_, at| now.since(*at) < asks_ms);
+        shared.counts.unverified_partitions.set(failed.len() as i64);
+        offloads.verified.lock().retain(|_, at| now.since(*at) < VALID_MS);
+        if have_all_failed {
+            // The pause does not grow, because one lost object must not delay the other partitions.
+            sleep(millis(shared.backoff_ms(1))).await;
+        }
+    }
+}
+
+/// Verifies segments up to the first fault. The owner is confirmed afterwards, so any restore finds them.
+async fn verify_all(shared: &JobContext, segments: &[Arc<RemoteSegment>]) -> Result<(), String> {
+    let mut intact = Vec::new();
+    let mut result = Ok(());
+    for segment in segments {
+        result = verify(&shared.bucket, segment).await;
+        if result.is_err() {
+            break;
+        }
+        intact.push(segment.id);
+    }
+    if !intact.is_empty() {
+        shared.owner.confirm().await?;
+        let now = shared.clock.ticks();
+        shared.offloads.verified.lock().extend(intact.into_iter().map(|id| (id, now)));
+        shared.replicas.check_retention_soon();
+    }
+    result
+}
+
+/// Checks that the store has a segment's manifest, and its other objects with the right sizes.
+async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(), String> {
+    let lacks = |name: &str| {
+        format!("{bucket} has no intact {name}. Check that all brokers see the same ottla.remote.storage.url")
+    };
+    let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.0)?;
+    let json = bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await;
+    let json =
+        json.map_err(|error| if error.is_missing { lacks(&names.manifest) } else { error.to_string() })?;
+    let manifest = Manifest::decode(&json).map_err(|why| format!("cannot use {}: {why}", names.manifest))?;
+    let log_bytes = manifest.stored_range(0..manifest.log_bytes()).end;
+    for (name, size) in [(names.log, log_bytes), (names.indexes, manifest.indexes_bytes())] {
+        let listed = bucket.head(&name).await.map_err(|error| error.to_string())?;
+        if listed.is_none_or(|listed| listed.size != size) {
+            return Err(lacks(&name));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,191 @@
+//! Confirms that this cluster owns the bucket (docs/adr/0039).
+//!
+//! One task writes the heartbeats and reads the claims, in rounds. Callers wait for its next round, so they
+//! share its requests.
+
+mod directory;
+mod rounds;
+mod takeover;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use ottla_bucket::Bucket;
+use ottla_metadata::ImageCell;
+use ottla_tiered_core::owner::{Clones, Generation, History, Identity};
+use ottla_types::{Millis, REMOTE_METADATA_TOPIC};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
+
+pub(crate) use self::rounds::run;
+pub use self::{directory::read_claims, takeover::Takeover};
+
+/// Longest wait for a verdict. Then the confirmation fails.
+const MAX_WAIT: Duration = Duration::from_secs(90);
+
+/// Reason of a refusal while two processes write one heartbeat.
+const CLONED: &str = "two processes run from clones of this broker's disk. Stop the clone. For a test, use \
+                      ottla storage restore --drill";
+
+/// Reason of a refusal while the bucket has a hold.
+const WENT_BACK: &str = "the cluster's metadata went back to an older state, and has lost changes of configs. \
+                         Check the topics and their retention, then run ottla remote claim";
+
+/// This broker's knowledge of the bucket's owner.
+pub struct Owner {
+    bucket: Arc<Bucket>,
+    cluster_id: Arc<str>,
+    image: Arc<ImageCell>,
+    /// Number of rounds that have begun.
+    begun: AtomicU64,
+    wants_round: Notify,
+    last: watch::Sender<Round>,
+}
+
+/// The result of a round.
+#[derive(Clone, Debug, Default)]
+struct Round {
+    number: u64,
+    verdict: Verdict,
+    /// The store's time of this process's last heartbeat.
+    store_now: Option<Millis>,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Verdict {
+    /// The catalog's topic does not exist, or is not read yet.
+    #[default]
+    Waits,
+    /// The newest claim is this cluster's, but this broker has not written a heartbeat for it yet.
+    Begins,
+    /// The store has failed for this reason.
+    Failed(String),
+    /// This broker must not change the bucket for this reason.
+    Refused(String),
+    Owns(Ownership),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Ownership {
+    generation: Generation,
+    clones: Clones,
+    has_hold: bool,
+}
+
+impl Ownership {
+    /// Returns the reason why the owner must not delete.
+    fn hold(self) -> Option<&'static str> {
+        if self.clones == Clones::Other { Some(CLONED) } else { self.has_hold.then_some(WENT_BACK) }
+    }
+}
+
+impl Owner {
+    pub(crate) fn new(bucket: Arc<Bucket>, cluster_id: Arc<str>, image: Arc<ImageCell>) -> Self {
+        let last = watch::Sender::new(Round::default());
+        Self { bucket, cluster_id, image, begun: AtomicU64::new(0), wants_round: Notify::new(), last }
+    }
+
+    /// Returns the generation in which this cluster owns the bucket, from a read that begins after this call.
+    ///
+    /// # Errors
+    /// The reason with the remedy: the store fails, or this cluster is not the owner.
+    pub fn confirm(&self) -> BoxFuture<'_, Result<Generation, String>> {
+        Box::pin(async { Ok(self.next_verdict(|_| true).await?.generation) })
+    }
+
+    /// Confirms that this broker may delete objects. After a start, it waits until a clone is ruled out.
+    ///
+    /// # Errors
+    /// As [`confirm`](Self::confirm). Also while a clone runs, and after the metadata went back.
+    pub fn confirm_deletions(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async {
+            let ownership = self.next_verdict(|one| one.has_hold || one.clones != Clones::Unknown).await?;
+            ownership.hold().map_or(Ok(()), |reason| Err(reason.to_owned()))
+        })
+    }
+
+    /// Returns the store's time of the last heartbeat, so it is never ahead of the store's clock. `None`
+    /// until this cluster is confirmed as the owner.
+    #[must_use]
+    pub fn store_now(&self) -> Option<Millis> {
+        self.last.borrow().store_now
+    }
+
+    /// Returns this cluster's generation, if the last round has confirmed it. Makes no request.
+    #[must_use]
+    pub fn generation(&self) -> Option<Generation> {
+        match self.last.borrow().verdict {
+            Verdict::Owns(ownership) => Some(ownership.generation),
+            _ => None,
+        }
+    }
+
+    /// Returns the reason why this broker's metadata must not replace that in the bucket, if the last round
+    /// has found one. Makes no request.
+    #[must_use]
+    pub fn hold(&self) -> Option<&'static str> {
+        match self.last.borrow().verdict {
+            Verdict::Owns(ownership) => ownership.hold(),
+            _ => None,
+        }
+    }
+
+    /// True if this cluster is a restore drill, whose bucket refuses all writes.
+    #[must_use]
+    pub fn is_drill(&self) -> bool {
+        self.bucket.is_read_only()
+    }
+
+    /// Reads the claims, and returns this cluster's history. The cluster need not be the owner.
+    ///
+    /// # Errors
+    /// The reason with the remedy: the store fails, or the catalog's topic does not exist.
+    pub fn history(&self) -> BoxFuture<'_, Result<History, String>> {
+        Box::pin(async {
+            let identity = self.identity().ok_or(crate::metadata::NOT_READY)?;
+            let claims = read_claims(&self.bucket).await?;
+            Ok(claims.history(claims.continued_by(&identity)))
+        })
+    }
+
+    pub(crate) fn identity(&self) -> Option<Identity> {
+        let incarnation = self.image.get().topic(REMOTE_METADATA_TOPIC)?.id;
+        Some(Identity { cluster_id: self.cluster_id.to_string(), incarnation })
+    }
+
+    /// Waits for a new round that fails, or whose ownership `is_settled`.
+    async fn next_verdict(&self, is_settled: fn(Ownership) -> bool) -> Result<Ownership, String> {
+        if self.is_drill() {
+            return Err("this cluster is a restore drill, which never changes the bucket".to_owned());
+        }
+        let mut rounds = self.last.subscribe();
+        let begun = self.begun.load(Ordering::SeqCst);
+        self.wants_round.notify_one();
+        let verdict = async {
+            loop {
+                // The sender lives as long as `self`.
+                let _ = rounds.changed().await;
+                let round = rounds.borrow_and_update().clone();
+                match round.verdict {
+                    _ if round.number <= begun => {}
+                    Verdict::Failed(reason) | Verdict::Refused(reason) => return Err(reason),
+                    Verdict::Owns(ownership) if is_settled(ownership) => return Ok(ownership),
+                    Verdict::Owns(_) | Verdict::Waits | Verdict::Begins => {}
+                }
+            }
+        };
+        timeout(MAX_WAIT, verdict).await.map_err(|_| {
+            format!(
+                "the bucket's owner is unknown. Check the store, and the leaders of {REMOTE_METADATA_TOPIC}"
+            )
+        })?
+    }
+}

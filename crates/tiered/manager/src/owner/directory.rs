@@ -1,0 +1,57 @@
+//! Reads `ottla-owner/`.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use ottla_bucket::{Bucket, BucketError, Listed};
+use ottla_tiered_core::owner::{Claim, Claims, MAX_OBJECT_BYTES, Object};
+
+/// One listing of the directory, with the contents of its claims.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    pub(super) objects: Vec<(Object, Listed)>,
+    pub(super) claims: Claims,
+}
+
+impl Directory {
+    /// Lists the directory again. Claims never change, so only new and damaged ones are read.
+    pub(super) async fn refresh(&mut self, bucket: &Bucket) -> Result<(), BucketError> {
+        let mut new = Self::default();
+        for listed in bucket.list(&Object::directory(bucket.prefix())).await? {
+            let Some(object) = Object::parse(bucket.prefix(), &listed.name) else { continue };
+            if let Object::Claim(generation) = object {
+                let claim = match self.claims.0.get(&generation) {
+                    Some(Some(known)) if self.find(object) == Some(&listed) => Some(known.clone()),
+                    _ => Claim::decode(&read(bucket, object).await?),
+                };
+                new.claims.0.insert(generation, claim);
+            }
+            new.objects.push((object, listed));
+        }
+        *self = new;
+        Ok(())
+    }
+
+    pub(super) fn find(&self, wanted: Object) -> Option<&Listed> {
+        self.objects.iter().find(|(object, _)| *object == wanted).map(|(_, listed)| listed)
+    }
+}
+
+/// Reads an object. A missing or oversized one gives no bytes, which is no valid claim or heartbeat.
+pub(super) async fn read(bucket: &Bucket, object: Object) -> Result<Bytes, BucketError> {
+    match bucket.get(&object.name(bucket.prefix()), MAX_OBJECT_BYTES).await {
+        Err(error) if error.is_missing || error.has_wrong_size => Ok(Bytes::new()),
+        result => result,
+    }
+}
+
+/// Reads all claims of a bucket.
+///
+/// # Errors
+/// A text with the remedy, if the store fails.
+pub fn read_claims(bucket: &Bucket) -> BoxFuture<'_, Result<Claims, String>> {
+    Box::pin(async {
+        let mut directory = Directory::default();
+        directory.refresh(bucket).await.map_err(|error| error.to_string())?;
+        Ok(directory.claims)
+    })
+}

@@ -1,0 +1,262 @@
+//! The task that writes this broker's heartbeats, and reads the claims.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_bucket::BucketError;
+use ottla_metadata::Configs;
+use ottla_net::blocking::block_in_place;
+use ottla_tiered_core::{
+    names::ObjectNames,
+    owner::{Claim, CloneWatch, Clones, Generation, Heartbeat, Identity, Object, heartbeat_interval_ms},
+};
+use ottla_types::{Millis, WarnEachMinute, millis};
+use tokio::{
+    sync::watch::Receiver,
+    time::{sleep, timeout},
+};
+use tracing::{info, warn};
+
+use super::{
+    CLONED, Ownership, Round, Verdict,
+    directory::{self, Directory},
+};
+use crate::shared::JobContext;
+
+/// Number of partitions whose last segments are looked for in a bucket without an owner. Others are skipped.
+const SAMPLES: usize = 16;
+
+/// Shortest time between two rounds. Confirmations within it share a round.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Shortest time in ms before a change of configs causes a heartbeat. Google Cloud Storage allows one write
+/// per second to an object.
+const AFTER_CONFIGS_MS: i64 = 1000;
+
+struct Rounds<'a> {
+    shared: &'a JobContext,
+    directory: Directory,
+    /// The last heartbeat that this process has tried to write.
+    heartbeat: Heartbeat,
+    /// The configs whose checksum that heartbeat has.
+    configs: Arc<Configs>,
+    /// The generation of that heartbeat, and the watch of its object.
+    watch: Option<(Generation, CloneWatch)>,
+    /// Monotonic time at which that heartbeat began. `None` if it has failed.
+    written: Option<Millis>,
+    store_now: Option<Millis>,
+    refused: WarnEachMinute,
+    held: WarnEachMinute,
+}
+
+/// Runs a round for each heartbeat, and for the callers that wait. Never returns.
+pub(crate) async fn run(shared: &JobContext) {
+    let owner = &shared.owner;
+    let mut rounds = Rounds {
+        shared,
+        directory: Directory::default(),
+        heartbeat: Heartbeat { process: shared.random(), ..Heartbeat::default() },
+        configs: Arc::default(),
+        watch: None,
+        written: None,
+        store_now: None,
+        refused: WarnEachMinute::default(),
+        held: WarnEachMinute::default(),
+    };
+    loop {
+        let number = owner.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let catalogs = shared.metadata.changes();
+        let verdict =
+            Box::pin(rounds.round()).await.unwrap_or_else(|error| Verdict::Failed(error.to_string()));
+        rounds.report(&verdict);
+        owner.last.send_replace(Round { number, verdict: verdict.clone(), store_now: rounds.store_now });
+        sleep(PAUSE).await;
+        tokio::select! {
+            () = owner.wants_round.notified() => {}
+            () = rounds.pause(&verdict, catalogs) => {}
+        }
+    }
+}
+
+impl Rounds<'_> {
+    /// Reads the claims after the heartbeat. So a takeover sees the heartbeat, or this broker sees its claim.
+    async fn round(&mut self) -> Result<Verdict, BucketError> {
+        let bucket = &self.shared.bucket;
+        let Some(identity) = self.shared.owner.identity() else { return Ok(Verdict::Waits) };
+        let owned = self.directory.claims.generation_of(&identity).ok();
+        if let Some(generation) = owned {
+            self.beat_if_due(generation).await?;
+        }
+        self.directory.refresh(bucket).await?;
+        if self.directory.claims.newest().is_none()
+            && let Some(obstacle) = self.claim_unowned(&identity).await?
+        {
+            return Ok(obstacle);
+        }
+        Ok(match (self.directory.claims.generation_of(&identity), self.watch) {
+            (Err(reason), _) => Verdict::Refused(reason),
+            (Ok(generation), Some((_, watch))) if owned == Some(generation) => self.owns(generation, &watch),
+            (Ok(_), _) => Verdict::Begins,
+        })
+    }
+
+    fn owns(&mut self, generation: Generation, watch: &CloneWatch) -> Verdict {
+        let object = Object::Heartbeat(generation, self.shared.replicas.node());
+        let Some(listed) = self.directory.find(object) else {
+            self.written = None;
+            let name = object.name(self.shared.bucket.prefix());
+            return Verdict::Failed(format!(
+                "the store does not list {name} after its write. Check the store"
+            ));
+        };
+        self.store_now = Some(listed.modified);
+        let has_hold = self.directory.find(Object::Hold(generation)).is_some();
+        match watch.clones() {
+            Clones::This => Verdict::Refused(CLONED.to_owned()),
+            clones => Verdict::Owns(Ownership { generation, clones, has_hold }),
+        }
+    }
+
+    /// Writes the first claim. Returns the obstacle, if this may be another store than the catalog's.
+    async fn claim_unowned(&mut self, identity: &Identity) -> Result<Option<Verdict>, BucketError> {
+        let JobContext { bucket, metadata, .. } = self.shared;
+        if !metadata.is_read(identity.incarnation) {
+            return Ok(Some(Verdict::Waits));
+        }
+        let mut missing = None;
+        for name in self.sample_manifests() {
+            missing = bucket.head(&name).await?.is_none().then_some(name);
+            if missing.is_none() {
+                break;
+            }
+        }
+        if let Some(name) = missing {
+            return Ok(Some(Verdict::Refused(format!(
+                "the bucket has no owner, and lacks this cluster's segments, such as {name}. Give all brokers \
+                 the same ottla.remote.storage.url. If the old bucket is lost, run ottla remote claim"
+            ))));
+        }
+        let claim = Claim { identity: identity.clone(), parent: None };
+        bucket.create(&Object::Claim(1).name(bucket.prefix()), claim.encode()).await?;
+        self.directory.refresh(bucket).await?;
+        Ok(None)
+    }
+
+    fn sample_manifests(&self) -> Vec<String> {
+        let JobContext { bucket, metadata, .. } = self.shared;
+        let manifest = |id| {
+            let last = metadata.with(id, |segments| segments.finished().next_back())??;
+            ObjectNames::of(bucket.prefix(), &last).ok().map(|names| names.manifest)
+        };
+        metadata.partitions().into_iter().filter_map(manifest).take(SAMPLES).collect()
+    }
+
+    /// Reads this broker's heartbeat, and replaces it.
+    async fn beat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
+        let JobContext { bucket, replicas, clock, .. } = self.shared;
+        let now = clock.ticks();
+        let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
+        if watch.is_some() && now < self.next_beat() {
+            return Ok(());
+        }
+        self.written = None;
+        let object = Object::Heartbeat(generation, replicas.node());
+        let found = Heartbeat::decode(&directory::read(bucket, object).await?);
+        self.advance();
+        // A running clone has its own metadata log, whose offsets say nothing about this one.
+        let earlier = found.filter(|found| watch.is_none() || found.process == self.heartbeat.process);
+        if earlier.is_some_and(|earlier| self.heartbeat.went_back_from(&earlier)) {
+            // The hold comes first, because the next write destroys the evidence.
+            bucket.put(&Object::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
+        }
+        let mut watch =
+            watch.unwrap_or_else(|| CloneWatch::new(self.heartbeat.process, found, clock.ticks()));
+        watch.note(found, now);
+        self.watch = Some((generation, watch));
+        bucket.put(&object.name(bucket.prefix()), self.heartbeat.encode()).await?;
+        self.written = Some(now);
+        Ok(())
+    }
+
+    /// Makes the next heartbeat. Each image of this process has the process's own registration.
+    fn advance(&mut self) {
+        let image = self.shared.image.get();
+        if !Arc::ptr_eq(&image.configs, &self.configs) {
+            self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
+            self.configs = Arc::clone(&image.configs);
+        }
+        let registration = image.brokers.get(&self.shared.replicas.node());
+        self.heartbeat.sequence += 1;
+        self.heartbeat.interval_ms = self.interval_ms();
+        self.heartbeat.broker_epoch = registration.map_or(image.position.offset, |own| own.epoch);
+        self.heartbeat.metadata_offset = image.position.offset;
+    }
+
+    fn interval_ms(&self) -> i64 {
+        heartbeat_interval_ms(self.shared.replicas.config().remote.task_interval_ms)
+    }
+
+    /// Returns the monotonic time of the next heartbeat.
+    fn next_beat(&self) -> Millis {
+        let is_current = Arc::ptr_eq(&self.shared.image.get().configs, &self.configs);
+        let interval_ms = self.heartbeat.interval_ms;
+        let pause_ms = if is_current { interval_ms } else { interval_ms.min(AFTER_CONFIGS_MS) };
+        self.written.map_or(Millis(0), |written| written.plus(pause_ms))
+    }
+
+    /// Waits until the next round is due without a caller.
+    async fn pause(&self, verdict: &Verdict, mut catalogs: Receiver<()>) {
+        let interval = millis(self.interval_ms());
+        let mut images = self.shared.image.watch();
+        match verdict {
+            Verdict::Begins => {}
+            Verdict::Waits => _ = timeout(interval, catalogs.changed()).await,
+            // One failed request must not look like a stopped broker.
+            Verdict::Failed(_) => sleep(interval / 4).await,
+            Verdict::Refused(_) => sleep(interval).await,
+            Verdict::Owns(_) => {
+                while let rest_ms @ 1.. = self.next_beat().since(self.shared.clock.ticks()) {
+                    let _ = timeout(millis(rest_ms), images.changed()).await;
+                }
+            }
+        }
+    }
+
+    /// Sets the metrics, and logs problems and their ends. The callers log failures of the store.
+    fn report(&self, verdict: &Verdict) {
+        let JobContext { bucket, counts, clock, .. } = self.shared;
+        match verdict {
+            Verdict::Waits | Verdict::Begins | Verdict::Failed(_) => {}
+            Verdict::Refused(reason) => {
+                counts.not_owner.set(1);
+                if self.refused.warns(clock.ticks()) {
+                    warn!("This broker copies, offloads and deletes nothing in {bucket}: {reason}");
+                }
+            }
+            Verdict::Owns(ownership) => {
+                counts.not_owner.set(0);
+                counts.deletions_held.set(ownership.hold().is_some().into());
+                if self.refused.ends() {
+                    info!("This cluster owns {bucket} now, in generation {}", ownership.generation);
+                }
+                match ownership.hold() {
+                    Some(reason) if self.held.warns(clock.ticks()) => {
+                        warn!("This broker deletes nothing in {bucket}: {reason}");
+                    }
+                    None if self.held.ends() => info!("This broker may delete in {bucket} again"),
+                    _ => {}
+                }
+            }
+        }
+    }
+}
+
+fn checksum(configs: &Configs) -> u32 {
+    let mut texts = configs.iter().flat_map(|(resource, values)| {
+        values.iter().flat_map(move |(key, value)| [&*resource.name, &**key, &**value])
+    });
+    Heartbeat::checksum(&mut texts)
+}

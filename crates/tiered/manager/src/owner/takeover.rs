@@ -1,0 +1,130 @@
+//! Gives a bucket a new owner, for a restore and for `ottla remote claim`.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use ottla_bucket::Bucket;
+use ottla_tiered_core::owner::{Claim, Claims, Generation, Heartbeat, Identity, Object, silence_ms};
+use ottla_types::{NodeId, millis};
+use tokio::time::{Instant, sleep};
+
+use super::directory;
+
+/// Pause between two reads of the heartbeats.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The owner of a bucket and its heartbeats, at the beginning of a takeover.
+#[derive(Debug)]
+pub struct Takeover {
+    claims: Claims,
+    heartbeats: BTreeMap<NodeId, Bytes>,
+}
+
+impl Takeover {
+    /// Reads the claims and the owner's heartbeats.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the store fails.
+    pub fn begin(bucket: &Bucket) -> BoxFuture<'_, Result<Self, String>> {
+        Box::pin(async {
+            let claims = directory::read_claims(bucket).await?;
+            let heartbeats = heartbeats(bucket, claims.newest()).await?;
+            Ok(Self { claims, heartbeats })
+        })
+    }
+
+    /// Returns the claims before the takeover.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        &self.claims
+    }
+
+    /// Returns the time for which the heartbeats must stay unchanged. It is at most 22 s.
+    #[must_use]
+    pub fn silence(&self) -> Duration {
+        let times = self.heartbeats.values().map(|json| silence_ms(Heartbeat::decode(json).as_ref()));
+        millis(times.max().unwrap_or(0))
+    }
+
+    /// Watches the owner's heartbeats for this time, and reads them at least once.
+    ///
+    /// # Errors
+    /// A text with the remedy: the store fails, or a heartbeat has changed since the beginning.
+    pub fn refuse_live_owner<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        time: Duration,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let end = Instant::now() + time;
+            loop {
+                let is_last = Instant::now() >= end;
+                if let Some(node) = self.live_broker(bucket).await? {
+                    let owner =
+                        self.claims.owner().map_or("a cluster".to_owned(), |one| one.identity.to_string());
+                    return Err(format!(
+                        "{bucket} belongs to {owner}, whose broker {node} is still running. Stop that cluster \
+                         first. To try a restore beside it, use ottla storage restore --drill"
+                    ));
+                }
+                if is_last {
+                    return Ok(());
+                }
+                sleep(PAUSE).await;
+            }
+        })
+    }
+
+    /// Returns a broker of the old owner that has written a heartbeat since the beginning.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the store fails.
+    pub fn live_broker<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Result<Option<NodeId>, String>> {
+        Box::pin(async {
+            let now = heartbeats(bucket, self.claims.newest()).await?;
+            Ok(now.iter().find(|(node, json)| self.heartbeats.get(node) != Some(json)).map(|(node, _)| *node))
+        })
+    }
+
+    /// Writes the next claim, and returns its generation. The old owner confirms nothing afterwards.
+    ///
+    /// # Errors
+    /// A text with the remedy: the store fails, or another cluster has claimed the bucket meanwhile.
+    pub fn fence<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        identity: Identity,
+        parent: Option<Generation>,
+    ) -> BoxFuture<'a, Result<Generation, String>> {
+        Box::pin(async move {
+            let newest = self.claims.newest().unwrap_or(0);
+            let name = |generation| Object::Claim(generation).name(bucket.prefix());
+            let next =
+                newest.checked_add(1).ok_or_else(|| format!("{} is invalid. Delete it", name(newest)))?;
+            match bucket.create(&name(next), Claim { identity, parent }.encode()).await {
+                Ok(true) => Ok(next),
+                Ok(false) => {
+                    Err(format!("another cluster has just claimed {bucket}. Stop it, and try again"))
+                }
+                Err(error) => Err(error.to_string()),
+            }
+        })
+    }
+}
+
+async fn heartbeats(bucket: &Bucket, of: Option<Generation>) -> Result<BTreeMap<NodeId, Bytes>, String> {
+    let listing =
+        bucket.list(&Object::directory(bucket.prefix())).await.map_err(|error| error.to_string())?;
+    let mut heartbeats = BTreeMap::new();
+    for listed in listing {
+        if let Some(object @ Object::Heartbeat(generation, node)) =
+            Object::parse(bucket.prefix(), &listed.name)
+            && Some(generation) == of
+        {
+            heartbeats
+                .insert(node, directory::read(bucket, object).await.map_err(|error| error.to_string())?);
+        }
+    }
+    Ok(heartbeats)
+}
