@@ -65,6 +65,11 @@ def values(broker, topic: str, end: int) -> list[bytes]:
     return [record.value for batch in tiering.fetch_batches(broker, topic, 0, end) for record in logs.records(batch)]
 
 
+def is_not_for_owner(request) -> bool:
+    """A broker begins no upload while it cannot write its heartbeat, or list the claims."""
+    return "ottla-owner" not in request.name + request.query
+
+
 def reads_records(request) -> bool:
     return request.reads_records
 
@@ -85,7 +90,7 @@ def test_serves_local_records_and_stops_when_store_hangs(start, proxy):
         tiering.until_remote(broker, "orders", 30, partition)
     both = requests.fetch(12, "orders", MaxWaitMs=FOREVER)
     both.body["Topics"][0]["Partitions"].append({"Partition": 1, "FetchOffset": 30, "PartitionMaxBytes": 1 << 20})
-    with proxy.faulty(Fault.HANG) as hung, Connection(broker) as connection:
+    with proxy.faulty(Fault.HANG, is_not_for_owner) as hung, Connection(broker) as connection:
         remote, local = connection.ask(*both)["Responses"][0]["Partitions"]
         assert (remote["ErrorCode"], remote["Records"] or b"") == (0, b"")
         assert [batch.base_offset for batch in batches(local["Records"])] == [30]
@@ -177,7 +182,7 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
 
 def test_adds_no_segments_while_the_store_is_down(start, bucket, proxy, prefix):
     broker = start({TIMEOUT: "1000"})
-    with proxy.faulty(Fault.REFUSE):
+    with proxy.faulty(Fault.REFUSE, is_not_for_owner):
         tiering.fill(broker, tiering.create(broker, "orders"), 15)
         until("a refused probe", lambda: any("ottla-probe" in request.name for request in proxy.requests))
         failed = metric(broker, "remotecopyerrors_total")
@@ -284,28 +289,30 @@ def test_deletes_the_objects_of_a_failed_upload(start, bucket, proxy, prefix, is
         until("a stored object", lambda: held and held[0] in proxy.answered)
         broker.kill() if is_killed else until("a failed copy", lambda: metric(broker, "remotecopyerrors_total"))
     tiering.until_remote(broker.start() if is_killed else broker, "orders", 30)
-    until("the objects of three segments", lambda: len(bucket.names(f"{prefix}/")) == 9)
+    until("the objects of three segments", lambda: len(bucket.names(f"{prefix}/orders-")) == 9)
     assert held[0].name not in bucket.names(f"{prefix}/")
     tiering.check(broker, "orders", 0, 35)
 
 
 @pytest.mark.parametrize("is_killed", [pytest.param(False, marks=pytest.mark.long), True], ids=["down", "killed"])
 def test_deletes_only_own_objects_of_a_deleted_topic(start, bucket, proxy, prefix, is_killed):
-    other, broker = start(), start()
-    tiering.offloaded(other, "orders")
-    others = bucket.names(f"{prefix}/")
+    broker = start()
     tiering.offloaded(broker, "orders")
-    directory = min(bucket.names(f"{prefix}/") - others).rpartition("/")[0]
-    foreign = {f"{prefix}/notes.txt", f"{directory}/notes.txt"}
+    tiering.offloaded(broker, "other")
+    of_orders = lambda: bucket.names(f"{prefix}/orders-")
+    directory, _, file = min(of_orders()).rpartition("/")
+    foreign = {f"{prefix}/notes.txt", f"{directory}/notes.txt", f"{prefix}/orders-ASNFZ4mrze_-3LqYdlQyEQ/0/{file}"}
+    # The catalog lacks this part of a copy.
+    bucket.put(f"{directory}/{30:020}-ASNFZ4mrze_-3LqYdlQyEQ.log", b"from a late upload")
     for name in foreign:
         bucket.put(name, b"not from a broker")
-    with proxy.faulty(Fault.REFUSE) as refused:
+    with proxy.faulty(Fault.REFUSE, lambda request: request.method == "DELETE") as refused:
         delete_topic(broker, "orders")
-        until("a refused deletion", lambda: any(request.method == "DELETE" for request in refused))
+        until("a refused deletion", lambda: refused)
         broker.kill() if is_killed else until("a warning", lambda: "stay in the bucket for now" in broker.log)
     if is_killed:
         broker.start()
-    until("the sweep", lambda: bucket.names(f"{prefix}/") <= others | foreign)
+    until("the sweep", lambda: of_orders() <= foreign)
     tiering.offloaded(broker, "later")
-    assert others | foreign <= bucket.names(f"{prefix}/")
-    tiering.check(other, "orders", 0, 35)
+    assert foreign <= bucket.names(f"{prefix}/")
+    tiering.check(broker, "other", 0, 35)

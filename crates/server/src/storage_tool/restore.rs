@@ -1,18 +1,21 @@
 //! `ottla storage restore`: makes the first node of a new cluster from the bucket (docs/restore.md).
 
 mod dirs;
+mod ownership;
 
 use std::{collections::BTreeSet, path::Path, process::ExitCode, sync::Arc};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ottla_backup::restore::{BROKER_EPOCH, Plan, Target};
+use ottla_backup::restore::{BROKER_EPOCH, Options, Plan, Target};
 use ottla_bucket::Bucket;
 use ottla_config::BrokerConfig;
 use ottla_raft::Membership;
 use ottla_storage::{DirOptions, LogDir};
+use ottla_tiered_core::owner::drill_id;
 use ottla_tools::print;
-use ottla_types::{Clock, TopicId};
+use ottla_types::{Clock, Millis, TopicId};
 use rand::RngCore;
+use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 use self::dirs::Claim;
@@ -54,7 +57,16 @@ fn restore(
     if !args.dry_run {
         dirs::check(&paths)?;
     }
-    let plan = read_plan(args, config)?;
+    let (runtime, bucket) = open_bucket(args, config)?;
+    let incarnation = TopicId(random_id(rng));
+    let read = || read_plan(&runtime, &bucket, args, config, clock.wall());
+    let mut plan = match bucket.is_read_only() {
+        true => read()?,
+        false => ownership::take(&runtime, &bucket, args.from, incarnation, &read)?,
+    };
+    if args.drill {
+        plan.set_cluster_id(drill_id(random_id(rng)));
+    }
 
     let others = std::iter::repeat_with(|| random_id(rng));
     let ids: Vec<Uuid> = std::iter::once(metadata_directory_id).chain(others).take(paths.len()).collect();
@@ -67,7 +79,7 @@ fn restore(
             .filter(|id| *id != config.node_id)
             .collect(),
         dirs: log_dirs.map(|(_, id)| *id).collect(),
-        incarnation: TopicId(random_id(rng)),
+        incarnation,
         now: clock.wall(),
     };
     let summary = plan.summary(&target);
@@ -75,7 +87,12 @@ fn restore(
         return Ok(format!("{summary}This was a dry run: nothing was written.\n"));
     }
     let claim = Claim::new(&paths, &ids)?;
-    write(&plan, &target, &quorum, &claim.stages(), &ids, clock)?;
+    let download = |dirs: &[LogDir]| {
+        with_bar("Downloading compacted topics", |progress| {
+            runtime.block_on(plan.write_compacted(&bucket, &target, dirs, progress))
+        })
+    };
+    write(&plan, &target, &quorum, &claim.stages(), &ids, clock, &download)?;
     claim.finish()?;
     Ok(format!("{summary}Node {} is restored. Start it, then add the other nodes.\n", config.node_id))
 }
@@ -94,19 +111,37 @@ fn quorum(config: &BrokerConfig, rng: &mut dyn RngCore) -> Result<(Uuid, Members
     }
 }
 
-/// Reads the bucket. Refuses damage that the operator has not accepted.
-fn read_plan(args: &RestoreArgs, config: &BrokerConfig) -> Result<Plan, String> {
+/// Opens the bucket. A dry run and a drill can only read it.
+fn open_bucket(args: &RestoreArgs, config: &BrokerConfig) -> Result<(Runtime, Bucket), String> {
     let store = config.remote.store.as_ref();
     let store =
         store.ok_or("no bucket is configured. Set ottla.remote.storage.url as in the lost cluster")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+    let bucket = Bucket::open(store).map_err(|error| error.to_string())?;
+    Ok((runtime, if args.dry_run || args.drill { bucket.read_only() } else { bucket }))
+}
+
+/// Reads the bucket. Refuses damage and weaker settings that the operator has not accepted.
+fn read_plan(
+    runtime: &Runtime,
+    bucket: &Bucket,
+    args: &RestoreArgs,
+    config: &BrokerConfig,
+    now: Millis,
+) -> Result<Plan, String> {
+    let options = Options { from: args.from, with_deleted: args.with_deleted, offsets: args.offsets, now };
     let plan = with_bar("Reading manifests", |progress| {
-        runtime.block_on(async {
-            let bucket = Bucket::open(store).map_err(|error| error.to_string())?;
-            Plan::read(&bucket, &config.layers, args.from, progress).await
-        })
+        runtime.block_on(Plan::read(bucket, config, &options, progress))
     })?;
+    let risks = plan.risks(options.now);
+    if !risks.is_empty() && !args.accept_settings {
+        return Err(format!(
+            "this node would guard the data less than the lost cluster, so nothing was restored:\n  {}\n\
+             Change the configuration. If this is intended, add --accept-settings",
+            risks.join("\n  ")
+        ));
+    }
     if plan.damage().is_empty() || args.accept_damage {
         return Ok(plan);
     }
@@ -117,7 +152,8 @@ fn read_plan(args: &RestoreArgs, config: &BrokerConfig) -> Result<Plan, String> 
     ))
 }
 
-/// Writes the node into empty directories with these ids. The first one gets the metadata.
+/// Writes the node into empty directories with these ids. The first one gets the metadata. `download` adds
+/// the compacted topics.
 fn write(
     plan: &Plan,
     target: &Target,
@@ -125,6 +161,7 @@ fn write(
     paths: &[String],
     ids: &[Uuid],
     clock: &Arc<dyn Clock>,
+    download: &dyn Fn(&[LogDir]) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut log_dirs = Vec::new();
     for (path, id) in paths.iter().zip(ids) {
@@ -135,6 +172,7 @@ fn write(
         }
     }
     with_bar("Writing partitions", |progress| plan.write_logs(target, &log_dirs, progress))?;
+    download(&log_dirs)?;
     log_dirs.into_iter().try_for_each(|dir| dir.close(BROKER_EPOCH)).map_err(|fault| fault.to_string())?;
     format::write_first_records(&paths[0], quorum, &plan.metadata(target))
 }

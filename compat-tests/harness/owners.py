@@ -1,0 +1,42 @@
+"""The owner of a bucket: its claims and its heartbeats."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+from harness import settings, tiering
+from harness.waiting import until
+
+
+def claim(broker) -> subprocess.CompletedProcess:
+    """Runs `ottla remote claim` for the broker's cluster."""
+    command = [*broker.binary, "remote", "claim", "-c", str(broker.config), "--bootstrap-server", broker.bootstrap]
+    return subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE)
+
+
+def raise_retention(broker, store: Path, topic: str) -> None:
+    """Offloads the offsets 0 to 29 of a topic without retention, on a broker that was never started. Keeps a copy
+    of older metadata, in which the topic retains only one segment."""
+    metadata, copy = broker.directory / "metadata", broker.directory / "old metadata"
+    broker.properties["metadata.log.dir"] = str(metadata)
+    broker.write_config()
+    tiering.create(broker.start(), topic, {"retention.bytes": str(tiering.SEGMENT_BYTES)})
+    tiering.let_tasks_run(broker, topic)
+    broker.terminate()
+    shutil.copytree(metadata, copy)
+
+    tiering.configure(broker.start(), topic, {"retention.bytes": "-1"})
+    tiering.fill(broker, topic, 35)
+    tiering.until_remote(broker, topic, 30)
+    sequence = lambda: json.loads((store / "ottla-owner/heartbeat-1-1").read_text())["sequence"]
+    before = sequence()
+    until("a new heartbeat", lambda: sequence() > before + 1)
+
+
+def start_with_old_metadata(broker) -> None:
+    """Restarts the broker with the metadata that `raise_retention` has kept."""
+    broker.terminate()
+    shutil.rmtree(broker.directory / "metadata")
+    (broker.directory / "old metadata").rename(broker.directory / "metadata")
+    broker.start()

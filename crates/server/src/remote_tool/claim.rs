@@ -1,0 +1,19 @@
+//! `ottla remote claim`: makes the running cluster the owner of the bucket (docs/bucket-owner.md).
+
+use ottla_bucket::Bucket;
+use ottla_tiered_core::owner::{Identity, is_drill};
+use ottla_tiered_manager::owner::Takeover;
+
+/// Returns the text to print. The owner gets a new generation too, which ends its hold on deletions.
+pub(super) async fn run(bucket: &Bucket, identity: Identity) -> Result<String, String> {
+    if is_drill(&identity.cluster_id) {
+        return Err("a restore drill cannot own a bucket. Restore again without --drill".to_owned());
+    }
+    let takeover = Takeover::begin(bucket).await?;
+    if takeover.claims().generation_of(&identity).is_err() {
+        takeover.refuse_live_owner(bucket, takeover.silence()).await?;
+    }
+    let parent = takeover.claims().continued_by(&identity);
+    let generation = takeover.fence(bucket, identity.clone(), parent).await?;
+    Ok(format!("{bucket} now belongs to {identity}, in generation {generation}.\n"))
+}

@@ -1,0 +1,35 @@
+//! Takes the bucket from the lost cluster (docs/adr/0039).
+
+use std::time::Duration;
+
+use ottla_backup::restore::Plan;
+use ottla_bucket::Bucket;
+use ottla_tiered_core::owner::Identity;
+use ottla_tiered_manager::owner::Takeover;
+use ottla_types::TopicId;
+use tokio::runtime::Runtime;
+
+/// Refuses a live owner, reads the plan, and claims the bucket for the new `incarnation`. A plan that is
+/// refused fences no cluster. `from` is the chosen backup.
+pub(super) fn take(
+    runtime: &Runtime,
+    bucket: &Bucket,
+    from: Option<TopicId>,
+    incarnation: TopicId,
+    read_plan: &dyn Fn() -> Result<Plan, String>,
+) -> Result<Plan, String> {
+    let takeover = runtime.block_on(Takeover::begin(bucket))?;
+    super::with_bar("Watching the old cluster's heartbeats", |_| {
+        runtime.block_on(takeover.refuse_live_owner(bucket, takeover.silence()))
+    })?;
+    let plan = read_plan()?;
+    runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
+    let identity = Identity { cluster_id: plan.cluster_id().to_owned(), incarnation };
+    runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(from)))?;
+    // A broker finishes no copy without a recent heartbeat. So the plan is complete unless one has returned.
+    if runtime.block_on(takeover.live_broker(bucket))?.is_none() {
+        return Ok(plan);
+    }
+    drop(plan);
+    read_plan()
+}
