@@ -7,12 +7,12 @@ import time
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness import settings, tiering
-from harness.checks import metrics
+from harness import owners, settings, tiering
 from harness.clients import rdkafka
 from harness.nodes import acls, sasl, view, voters
 from harness.nodes.broker import Broker
 from harness.ports import free_port
+from harness.restores import BACKUPS, lose, metric, refusal, restore, with_metrics
 from harness.stores import s3
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -20,44 +20,11 @@ from harness.wire.markers import UNVERIFIED
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
 
-BACKUPS = {"ottla.remote.backup.interval.ms": "100", "offsets.topic.num.partitions": "2"}
-
-
-def with_metrics() -> dict[str, str]:
-    return {"ottla.http.address": f"127.0.0.1:{free_port()}"}
-
 
 @pytest.fixture
 def node(new_broker, store) -> Broker:
     """A broker with backups, not started."""
     return new_broker(tiering.properties(store) | BACKUPS | UNVERIFIED | with_metrics())
-
-
-def metric(broker: Broker, name: str) -> float:
-    return metrics.of(broker)[metrics.sample(name)]
-
-
-def lose(*brokers: Broker) -> None:
-    """Waits for a backup of the present state. Then kills the brokers and deletes their disks."""
-    now = time.time()
-    until("a new backup", lambda: all(metric(one, "ottla_backup_timestamp_seconds") > now for one in brokers))
-    for broker in brokers:
-        broker.kill()
-        shutil.rmtree(broker.data)
-        broker.log_file.rename(broker.log_file.with_suffix(f".{broker.starts}"))
-
-
-def restore(broker: Broker, *options: str) -> str:
-    """Returns the summary."""
-    done = broker.storage("restore", "-c", str(broker.config), *options)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-def refusal(broker: Broker, *options: str) -> str:
-    done = broker.storage("restore", "-c", str(broker.config), *options)
-    assert (done.returncode, done.stdout) == (1, "") and done.stderr.startswith("error: "), done
-    return done.stderr
 
 
 def contents(directory) -> dict:
@@ -92,24 +59,26 @@ def test_restores_records_and_offsets_twice(node, store):
     lose(node)
 
     before = contents(store)
-    assert "orders-0: offsets 15 to 29" in restore(node, "--dry-run") and not node.data.exists()
-    summary = restore(node)
-    assert "2 groups, 2 offsets" in summary and "which start empty: plain" in summary, summary
-    assert contents(store) == before
+    assert "orders-0: offsets 15 to 29" in restore(node, "--dry-run", "--offsets", "newest")
+    assert contents(store) == before and not node.data.exists()
+    summary = restore(node, "--offsets", "newest")
+    assert "2 groups, 3 offsets" in summary and "which start empty: plain" in summary, summary
+    after = contents(store)
+    assert after.pop(store / "ottla-owner" / "claim-2") and after == before
     assert f"cluster.id={node.cluster_id}" in (node.data / "meta.properties").read_text()
     node.start()
     assert tiering.consume(node, "orders") == records(range(15, 20), range(25, 30))
     assert tiering.consume(node, "orders", isolation="read_uncommitted") == records(range(15, 30))
     assert [committed(node.bootstrap, group, "orders") for group in ("slow", "fast")] == [17, 30]
-    assert committed(node.bootstrap, "slow", "plain") < 0 and tiering.fill(node, "plain", 5) == 5
+    assert committed(node.bootstrap, "slow", "plain") == 0 and tiering.fill(node, "plain", 5) == 5
     assert "has lost records" not in node.log
 
     # Offset 30 has the marker that the restore has written.
     assert tiering.fill(node, "orders", 35) == 66
     tiering.until_remote(node, "orders", 45)
     lose(node)
-    restore(node)
-    node.start()
+    restore(node, "--offsets", "newest")
+    tiering.until_served(node.start(), "orders")
     end = tiering.offset(node, "orders", tiering.LATEST)
     assert end >= 45 and tiering.consume(node, "orders") == records(range(15, 20), range(25, 30), range(31, end))
     assert committed(node.bootstrap, "slow", "orders") == 17
@@ -238,6 +207,9 @@ def test_names_damage_and_needs_consent(node, store):
     tiering.check(node.start(), "short", 0, 20)
     tiering.delete_records(node, "orders", 20)
     tiering.check(node, "orders", 20, 30)
+    tiering.until_remote(node, "short", tiering.fill(node, "short", 25) - 5)
+    tiering.let_tasks_run(node, "short")
+    assert log.exists(), "the operator may still want to save its records"
 
 
 def test_refuses_when_a_restore_could_do_harm(node, store):
@@ -248,8 +220,11 @@ def test_refuses_when_a_restore_could_do_harm(node, store):
     [backup] = (store / "ottla-backup").iterdir()
     assert "does not name this node" in refusal(node, "--brokers", "2,3")
 
-    # An empty cluster with the same id starts by mistake. It neither replaces the backup nor wins.
-    tiering.offloaded(node.start(), "mistake")
+    # An empty cluster with the same id claims the bucket by mistake. It neither replaces the backup nor wins.
+    tiering.fill(node, tiering.create(node.start(), "mistake"), 35)
+    until("the refusal of the bucket", lambda: metric(node, "ottla_remote_not_owner"))
+    assert owners.claim(node).returncode == 0
+    tiering.until_remote(node, "mistake", 30)
     lose(node)
     assert f"--from {backup.name}" in refusal(node)
     assert "does not list as tiered: mistake-" in restore(node, "--from", backup.name)
@@ -273,7 +248,7 @@ def test_restores_three_nodes_with_all_replicas(new_cluster, store):
     rdkafka.commit(cluster.bootstrap, "group", TopicPartition("orders", 0, 17))
     lose(*cluster.brokers)
 
-    restore(first, "--brokers", "1,2,3")
+    restore(first, "--brokers", "1,2,3", "--offsets", "newest")
     tiering.check(first.start(), "orders", 0, 30)
     cluster.initial = []
     cluster.start()

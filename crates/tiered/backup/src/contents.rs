@@ -99,9 +99,10 @@ pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Optio
     let cluster_id = lines.next().filter(|id| !id.is_empty() && !id.contains(char::is_control));
     let cluster_id = cluster_id.ok_or("its cluster id is invalid")?;
     let mut image = Image::new();
+    let mut position = image.position;
     let mut settings = None;
     if let Some(offset) = lines.next() {
-        image.position.offset = offset.parse().map_err(|_| "its offset is invalid")?;
+        position.offset = offset.parse().map_err(|_| "its offset is invalid")?;
         let stored = records.split_off_first().and_then(|json| Settings::decode(json));
         settings = Some(stored.ok_or("its settings are malformed")?);
     }
@@ -121,6 +122,7 @@ pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Optio
         }
         image.apply(&Fact::Record(record, 0));
     }
+    image.position = position;
     Ok((cluster_id.to_owned(), image, settings))
 }
 

@@ -9,6 +9,8 @@ pub struct BackupCounts {
     pub complete_at: Gauge,
     /// Rounds that have failed.
     pub errors: Counter,
+    /// Objects that were damaged when they were read back.
+    pub damaged: Counter,
 }
 
 impl Source for BackupCounts {
@@ -16,5 +18,7 @@ impl Source for BackupCounts {
         let help = "Time up to which the bucket has this broker's part of the backup, or 0";
         text.gauge("ottla_backup_timestamp_seconds", help).value(self.complete_at.get() as f64 / 1000.0);
         text.counter("ottla_backup_errors_total", "Backups that have failed").value(self.errors.get());
+        let help = "Objects of the backup that were damaged when they were read back";
+        text.counter("ottla_backup_damaged_objects_total", help).value(self.damaged.get());
     }
 }

@@ -4,9 +4,9 @@ mod chain;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_types::{Millis, Offset};
+use ottla_types::{Millis, NodeId, Offset, TopicPartitionId};
 
 pub use self::chain::Chain;
 use crate::{
@@ -19,6 +19,9 @@ use crate::{
 
 /// End of the name of the empty object that marks a segment as deleted.
 pub const MARKER: &str = ".deleted";
+
+/// The broker in the entry of a segment that is given up.
+const NO_BROKER: NodeId = -1;
 
 /// The listed objects of one segment. Any of them may be missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +55,24 @@ impl SegmentObjects {
         ObjectNames::with_stem(&self.stem)
     }
 
+    /// Returns the catalog's entry for a damaged segment that a restore leaves out. As an unfinished copy,
+    /// the segment keeps its objects until the log start passes its base offset.
+    pub fn given_up(&self, topic: Arc<str>, partition: TopicPartitionId) -> RemoteSegment {
+        RemoteSegment {
+            id: self.id,
+            topic,
+            partition,
+            offsets: self.base..self.base.saturating_add(1),
+            max_timestamp: self.modified.0,
+            size: 0,
+            epochs: vec![(0, self.base)],
+            has_no_aborts: true,
+            custom: None,
+            broker: NO_BROKER,
+            started: self.modified,
+        }
+    }
+
     /// Checks that the objects are those that a manifest describes.
     fn check(&self, prefix: &str, manifest: &Manifest, segment: &RemoteSegment) -> Result<(), FormatError> {
         let names = ObjectNames::of(prefix, segment)?;
@@ -60,6 +81,13 @@ impl SegmentObjects {
         require(is_own && self.stem.contains(&directory), "its manifest describes another segment")?;
         check_size(&names.log, self.log, manifest.stored_range(0..manifest.log_bytes()).end)?;
         check_size(&names.indexes, self.indexes, manifest.indexes_bytes())
+    }
+}
+
+impl RemoteSegment {
+    /// True if an operator has accepted the loss of the segment. No leader waits for its repair.
+    pub fn is_given_up(&self) -> bool {
+        self.broker == NO_BROKER && self.size == 0
     }
 }
 

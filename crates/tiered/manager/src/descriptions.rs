@@ -4,7 +4,7 @@
 //! the description, because the defaults of brokers may differ.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -49,22 +49,19 @@ pub fn read(
     })
 }
 
-/// Lists the topics that have a description or a notice of deletion, with the store's clock of that notice.
+/// Lists the topics that have a description or a notice of deletion.
 ///
 /// # Errors
 /// If the store fails.
 #[must_use]
-pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeMap<TopicId, Option<Millis>>, BucketError>> {
+pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeSet<TopicId>, BucketError>> {
     Box::pin(async move {
         let directory = description::directory(bucket.prefix());
-        let mut topics = BTreeMap::new();
+        let mut topics = BTreeSet::new();
         for object in bucket.list(&directory).await? {
-            let id = |suffix| object.name.strip_prefix(&directory)?.strip_suffix(suffix)?.parse().ok();
-            if let Some(id) = id(MARKER) {
-                topics.insert(id, Some(object.modified));
-            } else if let Some(id) = id(".json") {
-                topics.entry(id).or_default();
-            }
+            let id =
+                |suffix| object.name.strip_prefix(&directory)?.strip_suffix(suffix)?.parse::<TopicId>().ok();
+            topics.extend(id(".json").or_else(|| id(MARKER)));
         }
         Ok(topics)
     })

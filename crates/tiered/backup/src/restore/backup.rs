@@ -1,22 +1,19 @@
-//! Chooses a backup in the bucket, and reads it.
+//! Chooses a backup in the bucket, and reads the newest intact objects of its parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
-use ottla_groups::Record;
 use ottla_metadata::Image;
-use ottla_types::{Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
+use ottla_tiered_core::{description::Description, owner::History};
+use ottla_tiered_manager::owner::read_claims;
+use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 
-use super::{Listing, PARALLEL_READS, show_time};
+use super::{show_time, topics};
 use crate::{
-    contents::{self, Starts},
+    contents::{self, Settings, Starts},
     object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
 };
-
-/// The newest object of each part of a backup.
-type Newest = BTreeMap<Part, Name>;
 
 /// The state of one incarnation of a cluster.
 #[derive(Debug, Default)]
@@ -24,102 +21,142 @@ pub(super) struct Backup {
     pub(super) incarnation: TopicId,
     pub(super) cluster_id: String,
     pub(super) image: Image,
-    /// Committed offsets.
-    pub(super) offsets: Vec<Record>,
+    /// `None` if the backup's release has not stored them.
+    pub(super) settings: Option<Settings>,
+    /// All objects of the backup, sorted.
+    pub(super) names: Vec<Name>,
     pub(super) starts: Starts,
-    /// Wall clock up to which each part is known to have all changes.
-    pub(super) valid_until: BTreeMap<Part, Millis>,
-    /// Wall clock of the last round of any broker.
-    pub(super) last_round: Millis,
+    /// The object with the metadata. `None` if the descriptions of topics stand in for it.
+    pub(super) source: Option<Name>,
+    /// Wall clock up to which the metadata is known to have all changes.
+    pub(super) valid_until: Millis,
+    /// The owners of the bucket whose segments are restored.
+    pub(super) history: History,
+    /// The incarnations whose topics are restored, newest first.
+    pub(super) lives: Vec<TopicId>,
+    /// A sentence for each damaged object whose contents are lost.
+    pub(super) damage: Vec<String>,
 }
 
 impl Backup {
-    /// Reads the backup `from`, or else the one that [`choose`] returns. Adds damaged objects to `damage`.
+    /// Reads the newest backup in the history of `from`, or else of the bucket's owner. Without one, makes a
+    /// cluster from the descriptions, with this number of partitions for its catalog.
     pub(super) async fn read(
         bucket: &Bucket,
-        listing: &Listing,
         from: Option<TopicId>,
-        damage: &mut Vec<String>,
+        descriptions: &[Description],
+        catalog_partitions: i32,
     ) -> Result<Self, String> {
-        let incarnations = incarnations(bucket.prefix(), listing);
-        if let Some(from) = from.filter(|from| !incarnations.contains_key(from)) {
+        let claims = read_claims(bucket).await?;
+        let objects = bucket.list(&all_backups(bucket.prefix())).await.map_err(|error| error.to_string())?;
+        let mut all = incarnations(bucket.prefix(), objects.iter().map(|object| object.name.as_str()));
+        if let Some(from) = from.filter(|from| !all.contains_key(from) && claims.of(*from).is_none()) {
             return Err(format!("{bucket} has no backup {from}. Leave out --from to see the backups"));
         }
-        let mut all = Vec::new();
-        for (incarnation, newest) in
-            incarnations.iter().filter(|(incarnation, _)| from.is_none_or(|from| from == **incarnation))
-        {
-            all.push(Self::read_metadata(bucket, *incarnation, newest).await?);
+        let history = claims.history_of(from);
+        let mut lives = history.incarnations().to_vec();
+        let mut damage = Vec::new();
+        let mut found = None;
+        for life in &lives {
+            if found.is_none()
+                && let Some(names) = all.remove(life)
+            {
+                found = Self::read_metadata(bucket, *life, names, &mut damage).await?;
+            }
         }
-        if all.is_empty() {
-            return Err(format!(
-                "{bucket} has no backup. Check that ottla.remote.storage.url is that of the lost cluster"
-            ));
+        let mut found = found.or_else(|| Self::from_descriptions(descriptions, &lives, catalog_partitions));
+        if from.is_none() {
+            let mut others = Vec::new();
+            for (incarnation, names) in all {
+                let mut ignored = Vec::new();
+                let damage = if found.is_some() { &mut ignored } else { &mut damage };
+                others.extend(Self::read_metadata(bucket, incarnation, names, damage).await?);
+            }
+            found = choose(found, others)?;
         }
-        let mut backup = choose(all)?;
-        let newest = &incarnations[&backup.incarnation];
-        backup.read_rest(bucket, newest, damage).await?;
+        let found = found.ok_or_else(|| no_backup(bucket, &damage))?;
+        let id = found.incarnation;
+        if !lives.contains(&id) && claims.of(id).is_some() {
+            return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
+        }
+        lives.push(id);
+        let mut backup = Self { history, lives, damage, ..found };
+        backup.read_parts_of_brokers(bucket).await?;
         Ok(backup)
     }
 
-    async fn read_metadata(bucket: &Bucket, incarnation: TopicId, newest: &Newest) -> Result<Self, String> {
-        let name = newest[&Part::Metadata];
-        let (path, entries) = get(bucket, incarnation, name).await?;
-        let decoded =
-            entries.and_then(|entries| contents::decode_metadata(&entries)).and_then(|(id, image)| {
-                let own = image.topic(REMOTE_METADATA_TOPIC);
-                let is_own = own.is_some_and(|topic| topic.id == incarnation && topic.partition_count() > 0);
-                if is_own { Ok((id, image)) } else { Err("it belongs to another backup".to_owned()) }
-            });
-        let (cluster_id, image) = decoded.map_err(|why| {
-            format!(
-                "cannot use {path}: {why}. Get an intact copy of it, or choose another backup with --from"
-            )
-        })?;
-        let valid_until = BTreeMap::from([(Part::Metadata, name.at)]);
-        let last_round = newest.values().map(|name| name.at).fold(name.at, Millis::max);
-        Ok(Self { incarnation, cluster_id, image, valid_until, last_round, ..Self::default() })
+    /// Returns the newest intact metadata. Adds to `damage` unless one of the two newest objects is intact.
+    async fn read_metadata(
+        bucket: &Bucket,
+        incarnation: TopicId,
+        names: Vec<Name>,
+        damage: &mut Vec<String>,
+    ) -> Result<Option<Self>, String> {
+        let mut problems = Vec::new();
+        for (name, is_newest) in metadata_candidates(&names) {
+            let (path, entries) = get(bucket, incarnation, name).await?;
+            match entries.and_then(|entries| Self::decode(incarnation, &entries)) {
+                Ok(backup) => {
+                    if !is_newest {
+                        damage.append(&mut problems);
+                        damage.push(format!("topics, configs and ACLs fall back to {}", show_time(name.at)));
+                    }
+                    return Ok(Some(Self { names, source: Some(name), valid_until: name.at, ..backup }));
+                }
+                Err(why) => problems.push(format!("{path} is damaged: {why}")),
+            }
+        }
+        damage.append(&mut problems);
+        Ok(None)
     }
 
-    async fn read_rest(
-        &mut self,
-        bucket: &Bucket,
-        newest: &Newest,
-        damage: &mut Vec<String>,
-    ) -> Result<(), String> {
-        let incarnation = self.incarnation;
-        let rest = newest.values().copied().filter(|name| name.part != Part::Metadata);
-        let read = |name: Name| async move { (name, get(bucket, incarnation, name).await) };
-        // The order of the names matters: `Part::Valid` comes after the parts that it names.
-        let mut objects = stream::iter(rest).map(read).buffered(PARALLEL_READS);
-        while let Some((name, object)) = objects.next().await {
-            let (path, entries) = object?;
-            if let Err(why) = entries.and_then(|entries| self.add(name, &entries, newest)) {
-                damage.push(format!("{path} is damaged: {why}"));
+    fn decode(incarnation: TopicId, entries: &[Bytes]) -> Result<Self, String> {
+        let (cluster_id, image, settings) = contents::decode_metadata(entries)?;
+        let catalog = image.topic(REMOTE_METADATA_TOPIC);
+        if catalog.is_none_or(|topic| topic.id != incarnation || topic.partition_count() == 0) {
+            return Err("it belongs to another backup".to_owned());
+        }
+        Ok(Self { incarnation, cluster_id, image, settings, ..Self::default() })
+    }
+
+    fn from_descriptions(all: &[Description], lives: &[TopicId], catalog_partitions: i32) -> Option<Self> {
+        let at = |one: &&Description| topics::moment(lives, one.incarnation, one.metadata_offset);
+        let newest = all.iter().filter(|one| at(one).is_some()).max_by_key(at)?;
+        Some(Self {
+            incarnation: newest.incarnation,
+            cluster_id: newest.cluster_id.clone(),
+            image: topics::first_image(newest, catalog_partitions),
+            settings: Some(Settings { inherited: newest.inherited.clone(), guards: newest.guards.clone() }),
+            ..Self::default()
+        })
+    }
+
+    /// Reads the log starts, and the times at which brokers have found the metadata unchanged.
+    async fn read_parts_of_brokers(&mut self, bucket: &Bucket) -> Result<(), String> {
+        let mut done = BTreeSet::new();
+        for name in self.names.clone().into_iter().rev() {
+            if !matches!(name.part, Part::Starts(_) | Part::Valid(_)) || done.contains(&name.part) {
+                continue;
+            }
+            let (path, entries) = get(bucket, self.incarnation, name).await?;
+            match entries.and_then(|entries| self.add(name, &entries)) {
+                Ok(()) => _ = done.insert(name.part),
+                // Only a time in the summary depends on it.
+                Err(_) if matches!(name.part, Part::Valid(_)) => {}
+                Err(why) => self.damage.push(format!("{path} is damaged: {why}. Deleted records may return")),
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, name: Name, entries: &[Bytes], newest: &Newest) -> Result<(), String> {
-        match name.part {
-            Part::Metadata => {}
-            // A restore has no place for offsets that are newer than their topic's metadata.
-            Part::Offsets(_) if self.image.topic(OFFSETS_TOPIC).is_none() => {}
-            Part::Offsets(_) => self.offsets.extend(contents::decode_offsets(entries)?),
-            Part::Starts(_) => {
-                for (id, remote) in contents::decode_starts(entries)? {
-                    contents::raise(&mut self.starts, id, remote);
-                }
+    fn add(&mut self, name: Name, entries: &[Bytes]) -> Result<(), String> {
+        if matches!(name.part, Part::Starts(_)) {
+            for (id, remote) in contents::decode_starts(entries)? {
+                contents::raise(&mut self.starts, id, remote);
             }
-            Part::Valid(_) => {
-                let named = entries.iter().filter_map(|entry| Name::parse(std::str::from_utf8(entry).ok()?));
-                for valid in named.filter(|valid| newest.get(&valid.part) == Some(valid)) {
-                    self.valid_until.entry(valid.part).and_modify(|until| *until = name.at.max(*until));
-                }
-            }
+        } else if self.source.is_some_and(|source| entries.contains(&source.to_string().into())) {
+            self.valid_until = self.valid_until.max(name.at);
         }
-        self.valid_until.insert(name.part, name.at);
         Ok(())
     }
 
@@ -131,37 +168,55 @@ impl Backup {
     }
 }
 
-/// Returns the backups that have metadata.
-pub(super) fn incarnations(prefix: &str, listing: &Listing) -> BTreeMap<TopicId, Newest> {
+/// Returns the sorted objects of each backup that has metadata.
+fn incarnations<'a>(prefix: &str, paths: impl Iterator<Item = &'a str>) -> BTreeMap<TopicId, Vec<Name>> {
     let dir = all_backups(prefix);
-    let parse = |path: &String| {
+    let parse = |path: &str| {
         let (incarnation, name) = path.strip_prefix(dir.as_str())?.split_once('/')?;
         Some((incarnation.parse::<TopicId>().ok()?, Name::parse(name)?))
     };
-    let mut incarnations: BTreeMap<TopicId, Newest> = BTreeMap::new();
-    for (incarnation, name) in listing.keys().filter_map(parse) {
-        let newest = incarnations.entry(incarnation).or_default().entry(name.part).or_insert(name);
-        *newest = name.max(*newest);
+    let mut incarnations: BTreeMap<TopicId, Vec<Name>> = BTreeMap::new();
+    for (incarnation, name) in paths.filter_map(parse) {
+        incarnations.entry(incarnation).or_default().push(name);
     }
-    incarnations.retain(|_, newest| newest.contains_key(&Part::Metadata));
+    incarnations.retain(|_, names| names.iter().any(|name| name.part.is_metadata()));
+    incarnations.values_mut().for_each(|names| names.sort());
     incarnations
 }
 
-/// Returns the newest backup, if all others are of the same cluster. `all` is not empty.
-pub(super) fn choose(mut all: Vec<Backup>) -> Result<Backup, String> {
-    all.sort_by_key(|backup| std::cmp::Reverse(backup.last_round));
-    if all[1..].iter().all(|older| older.is_related_to(&all[0])) {
-        return Ok(all.swap_remove(0));
+/// Returns the objects with metadata in the order of preference, each with true if it is its part's newest.
+pub(super) fn metadata_candidates(names: &[Name]) -> Vec<(Name, bool)> {
+    let is_newest = |name: &Name| names.iter().all(|other| other.part != name.part || other <= name);
+    let metadata = names.iter().filter(|name| name.part.is_metadata());
+    let mut candidates: Vec<_> = metadata.map(|name| (*name, is_newest(name))).collect();
+    candidates.sort_by_key(|(name, is_newest)| std::cmp::Reverse((*is_newest, name.epoch, name.at)));
+    candidates
+}
+
+/// Returns the backup of the bucket's owner if all others are of the same cluster, or else the only backup.
+pub(super) fn choose(of_owner: Option<Backup>, mut others: Vec<Backup>) -> Result<Option<Backup>, String> {
+    match &of_owner {
+        Some(own) if others.iter().all(|other| other.is_related_to(own)) => return Ok(of_owner),
+        None if others.len() <= 1 => return Ok(others.pop()),
+        _ => {}
     }
     let mut lines = vec!["the bucket has backups of several clusters. Choose one:".to_owned()];
-    for Backup { incarnation, cluster_id, image, last_round, .. } in &all {
+    for Backup { incarnation, cluster_id, image, names, .. } in of_owner.iter().chain(&others) {
         let topics = image.topics.len();
-        let time = show_time(*last_round);
+        let time = names.iter().map(|name| name.at).max().map_or_else(|| "never".to_owned(), show_time);
         lines.push(format!(
             "  --from {incarnation}   cluster {cluster_id}, {topics} topics, last written {time}"
         ));
     }
     Err(lines.join("\n"))
+}
+
+fn no_backup(bucket: &Bucket, damage: &[String]) -> String {
+    if damage.is_empty() {
+        format!("{bucket} has no backup. Check that ottla.remote.storage.url is that of the lost cluster")
+    } else {
+        format!("{bucket} has no intact backup:\n  {}\nPut an intact copy back", damage.join("\n  "))
+    }
 }
 
 /// Returns the whole name of an object, and its entries or its damage. Fails if the bucket fails.
@@ -171,6 +226,10 @@ async fn get(
     name: Name,
 ) -> Result<(String, Result<Vec<Bytes>, String>), String> {
     let path = format!("{}{name}", one_backup(bucket.prefix(), incarnation));
-    let object = super::segments::get(bucket, &path, MAX_OBJECT_BYTES).await?;
-    Ok((path, name.decode(object)))
+    let entries = match bucket.get(&path, MAX_OBJECT_BYTES).await {
+        Ok(object) => name.decode(object),
+        Err(error) if error.is_missing => Err("it was deleted after the listing".to_owned()),
+        Err(error) => return Err(error.to_string()),
+    };
+    Ok((path, entries))
 }

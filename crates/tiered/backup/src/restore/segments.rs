@@ -1,170 +1,190 @@
-//! Finds the remote segments of tiered topics, and checks their objects against the listing.
+//! Finds the remote segments of the restored topics, one partition's directory at a time.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
-use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use ottla_bucket::Bucket;
+use ottla_bucket::{Bucket, BucketError};
 use ottla_metadata::Topic;
-use ottla_tiered_core::{
-    RemoteSegment,
-    indexes::Indexes,
-    manifest::{MAX_MANIFEST_BYTES, Manifest},
-    names::{ObjectNames, parse_manifest_name},
+use ottla_tiered_core::{RemoteSegment, names::topic_prefix, owner::History};
+use ottla_tiered_manager::scan::{self, Chain};
+use ottla_types::{Offset, TopicId, TopicPartitionId};
+
+use super::{
+    PARALLEL_READS, Plan, Progress, partitions_of,
+    topics::{Described, set_config},
 };
-use ottla_types::{Offset, TopicPartitionId};
 
-use super::{Listing, PARALLEL_READS, Progress, chain::Chain};
-use crate::{contents::Starts, object::MAX_OBJECT_BYTES};
-
-/// Maximum number of partitions that a topic has gained since the backup. A manifest beyond them is damage.
+/// Maximum number of partitions that a topic has gained since the backup. A directory beyond them is damage.
 const MAX_NEW_PARTITIONS: i32 = 10_000;
+/// Number of partitions that are scanned at a time. Others wait.
+const PARALLEL_PARTITIONS: usize = 8;
+/// Number of characters of a topic id.
+const ID_LENGTH: usize = 22;
 
-/// Intact segments by partition.
-pub(super) type Found = BTreeMap<TopicPartitionId, Vec<RemoteSegment>>;
-
-/// Returns the manifests of the `tiered` topics, which are given by their directories. Also returns the other
-/// directories that have manifests, without the prefix.
-pub(super) fn find_manifests<'a>(
-    prefix: &str,
-    listing: &'a Listing,
-    tiered: &BTreeMap<String, &'a Topic>,
-) -> (Vec<(&'a str, &'a Topic)>, Vec<String>) {
-    let mut manifests = Vec::new();
-    let mut unknown = BTreeSet::new();
-    for name in listing.keys().filter(|name| parse_manifest_name(name).is_some()) {
-        let parts: Vec<&str> = name.strip_prefix(prefix).unwrap_or_default().split('/').collect();
-        // Deeper names belong to clusters with longer prefixes.
-        let [dir, _, _] = parts[..] else { continue };
-        match tiered.get(&format!("{prefix}{dir}/")) {
-            Some(topic) => manifests.push((name.as_str(), *topic)),
-            None => _ = unknown.insert(dir),
-        }
-    }
-    (manifests, unknown.into_iter().map(str::to_owned).collect())
-}
-
-/// Reads manifests, and returns the segments whose objects are complete. Adds the others to `damage`.
-pub(super) async fn read_all(
-    bucket: &Bucket,
-    listing: &Listing,
-    manifests: &[(&str, &Topic)],
-    progress: Progress<'_>,
-    damage: &mut Vec<String>,
-) -> Result<Found, String> {
-    let reads = manifests.iter().map(|&(name, topic)| async move {
-        if listing[name] > MAX_MANIFEST_BYTES {
-            return Ok((name, Err("its manifest is too large".to_owned())));
-        }
-        let json = get(bucket, name, MAX_MANIFEST_BYTES).await?;
-        Ok::<_, String>((name, check(bucket.prefix(), listing, name, topic, &json)))
-    });
-    let mut reads = stream::iter(reads).buffered(PARALLEL_READS).enumerate();
-    let mut found = Found::new();
-    while let Some((done, read)) = reads.next().await {
-        match read? {
-            (_, Ok(segment)) => found.entry(segment.partition).or_default().push(segment),
-            (name, Err(why)) => damage.push(format!("the segment of {name} is damaged: {why}")),
-        }
-        progress(done + 1, manifests.len());
-    }
-    Ok(found)
-}
-
-/// Returns the segment of a manifest, or the reason why it cannot be read.
-fn check(
-    prefix: &str,
-    listing: &Listing,
-    name: &str,
-    topic: &Topic,
-    json: &[u8],
-) -> Result<RemoteSegment, String> {
-    let manifest = Manifest::decode(json).map_err(|error| error.0)?;
-    let segment = manifest.segment().map_err(|error| error.0)?;
-    let names = ObjectNames::of(prefix, &segment).map_err(|error| error.0)?;
-    let partitions = 0..topic.partition_count().saturating_add(MAX_NEW_PARTITIONS);
-    let is_own = segment.partition.topic == topic.id && partitions.contains(&segment.partition.partition);
-    if names.manifest != name || !is_own {
-        return Err("its manifest describes another segment".into());
-    }
-    let log_bytes = manifest.stored_range(0..manifest.log_bytes()).end;
-    for (object, expected) in [(names.log, log_bytes), (names.indexes, manifest.indexes_bytes())] {
-        match listing.get(&object) {
-            None => return Err(format!("{object} is missing")),
-            Some(&size) if size != expected => {
-                return Err(format!("{object} has {size} bytes instead of {expected}"));
-            }
-            Some(_) => {}
-        }
-    }
-    Ok(segment)
-}
-
-/// Returns the log of each partition. Adds gaps and damaged indexes to `damage`.
-pub(super) async fn read_chains(
-    bucket: &Bucket,
-    found: Found,
-    starts: &Starts,
-    damage: &mut Vec<String>,
-) -> Result<BTreeMap<TopicPartitionId, Chain>, String> {
-    let reads = found.into_iter().map(|(id, segments)| async move {
-        (id, read_chain(bucket, segments, starts.get(&id).cloned().unwrap_or_default()).await)
-    });
-    let mut reads = stream::iter(reads).buffered(PARALLEL_READS);
-    let mut chains = BTreeMap::new();
-    while let Some((id, read)) = reads.next().await {
-        let (chain, problems) = read?;
-        damage.extend(problems);
-        chains.insert(id, chain);
-    }
-    Ok(chains)
-}
-
-/// Returns the log that ends with the newest segment whose indexes are intact, and its problems.
-async fn read_chain(
-    bucket: &Bucket,
-    mut segments: Vec<RemoteSegment>,
+/// A partition that may have segments.
+struct Wanted {
+    topic: Arc<Topic>,
+    id: TopicPartitionId,
+    /// The log start and the local start in the backup.
     remote: Range<Offset>,
-) -> Result<(Chain, Vec<String>), String> {
-    Chain::sort(&mut segments);
-    let newest_epoch = segments.last().and_then(|last| last.epochs.last()).map_or(0, |(epoch, _)| *epoch);
-    let mut problems = Vec::new();
-    let mut chain = loop {
-        let Some(last) = segments.last() else {
-            break Chain::new(segments, &[], Default::default(), remote);
-        };
-        let names = ObjectNames::of(bucket.prefix(), last).map_err(|error| error.0)?;
-        let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
-        let object = get(bucket, &names.indexes, MAX_OBJECT_BYTES).await?;
-        let whole = u64::from(u32::MAX);
-        match Manifest::decode(&json).and_then(|manifest| Indexes::decode(last, &manifest, &object, whole)) {
-            Ok(indexes) => {
-                let producers = indexes.producers_before(last.offsets.end);
-                break Chain::new(segments, &indexes.epochs, producers, remote);
-            }
-            Err(why) => problems.push(format!("{} is damaged: {why}", names.indexes)),
-        }
-        segments.pop();
-    };
-    chain.newest_epoch = newest_epoch;
-    if let Some(one) = chain.segments.first() {
-        for gap in &chain.gaps {
-            let topic = &one.topic;
-            let partition = one.partition.partition;
-            let last = gap.end - 1;
-            problems.push(format!("{topic}-{partition} has no segment for offsets {} to {last}", gap.start));
-        }
-    }
-    Ok((chain, problems))
+    /// True if tiering was switched off, with the consent to delete the segments.
+    is_dropped: bool,
 }
 
-/// Reads an object of the listing.
-pub(super) async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, String> {
-    bucket.get(name, max_bytes).await.map_err(|error| match error.is_missing {
-        true => format!("{name} was deleted during the restore. Stop all brokers that use this bucket"),
-        false => error.to_string(),
+/// The segments of a partition.
+struct Found {
+    chain: Chain,
+    deleted: Vec<RemoteSegment>,
+    given_up: Vec<RemoteSegment>,
+    foreign: usize,
+    damage: Vec<String>,
+}
+
+impl Plan {
+    /// Reads the logs of all topics that are tiered, or have segments.
+    pub(super) async fn read_segments(
+        &mut self,
+        bucket: &Bucket,
+        described: &Described,
+        with_deleted: bool,
+        progress: Progress<'_>,
+    ) -> Result<(), BucketError> {
+        let prefix = bucket.prefix();
+        let mut directories = BTreeSet::from_iter(bucket.list_directories(prefix).await?);
+        let mut topics: Vec<Arc<Topic>> = self.topics().into_iter().cloned().collect();
+        topics.retain(|topic| {
+            directories.remove(&topic_prefix(prefix, &topic.name, topic.id)) || self.is_tiered(topic)
+        });
+        let others = directories.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
+        self.left_out.extend(others.filter_map(|directory| left_out_topic(directory, &described.deleted)));
+
+        let wanted = self.wanted(bucket, &topics).await?;
+        let history = self.backup.history.clone();
+        let reads = wanted.iter().map(|one| one.read(bucket, &history, with_deleted));
+        let mut reads = stream::iter(reads).buffered(PARALLEL_PARTITIONS).enumerate();
+        while let Some((at, found)) = reads.next().await {
+            let mut found = found?;
+            let returned = described.epochs.get(&wanted[at].id.topic).copied().unwrap_or(0);
+            found.chain.newest_epoch = found.chain.newest_epoch.max(returned);
+            self.add_partition(&wanted[at], found);
+            progress(at + 1, wanted.len());
+        }
+        for topic in &topics {
+            if !self.is_tiered(topic) {
+                self.settle_untiered(topic);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_tiered(&self, topic: &Topic) -> bool {
+        self.config_of(topic).tiering.is_some()
+    }
+
+    /// Returns the partitions of the topics, also those that were added after the backup.
+    async fn wanted(&mut self, bucket: &Bucket, topics: &[Arc<Topic>]) -> Result<Vec<Wanted>, BucketError> {
+        let listings = topics.iter().map(|topic| scan::partitions(bucket, &topic.name, topic.id));
+        let mut listings = stream::iter(listings).buffered(PARALLEL_READS).enumerate();
+        let mut wanted = Vec::new();
+        while let Some((at, listed)) = listings.next().await {
+            let topic = &topics[at];
+            let mut count = topic.partition_count();
+            for partition in listed? {
+                if partition - topic.partition_count() < MAX_NEW_PARTITIONS {
+                    count = count.max(partition + 1);
+                } else {
+                    self.damage
+                        .push(format!("{} has objects of the unknown partition {partition}", topic.name));
+                }
+            }
+            let is_dropped = self.config_of(topic).drops_remote;
+            for partition in 0..count {
+                let id = TopicPartitionId { topic: topic.id, partition };
+                let remote = self.backup.starts.get(&id).cloned().unwrap_or_default();
+                wanted.push(Wanted { topic: Arc::clone(topic), id, remote, is_dropped });
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn add_partition(&mut self, wanted: &Wanted, Found { chain, deleted, given_up, foreign, damage }: Found) {
+        let name = format!("{}-{}", wanted.topic.name, wanted.id.partition);
+        let replaced = chain.replaced();
+        for (count, why) in [
+            (foreign, "that another cluster has written"),
+            (replaced, "with records that a later leader has replaced"),
+            (deleted.len(), "that are deleted. A drill reads them with --with-deleted"),
+        ] {
+            if count > 0 {
+                self.left_out.push(format!("{count} segments of {name} {why}"));
+            }
+        }
+        self.damage.extend(damage);
+        self.chains.insert(wanted.id, chain);
+        self.deleted.insert(wanted.id, deleted);
+        self.given_up.extend(given_up);
+    }
+
+    /// Turns tiering on for a topic that has remote records. Metadata that lacks the switch is no order to
+    /// give them up.
+    fn settle_untiered(&mut self, topic: &Topic) {
+        let has_records = self.chains.range(partitions_of(topic.id)).any(|(_, chain)| chain.bytes > 0);
+        if has_records && !self.config_of(topic).cleanup_compact {
+            set_config(&mut self.backup.image, &topic.name, "remote.storage.enable", Some("true"));
+            return;
+        }
+        if has_records {
+            self.left_out.push(format!("remote segments of {}, which is compacted by now", topic.name));
+        }
+        self.chains.retain(|id, _| id.topic != topic.id);
+    }
+}
+
+impl Wanted {
+    async fn read(
+        &self,
+        bucket: &Bucket,
+        history: &History,
+        with_deleted: bool,
+    ) -> Result<Found, BucketError> {
+        let listed = scan::list(bucket, &self.topic.name, self.id).await?;
+        let mut found = scan::read(bucket, &listed, history).await?;
+        if with_deleted {
+            found.intact.append(&mut found.marked);
+        } else if self.is_dropped {
+            found.marked.append(&mut found.intact);
+            found.damaged.clear();
+        }
+        let remote = found.start_after_marked(self.remote.start)..self.remote.end;
+        let remote = if with_deleted && !found.intact.is_empty() { 0..0 } else { remote };
+        let mut lost: BTreeSet<_> = found.intact.iter().map(|one| one.id).collect();
+        let (chain, problems) = scan::chain(bucket, found.intact, remote).await?;
+        for restored in &chain.segments {
+            lost.remove(&restored.id);
+        }
+        // A damaged segment before the end can still be put back. New records take the offsets of later ones.
+        let damaged = found.damaged.iter().map(|(objects, _)| objects);
+        lost.extend(damaged.filter(|one| one.base >= chain.head.local_start).map(|one| one.id));
+        let lost = listed.iter().filter(|one| lost.contains(&one.id));
+        Ok(Found {
+            given_up: lost.map(|one| one.given_up(Arc::clone(&self.topic.name), self.id)).collect(),
+            chain: if with_deleted && chain.bytes > 0 { chain.with_deleted_records() } else { chain },
+            deleted: found.marked,
+            foreign: found.foreign.len(),
+            damage: found.damaged.into_iter().map(|(_, why)| why).chain(problems).collect(),
+        })
+    }
+}
+
+/// Returns the summary's line for a directory that no restored topic has. `None` unless it is a topic's.
+fn left_out_topic(directory: &str, deleted: &BTreeSet<TopicId>) -> Option<String> {
+    let (name, id) = directory.split_at_checked(directory.len().checked_sub(ID_LENGTH)?)?;
+    let name = name.strip_suffix('-')?;
+    Some(if deleted.contains(&id.parse().ok()?) {
+        format!(
+            "the deleted topic {name}. To get it back: ottla remote undelete --topic {name} --topic-id={id}"
+        )
+    } else {
+        format!("segments of a topic that the backup does not list as tiered: {directory}")
     })
 }

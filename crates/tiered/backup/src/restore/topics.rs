@@ -1,0 +1,204 @@
+//! Decides which topics the new cluster has, and with which settings.
+//!
+//! The backup and the descriptions of tiered topics are from different moments. The newer one counts.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use futures::{StreamExt as _, stream};
+use ottla_bucket::Bucket;
+use ottla_codec::{
+    StrBytes,
+    persisted::metadata::{
+        ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+    },
+};
+use ottla_config::kept::{self, Values};
+use ottla_metadata::{Fact, Image, ResourceType};
+use ottla_tiered_core::description::Description;
+use ottla_tiered_manager::{descriptions, notices};
+use ottla_types::{LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, TopicId};
+
+use super::{PARALLEL_READS, Plan};
+
+/// The facts that the bucket has about single topics.
+#[derive(Debug, Default)]
+pub(super) struct Described {
+    pub(super) intact: Vec<Description>,
+    /// A sentence for each damaged description.
+    pub(super) damaged: BTreeMap<TopicId, String>,
+    /// The topics with a notice of their deletion.
+    pub(super) deleted: BTreeSet<TopicId>,
+    /// The leader epochs with which deleted topics were brought back. The backup may be older.
+    pub(super) epochs: BTreeMap<TopicId, LeaderEpoch>,
+}
+
+impl Described {
+    pub(super) async fn read(bucket: &Bucket) -> Result<Self, String> {
+        let listed = descriptions::list(bucket).await.map_err(|error| error.to_string())?;
+        let reads = listed.into_iter().map(|id| async move {
+            let notices = notices::read(bucket, id).await?;
+            let found = descriptions::read(bucket, id).await.map_err(|error| error.to_string())?;
+            Ok::<_, String>((id, notices, found))
+        });
+        let mut reads = stream::iter(reads).buffered(PARALLEL_READS);
+        let mut all = Self::default();
+        while let Some(read) = reads.next().await {
+            let (id, notices, found) = read?;
+            all.deleted.extend(notices.is_deleted().then_some(id));
+            all.epochs.insert(id, notices.first_valid_epoch());
+            match found {
+                Some(Ok(description)) => all.intact.push(description),
+                Some(Err(why)) => _ = all.damaged.insert(id, why.0),
+                None => {}
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// A moment in the metadata of a history. Later moments are greater.
+pub(super) type Moment = (Reverse<usize>, Offset);
+
+/// Returns a moment, or `None` if the incarnation is not among the `lives`, which begin with the newest.
+pub(super) fn moment(lives: &[TopicId], incarnation: TopicId, offset: Offset) -> Option<Moment> {
+    lives.iter().position(|life| *life == incarnation).map(|age| (Reverse(age), offset))
+}
+
+impl Plan {
+    /// Brings the backup's topics up to date, and keeps their effective settings.
+    pub(super) fn merge_topics(&mut self, described: &Described, with_deleted: bool) {
+        let Described { intact, damaged, deleted, .. } = described;
+        let lives = self.backup.lives.clone();
+        let backup_at = moment(&lives, self.backup.incarnation, self.image().position.offset);
+        let at = |one: &Description| moment(&lives, one.incarnation, one.metadata_offset);
+        let mut own: Vec<&Description> = intact.iter().filter(|one| at(one).is_some()).collect();
+        // The first one to get a name keeps it.
+        own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
+        let mut newer: BTreeMap<TopicId, &Description> = BTreeMap::new();
+        for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
+            let wins = self.image().topic(&one.name).is_none_or(|holder| {
+                let is_newer = at(one) > backup_at && (holder.id == one.id || !deleted.contains(&one.id));
+                let is_gone = holder.id != one.id && deleted.contains(&holder.id);
+                !newer.contains_key(&holder.id) && (is_newer || is_gone)
+            });
+            if wins && self.image().topic_by_id(one.id).is_none_or(|known| *known.name == *one.name) {
+                if self.image().topic_by_id(one.id).is_none() {
+                    self.added.push(one.name.clone());
+                }
+                put_topic(&mut self.backup.image, one);
+                newer.insert(one.id, one);
+            }
+        }
+        for id in deleted.iter().filter(|id| !with_deleted && !lives.contains(id)) {
+            remove_topic(&mut self.backup.image, *id);
+        }
+        for (id, why) in damaged {
+            if self.image().topic_by_id(*id).is_none() && !deleted.contains(id) {
+                self.damage.push(why.clone());
+            }
+        }
+        self.keep_settings(&newer);
+    }
+
+    /// Sets each inherited value on its topic, if this node has another default.
+    fn keep_settings(&mut self, described: &BTreeMap<TopicId, &Description>) {
+        let changed =
+            |inherited: &Values| kept::topic_configs(&Values::new(), inherited, &self.config.layers);
+        let of_backup = self.backup.settings.as_ref().map(|old| changed(&old.inherited)).unwrap_or_default();
+        let before = self.backup.image.clone();
+        for topic in before.topics.iter().filter(|topic| &*topic.name != REMOTE_METADATA_TOPIC) {
+            let of_topic = described.get(&topic.id).map(|one| changed(&one.inherited));
+            for (key, value) in of_topic.as_ref().unwrap_or(&of_backup) {
+                if before.configs.topic_value(&topic.name, key).is_none() {
+                    set_config(&mut self.backup.image, &topic.name, key, Some(value));
+                    self.kept.insert(format!("{key}={value}"));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the metadata of a cluster that has described a topic, but was lost before its first backup.
+pub(super) fn first_image(newest: &Description, catalog_partitions: i32) -> Image {
+    let mut image = Image::new();
+    for (name, level) in &newest.features {
+        let record = FeatureLevelRecord { name: text(name), feature_level: *level, ..Default::default() };
+        apply(&mut image, record.into());
+    }
+    let replicas = newest.replicas.min(3);
+    let own = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("min.insync.replicas", replicas.min(2).to_string()),
+        ("retention.bytes", "-1".to_owned()),
+        ("retention.ms", "-1".to_owned()),
+    ];
+    let catalog = Description {
+        name: REMOTE_METADATA_TOPIC.into(),
+        id: newest.incarnation,
+        partitions: catalog_partitions,
+        replicas,
+        own: own.map(|(key, value)| (key.to_owned(), value)).into(),
+        ..Description::default()
+    };
+    put_topic(&mut image, &catalog);
+    image
+}
+
+/// Makes the image agree with a description. Replaces another topic with the same name.
+fn put_topic(image: &mut Image, topic: &Description) {
+    let holder = image.topic(&topic.name).map(|holder| holder.id);
+    if holder != Some(topic.id) {
+        if let Some(holder) = holder {
+            remove_topic(image, holder);
+        }
+        apply(
+            image,
+            TopicRecord { name: text(&topic.name), topic_id: topic.id.0, ..Default::default() }.into(),
+        );
+    }
+    let known = image.topic_by_id(topic.id).map_or(0, |known| known.partition_count());
+    for partition_id in known..topic.partitions {
+        let record = PartitionRecord {
+            topic_id: topic.id.0,
+            partition_id,
+            // The restore uses only their number.
+            replicas: (0..i32::from(topic.replicas)).collect(),
+            leader_epoch: topic.leader_epoch,
+            ..Default::default()
+        };
+        apply(image, record.into());
+    }
+    for key in image.topic_config(&topic.name).clone().keys() {
+        set_config(image, &topic.name, key, None);
+    }
+    for (key, value) in &topic.own {
+        set_config(image, &topic.name, key, Some(value));
+    }
+}
+
+fn remove_topic(image: &mut Image, id: TopicId) {
+    apply(image, RemoveTopicRecord { topic_id: id.0, ..Default::default() }.into());
+}
+
+/// Sets a config of a topic. `None` removes it.
+pub(super) fn set_config(image: &mut Image, topic: &str, key: &str, value: Option<&str>) {
+    let record = ConfigRecord {
+        resource_type: ResourceType::TOPIC.0,
+        resource_name: text(topic),
+        name: text(key),
+        value: value.map(text),
+        ..Default::default()
+    };
+    apply(image, record.into());
+}
+
+fn apply(image: &mut Image, record: MetadataRecord) {
+    image.apply(&Fact::Record(record, 0));
+}
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
