@@ -182,7 +182,7 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
 
 def test_adds_no_segments_while_the_store_is_down(start, bucket, proxy, prefix):
     broker = start({TIMEOUT: "1000"})
-    with proxy.faulty(Fault.REFUSE, is_not_for_owner):
+    with proxy.faulty(Fault.REFUSE, lambda request: "/orders-" in request.name or "ottla-probe" in request.name):
         tiering.fill(broker, tiering.create(broker, "orders"), 15)
         until("a refused probe", lambda: any("ottla-probe" in request.name for request in proxy.requests))
         failed = metric(broker, "remotecopyerrors_total")

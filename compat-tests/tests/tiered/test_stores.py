@@ -58,7 +58,7 @@ def test_takes_azures_account_from_variables(new_broker, tmp_path):
         broker = new_broker(azure.properties | {OPTIONS: f"endpoint=http://127.0.0.1:{azure.port}/{ACCOUNT}"})
         broker.prefix = ("env", f"AZURE_STORAGE_ACCOUNT_NAME={ACCOUNT}", f"AZURE_STORAGE_ACCOUNT_KEY={KEY}")
         status, output = command(broker, "--check-config", "--try-bucket")
-        assert status == 0, output
+        assert status == 0 and output.count("by MD5") == 2, output
 
 
 @pytest.mark.long
@@ -76,8 +76,9 @@ def test_sends_a_checksum_unless_it_is_turned_off(new_broker, proxy, unique):
     for option, expected in [("", {"x-amz-checksum-crc64nvme"}), (",checksum_algorithm=none", set())]:
         proxy.requests.clear()
         assert command(new_broker(good | {OPTIONS: good[OPTIONS] + option}), "--check-config", "--try-bucket")[0] == 0
-        [upload] = [request for request in proxy.requests if request.method == "PUT"]
-        assert {name for name in upload.headers if name.startswith("x-amz-checksum")} == expected
+        uploads = [request.headers for request in proxy.requests if request.method == "PUT"]
+        checksums = [{name for name in headers if name.startswith("x-amz-checksum")} for headers in uploads]
+        assert checksums and all(found == expected for found in checksums)
 
 
 @pytest.mark.long

@@ -81,17 +81,19 @@ impl Cause {
     }
 
     fn remedy(&self, text: &str) -> &'static str {
-        use object_store::Error::{PermissionDenied, Unauthenticated};
+        // The text before the answer has the object's name, which may be any word.
+        let answer = text.split_once("status code: ").map_or("", |(_, answer)| answer);
         match self {
             _ if text.contains("No CA certificates") => {
                 "Install the system's CA certificates, or set SSL_CERT_FILE"
             }
             _ if lacks_bucket(text) => "Create the bucket, or correct ottla.remote.storage.url",
             Self::Store(_) if text.contains("BadDigest") || text.contains("Md5Mismatch") => CHECK_DAMAGE,
-            Self::Store(_) if text.to_lowercase().contains("checksum") => {
+            Self::Store(_) if answer.to_lowercase().contains("checksum") => {
                 "If the store lacks CRC64NVME, add checksum_algorithm=none to ottla.remote.storage.options"
             }
-            Self::Store(PermissionDenied { .. } | Unauthenticated { .. }) => {
+            // The library has no typed error for a refused listing.
+            Self::Store(_) if answer.starts_with("401") || answer.starts_with("403") => {
                 "Check the credentials and their permissions"
             }
             Self::Store(_) if text.contains("LocalFileSystem") => CHECK_DIRECTORY,
