@@ -4,6 +4,7 @@
 //! The doc comments of commands and options are the texts of `--help`.
 
 mod configuration;
+mod remote;
 mod security;
 mod signals;
 mod storage;
@@ -20,7 +21,8 @@ use clap::{
 use ottla_config::closest;
 use ottla_tools::TOOLS;
 
-pub use configuration::{check_config, load_config, print_config, try_bucket};
+pub use configuration::{check_config, check_store, load_config, print_config, try_bucket};
+pub use remote::{RemoteArgs, RemoteCommand, TopicChoice};
 pub use security::check_security;
 pub use signals::stop;
 pub use storage::{CheckArgs, FormatArgs, Quorum, RestoreArgs, Storage, StorageCommand};
@@ -56,6 +58,8 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
+    /// Lists, brings back and purges topics in the bucket of tiered storage
+    Remote(RemoteArgs),
     /// Prepares log directories, as kafka-storage.sh does
     #[command(subcommand, alias = "kafka-storage")]
     Storage(Storage),
@@ -125,7 +129,7 @@ pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
 /// Returns the error for a first argument that only looks like a command. clap would take it for the file.
 /// Included tools never reach this function.
 fn unknown_command(word: &str) -> Option<String> {
-    const COMMANDS: [&str; 6] = ["cluster", "storage", "kafka-storage", "tools", "help", "version"];
+    const COMMANDS: [&str; 7] = ["cluster", "remote", "storage", "kafka-storage", "tools", "help", "version"];
     if word.starts_with('-') || COMMANDS.contains(&word) || Path::new(word).is_file() {
         return None;
     }

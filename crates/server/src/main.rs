@@ -5,7 +5,7 @@ use std::{process::ExitCode, sync::Arc};
 use ottla_server::{
     Server,
     cli::{self, Command, Storage},
-    logging, open_files, scheduling, storage_tool,
+    logging, open_files, remote_tool, scheduling, storage_tool,
 };
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
@@ -28,6 +28,7 @@ fn main() -> ExitCode {
     let Some(command) = cli.command else { return serve(&cli.serve, &environment) };
     match command {
         Command::Cluster { .. } => ottla_tools::cluster::run(std::env::args_os(), &environment),
+        Command::Remote(args) => remote_tool::run(&args, &environment),
         Command::Storage(Storage::Kafka(command)) => {
             let outcome = storage_tool::run(&command, &environment, &mut StdRng::from_os_rng());
             print(&outcome.out, &outcome.err, outcome.code)
@@ -68,6 +69,9 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     // Checked before anything is formatted, so that a refused start changes nothing on disk.
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     if let Err(problem) = cli::check_security(&loaded, environment, &clock, !args.check_config) {
+        return refuse(problem);
+    }
+    if let Err(problem) = cli::check_store(&loaded) {
         return refuse(problem);
     }
     if args.try_bucket {
