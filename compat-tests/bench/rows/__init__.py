@@ -17,6 +17,7 @@ GROUPS = {
     "share-consumers": queues.share_consumers,
     "compaction": compaction.compaction,
     "tiered": tiered.copies_and_reads,
+    "tiered-s3": tiered.s3_over_tls,
     "tiered-replica": tiered.new_replica,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
@@ -36,7 +37,7 @@ SUITES = {
     "groups": ["rebalances", "large-group"],
     "queues": ["share-consumers"],
     "compaction": ["compaction"],
-    "tiered": ["tiered", "tiered-replica"],
+    "tiered": ["tiered", "tiered-s3", "tiered-replica"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }
 #: The suites that need a certain version of Kafka.

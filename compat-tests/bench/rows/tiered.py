@@ -3,7 +3,7 @@
 import os
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -11,6 +11,7 @@ from bench import far_store, system
 from bench.run import Brokers, Run, Single
 from harness import settings, tiering
 from harness.nodes import view
+from harness.nodes.certificates import CA
 from harness.nodes.placement import replicas_are
 from harness.stores import s3
 from harness.waiting import until
@@ -38,13 +39,30 @@ def copies_and_reads(run: Run) -> None:
     with _store() as store, run.single(_properties(run, store, 1), version=KAFKA_VERSION) as node:
         # The first topic warms up Kafka's JVM.
         for topic, size in (("warm", 500e6), ("measured", 2000e6)):
-            count, upload = _upload(run, node, store, topic, size)
+            count, upload = _upload(run, node, lambda name: map(str, tiering.objects(store, name)), topic, size)
             read = node.load("consume", topic=topic, count=count)
         run.record("upload to a directory: CPU-s/GB", upload)
         run.record_throughput("remote read from a directory", read)
         # The plug-in's backend for S3 is not among the jars of the tests.
         if not run.is_kafka:
             _read_far(run, node, store, topic, count)
+
+
+def s3_over_tls(run: Run) -> None:
+    """Measures the upload of 2 GB to SeaweedFS over HTTPS, and a consumer of the uploaded records."""
+    if run.is_kafka:
+        return
+    with _store() as directory:
+        ca = CA(directory / "ca")
+        with s3.S3(directory, ca.issue("store")) as server:
+            properties = tiering.QUICK | s3.properties(server.https_endpoint, "bench") | _PROMPT
+            with run.single(properties, start=False) as node:
+                node.broker.prefix = ("env", f"SSL_CERT_FILE={ca.certificate}", *node.broker.prefix)
+                node.broker.start()
+                count, upload = _upload(run, node, lambda name: server.names(f"bench/{name}-"), "measured", 2000e6)
+                read = node.load("consume", topic="measured", count=count)
+    run.record("upload to S3 over TLS: CPU-s/GB", upload)
+    run.record_throughput("remote read from S3 over TLS", read)
 
 
 def new_replica(run: Run) -> None:
@@ -87,8 +105,11 @@ def _produce(nodes: Brokers, topic: str, size: int) -> None:
     nodes.load("produce", topic=topic, size=_RECORD, count=size // _RECORD, acks=1)
 
 
-def _upload(run: Run, node: Single, store: Path, topic: str, size: float) -> tuple[int, float]:
-    """Fills a topic, and then tiers it. Returns the number of remote records, and the upload's CPU seconds per GB."""
+def _upload(
+    run: Run, node: Single, names: Callable[[str], Iterable[str]], topic: str, size: float
+) -> tuple[int, float]:
+    """Fills a topic, and then tiers it. Returns the number of remote records, and the upload's CPU seconds per GB.
+    `names` lists the objects of a topic."""
     broker, untiered = node.broker, {"remote.storage.enable": None, "local.retention.bytes": None}
     tiering.create(broker, topic, _config(max(1 << 20, run.scaled(128 << 20))) | untiered)
     _produce(node, topic, max(4 << 20, run.scaled(size)))
@@ -97,7 +118,7 @@ def _upload(run: Run, node: Single, store: Path, topic: str, size: float) -> tup
     used, count = node.cpu(), int(active.stem)
     view.configure(broker, view.TOPIC_CONFIGS, topic, {"remote.storage.enable": "true"})
     # Requests would cost the broker time, so this looks at the store.
-    copied = lambda: sum(file.suffix == ".rsm-manifest" for file in tiering.objects(store, topic)) >= len(sealed)
+    copied = lambda: sum(name.endswith(".rsm-manifest") for name in names(topic)) >= len(sealed)
     until(f"the copy of {topic}", copied, _PATIENCE)
     used = node.cpu() - used
     tiering.configure(broker, topic, {"local.retention.bytes": "1"})

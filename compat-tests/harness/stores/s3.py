@@ -24,7 +24,8 @@ def program() -> Path:
 class S3(Server):
     """A server with one bucket. Tests share it, each with a prefix of its own."""
 
-    def __init__(self, directory: Path):
+    def __init__(self, directory: Path, certificate=None):
+        """With a certificate of `harness.nodes.certificates`, the server also has `https_endpoint`."""
         user = {"name": "tests", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}
         (directory / "users.json").write_text(json.dumps({"identities": [user]}))
         parts = ("master", "volume", "filer", "s3")
@@ -42,6 +43,10 @@ class S3(Server):
             "volume.max": 100,
             "volume.minFreeSpace": 0,
         }
+        if certificate:
+            port = free_port()
+            self.https_endpoint = f"https://127.0.0.1:{port}"
+            flags |= {"s3.port.https": port, "s3.cert.file": certificate.certificate, "s3.key.file": certificate.key}
         command = [program(), "server", "-s3", *(f"-{flag}={value}" for flag, value in flags.items())]
         super().__init__(directory, self._ports["s3.port"], command)
 
