@@ -1,4 +1,4 @@
-//! Keeps the records of applications out of internal topics. Client ids stop mistakes; only ACLs stop attacks.
+//! Keeps applications from writing to internal topics. Client ids stop mistakes; only ACLs stop attacks.
 
 use ottla_types::{NodeId, REMOTE_METADATA_TOPIC, is_protected_topic};
 

@@ -17,7 +17,7 @@ use super::{
     source,
 };
 
-/// Number of rounds between two checks of the objects. The first checks come sooner, because a replaced leader
+/// Number of rounds between two checks of the objects. The first ones come sooner, because a replaced leader
 /// may still write.
 const CHECK_ROUNDS: u64 = 64;
 
