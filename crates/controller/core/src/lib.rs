@@ -110,6 +110,12 @@ impl State {
         self.image.snapshot()
     }
 
+    /// Returns a number that changes with each record that a snapshot must follow at once.
+    #[must_use]
+    pub fn forced_snapshots(&self) -> u64 {
+        self.image.removed_topics.returns()
+    }
+
     /// Returns the offset that the first record of a decision on this state will get.
     fn next_offset(&self) -> Offset {
         self.image.position.offset + 1

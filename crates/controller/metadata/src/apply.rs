@@ -60,18 +60,15 @@ impl Image {
     /// Applies a record that is not held back.
     fn apply_record(&mut self, record: &MetadataRecord) {
         match record {
-            MetadataRecord::Topic(record) => self.topics.put(Topic {
-                name: text(&record.name),
-                id: TopicId(record.topic_id),
-                partitions: Vec::new(),
-            }),
+            MetadataRecord::Topic(record) => {
+                let id = TopicId(record.topic_id);
+                self.removed_topics.revoke(id);
+                self.topics.put(Topic { name: text(&record.name), id, partitions: Vec::new() });
+            }
             MetadataRecord::Partition(record) => self.put_partition(record),
             MetadataRecord::PartitionChange(record) => self.change_partition(record),
-            MetadataRecord::RemoveTopic(record) => {
-                if let Some(topic) = self.topics.remove(TopicId(record.topic_id)) {
-                    Arc::make_mut(&mut self.configs).remove(&ConfigResource::topic(Arc::clone(&topic.name)));
-                }
-            }
+            MetadataRecord::RemoveTopic(record) => self.remove_topic(TopicId(record.topic_id)),
+            MetadataRecord::NoOp(record) => self.removed_topics.load(record),
             MetadataRecord::ClearElr(record) => self.clear_elr(&record.topic_name),
             MetadataRecord::Config(record) => {
                 let kind = ResourceType(record.resource_type);
@@ -107,6 +104,13 @@ impl Image {
             }
             other => Arc::make_mut(&mut self.security).apply(other),
         }
+    }
+
+    fn remove_topic(&mut self, id: TopicId) {
+        let Some(topic) = self.topics.remove(id) else { return };
+        Arc::make_mut(&mut self.configs).remove(&ConfigResource::topic(Arc::clone(&topic.name)));
+        let epochs = topic.partitions.iter().map(|it| it.leader_epoch.max(it.partition_epoch));
+        self.removed_topics.add(id, epochs.fold(0, i32::max));
     }
 
     /// Adds or replaces a partition.

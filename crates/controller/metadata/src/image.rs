@@ -6,8 +6,8 @@ use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId};
 
 use crate::{
-    BrokerRegistration, ConfigValues, Configs, ControllerRegistration, Features, Partition, Security, Topic,
-    Topics,
+    BrokerRegistration, ConfigValues, Configs, ControllerRegistration, Features, Partition, RemovedTopics,
+    Security, Topic, Topics,
 };
 
 /// Position in the metadata log that an image corresponds to.
@@ -40,6 +40,8 @@ pub struct Image {
     pub controllers: Arc<BTreeMap<NodeId, Arc<ControllerRegistration>>>,
     /// Topics and their partitions.
     pub topics: Topics,
+    /// Topics that were deleted lately.
+    pub removed_topics: RemovedTopics,
     /// Dynamic configuration.
     pub configs: Arc<Configs>,
     /// First producer id that is not allocated yet.

@@ -56,6 +56,7 @@ impl Image {
             );
         }
         records.extend(self.security.records());
+        records.extend(self.removed_topics.record().map(MetadataRecord::from));
         records.into_iter().map(|record| Fact::at_level(record, level)).collect()
     }
 }

@@ -24,6 +24,8 @@ pub struct Codec<M: Machine> {
     pub stamp: fn(LeaderEpoch, Millis) -> M::Record,
     /// Returns the records that rebuild a state.
     pub snapshot: fn(&M::State) -> Vec<M::Record>,
+    /// Returns a number that changes with each record that a snapshot must follow at once.
+    pub forced_snapshots: fn(&M::State) -> u64,
     /// Returns the state before the first record. Keeps the parts of the given state that do not come from
     /// records.
     pub empty: fn(&M::State) -> M::State,

@@ -188,6 +188,7 @@ fn codec() -> Codec<Faulty> {
         decode: records::decode,
         stamp: Fact::batch,
         snapshot: State::snapshot,
+        forced_snapshots: State::forced_snapshots,
         empty: State::emptied,
         place: State::place,
     }

@@ -90,6 +90,7 @@ pub fn codec() -> Codec<Controller> {
         decode: records::decode,
         stamp: Fact::batch,
         snapshot: State::snapshot,
+        forced_snapshots: State::forced_snapshots,
         empty: State::emptied,
         place: State::place,
     }

@@ -1,0 +1,119 @@
+//! The topics that were deleted lately. Only this evidence lets brokers delete a topic's objects in the
+//! bucket: an image may also lack a topic because the image is outdated (docs/adr/0040).
+
+use bytes::{Buf, BufMut};
+use ottla_codec::persisted::metadata::NoOpRecord;
+use ottla_types::{LeaderEpoch, TopicId};
+use uuid::Uuid;
+
+use crate::shards::Shards;
+
+/// Number of deletions that are always remembered. At twice this number, the older half is forgotten.
+const KEPT: usize = 10_000;
+
+/// Tag of the field of a snapshot's `NoOpRecord` that has the deletions. Kafka ignores that record.
+const TAG: i32 = 10_000;
+
+/// The topics whose `RemoveTopicRecord` was applied. A clone shares all data with the original.
+#[derive(Clone, Debug, Default)]
+pub struct RemovedTopics {
+    by_id: Shards<TopicId, Removal>,
+    removals: u64,
+    returns: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Removal {
+    number: u64,
+    id: TopicId,
+    epoch: LeaderEpoch,
+}
+
+impl RemovedTopics {
+    /// Returns the greatest leader or partition epoch that a deleted topic had. `None` without evidence of a
+    /// deletion.
+    pub fn get(&self, id: TopicId) -> Option<LeaderEpoch> {
+        self.by_id.get(&id).map(|removal| removal.epoch)
+    }
+
+    /// Returns a number that changes with each deletion. Nodes have different numbers.
+    pub fn removals(&self) -> u64 {
+        self.removals
+    }
+
+    /// Returns a number that changes when a deleted topic returns with its id. The node must then write a
+    /// snapshot: Kafka loses a topic whose deletion and return it replays together.
+    pub fn returns(&self) -> u64 {
+        self.returns
+    }
+
+    pub(crate) fn add(&mut self, id: TopicId, epoch: LeaderEpoch) {
+        self.removals += 1;
+        self.by_id.insert(id, Removal { number: self.removals, id, epoch });
+        if self.by_id.len() >= 2 * KEPT {
+            for old in &self.oldest_first()[..KEPT] {
+                self.by_id.remove(&old.id);
+            }
+        }
+    }
+
+    /// Forgets the deletion of a topic that exists again.
+    pub(crate) fn revoke(&mut self, id: TopicId) {
+        self.returns += u64::from(self.by_id.remove(&id).is_some());
+    }
+
+    fn oldest_first(&self) -> Vec<Removal> {
+        let mut all: Vec<Removal> = self.by_id.values().copied().collect();
+        all.sort_unstable_by_key(|removal| removal.number);
+        all
+    }
+
+    /// Returns the record for a snapshot. `None` without deletions.
+    pub(crate) fn record(&self) -> Option<NoOpRecord> {
+        let mut field = Vec::new();
+        for removal in self.oldest_first() {
+            field.put_u128(removal.id.0.as_u128());
+            field.put_i32(removal.epoch);
+        }
+        (!field.is_empty()).then(|| NoOpRecord { unknown_tagged_fields: [(TAG, field.into())].into() })
+    }
+
+    /// Adds the deletions of a snapshot's record.
+    pub(crate) fn load(&mut self, record: &NoOpRecord) {
+        let Some(mut field) = record.unknown_tagged_fields.get(&TAG).cloned() else { return };
+        while let Ok(id) = field.try_get_u128()
+            && let Ok(epoch) = field.try_get_i32()
+        {
+            self.add(TopicId(Uuid::from_u128(id)), epoch);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: usize) -> TopicId {
+        TopicId(Uuid::from_u128(u128::MAX - number as u128))
+    }
+
+    #[test]
+    fn forgets_oldest_when_full_also_after_snapshot() {
+        let mut before = RemovedTopics::default();
+        (1..2 * KEPT).for_each(|number| before.add(id(number), 7));
+        let mut after = RemovedTopics::default();
+        after.load(&before.record().unwrap());
+        assert_eq!(after.get(id(1)), Some(7));
+        after.add(id(2 * KEPT), 8);
+        assert_eq!([KEPT, KEPT + 1, 2 * KEPT].map(|number| after.get(id(number))), [None, Some(7), Some(8)]);
+    }
+
+    #[test]
+    fn counts_return_only_when_topic_was_deleted() {
+        let mut removed = RemovedTopics::default();
+        removed.add(id(1), 0);
+        removed.revoke(id(2));
+        removed.revoke(id(1));
+        assert_eq!((removed.returns(), removed.record()), (1, None));
+    }
+}
