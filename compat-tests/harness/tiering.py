@@ -42,6 +42,7 @@ TIERED = {
 }
 #: Brokers copy and delete all the time.
 QUICK = BUSY | {
+    "ottla.remote.delete.grace.ms": "0",
     "remote.log.manager.task.interval.ms": "100",
     "rlmm.config.remote.log.metadata.topic.num.partitions": "3",
 }

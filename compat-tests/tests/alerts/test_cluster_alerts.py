@@ -107,6 +107,20 @@ def test_fires_when_the_list_of_remote_segments_is_offline(cluster):
     prometheus.until_silent("RemoteSegmentsUnknown")
 
 
+def test_fires_when_the_bucket_has_an_unknown_topic(tmp_path, watch):
+    with Rotting(tmp_path, "1", tiering.properties(tmp_path / "store")) as machines:
+        prometheus = watch(*machines.brokers)
+        tiering.offloaded(machines.nodes[1], "tiered")
+        prometheus.until_silent("RemoteRecordsOrphaned")
+        machines.kill(*machines.brokers)
+        unknown = tmp_path / "store/ottla-topics/ASNFZ4mrze_-3LqYdlQyEQ.json"
+        unknown.write_text("{}")
+        machines.boot()
+        prometheus.until_firing("RemoteRecordsOrphaned")
+        unknown.unlink()
+        prometheus.until_silent("RemoteRecordsOrphaned")
+
+
 def test_fires_when_a_cordoned_broker_cannot_be_emptied(tmp_path, watch):
     """Both other brokers have a replica of each partition already."""
     balancing = {"ottla.balance.enable": "true", "ottla.balance.interval.ms": "200"}

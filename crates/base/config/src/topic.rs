@@ -101,6 +101,8 @@ fields! {
         /// `compression.type` and the level of that codec (KIP-390).
         compression: TargetCompression = { from.compression() };
         delete_retention_ms: i64 = "delete.retention.ms";
+        /// True if the topic has switched tiering off, and consents to the deletion of its remote records.
+        drops_remote: bool = { !from.wants_tiering() && from.get::<bool>("remote.log.delete.on.disable") };
         file_delete_delay_ms: i64 = "file.delete.delay.ms";
         /// Number of appended records after which the log is synced. `i64::MAX` leaves syncing to the kernel.
         flush_messages: i64 = "flush.messages";

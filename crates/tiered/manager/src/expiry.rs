@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_net::blocking::block_in_place;
 use ottla_replica_core::Lineage;
 use ottla_replica_manager::LeaderLog;
@@ -21,7 +22,7 @@ pub(crate) const MAX_SEGMENTS: usize = 100;
 pub(crate) struct Expiry {
     /// The log start after retention.
     pub(crate) log_start: Offset,
-    /// The segments to delete once that log start is on disk.
+    /// The segments to mark or delete once that log start is on disk.
     pub(crate) obsolete: Vec<Arc<RemoteSegment>>,
 }
 
@@ -30,9 +31,23 @@ impl Expiry {
     pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog, now: Millis) -> Self {
         let log_start = segments.retained_start(&local(log), log.retention, now);
         let lineage = Lineage { log_start, ..log.lineage.clone() };
-        let obsolete = segments.obsolete(&lineage, log.leader_epoch, shared.abandoned_before(now));
-        Self { log_start, obsolete: obsolete.into_iter().map(|(segment, _)| segment).collect() }
+        let abandoned_before = shared.abandoned_before(now);
+        let unused = segments.obsolete(&lineage, log.leader_epoch, abandoned_before);
+        let mut obsolete: Vec<_> = unused.into_iter().map(|(segment, _)| segment).collect();
+        if log.retention.ms >= 0 {
+            let expired_before = now.plus(-log.retention.ms);
+            obsolete.extend(segments.outlived(&lineage, log.leader_epoch, abandoned_before, expired_before));
+        }
+        obsolete.extend(due(shared, segments));
+        Self { log_start, obsolete }
     }
+}
+
+/// Returns the started deletions that need a marker, or whose grace period is over.
+pub(crate) fn due(shared: &JobContext, segments: &Segments) -> Vec<Arc<RemoteSegment>> {
+    let Some(first) = segments.deleting().next() else { return Vec::new() };
+    let grace = shared.grace();
+    shared.markers.lock().entry(first.partition).or_default().due(segments, grace)
 }
 
 /// Moves the log start, and deletes the first obsolete segments.
@@ -41,6 +56,8 @@ impl Expiry {
 /// The reason with the remedy.
 pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
+    // Outdated settings must not move the log start either.
+    leadership.run(shared.owner.confirm_deletions()).await?;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
         let log = leadership.log()?;
         let now = shared.clock.wall();
@@ -67,8 +84,8 @@ pub(crate) fn changes(
     records.filter(|record| !shared.metadata.has(record)).collect()
 }
 
-/// Deletes segments of one partition: announces it, deletes the objects, and reports the end. `why` is for
-/// the log. An announcement that has failed is sent again while `is_wanted` returns true.
+/// Starts the deletion of segments of one partition, and finishes it for those whose grace period is over.
+/// The caller has confirmed that this broker may delete. `why` is for the log.
 ///
 /// # Errors
 /// The reason with the remedy. Some segments may be deleted.
@@ -78,7 +95,58 @@ pub(crate) async fn delete(
     why: &str,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> Result<(), String> {
-    shared.metadata.write(&changes(shared, segments, SegmentState::DeleteStarted), is_wanted).await?;
+    start(shared, segments, is_wanted).await?;
+    let mut over = Vec::new();
+    for segment in segments {
+        let grace = shared.grace();
+        if shared.markers.lock().entry(segment.partition).or_default().allows_deletion(segment.id, grace) {
+            over.push(Arc::clone(segment));
+        } else {
+            let at = mark(shared, segment, why).await?;
+            shared.markers.lock().entry(segment.partition).or_default().note(segment.id, at);
+        }
+    }
+    finish(shared, &over, why).await
+}
+
+/// Announces the deletion of segments. A failed announcement is sent again while `is_wanted` returns true.
+pub(crate) async fn start(
+    shared: &JobContext,
+    segments: &[Arc<RemoteSegment>],
+    is_wanted: &(dyn Fn() -> bool + Sync),
+) -> Result<(), String> {
+    shared.metadata.write(&changes(shared, segments, SegmentState::DeleteStarted), is_wanted).await
+}
+
+/// Writes a segment's marker unless it exists. Returns the store's time of the marker.
+async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result<Millis, String> {
+    let bucket = &shared.bucket;
+    // Without usable names, no object is deleted, so there is nothing to wait for.
+    let Ok(names) = ObjectNames::for_deletion(bucket.prefix(), segment) else { return Ok(Millis(0)) };
+    let marker = names.marker();
+    if let Some(found) = bucket.head(&marker).await.map_err(|error| error.to_string())? {
+        return Ok(found.modified);
+    }
+    shared.owner.confirm_deletions().await?;
+    bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;
+    info!("Marked the remote segment with {} as deleted, because {why}", describe(segment));
+    let written = bucket.head(&marker).await.map_err(|error| error.to_string())?;
+    written
+        .map(|it| it.modified)
+        .ok_or_else(|| format!("the new object {marker} is missing. Check the store"))
+}
+
+fn describe(segment: &RemoteSegment) -> String {
+    let RemoteSegment { topic, partition, offsets, .. } = segment;
+    format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition)
+}
+
+/// Deletes the objects of segments whose deletion is announced, and reports the end. `why` is for the log.
+pub(crate) async fn finish(
+    shared: &JobContext,
+    segments: &[Arc<RemoteSegment>],
+    why: &str,
+) -> Result<(), String> {
     let mut deleted = 0;
     let mut result = Ok(());
     for segment in segments {
@@ -92,19 +160,20 @@ pub(crate) async fn delete(
     result.and(shared.metadata.write(&finished, &|| true).await)
 }
 
-/// Deletes the objects of a segment. `why` is for the log.
+/// Deletes the objects of a segment at once. `why` is for the log.
 pub(crate) async fn delete_objects(
     shared: &JobContext,
     segment: &RemoteSegment,
     why: &str,
 ) -> Result<(), String> {
-    let RemoteSegment { topic, partition, offsets, .. } = segment;
-    let name = format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition);
-    shared.counts.of(topic).delete_requests.add(1);
+    let name = describe(segment);
+    shared.counts.of(&segment.topic).delete_requests.add(1);
+    shared.owner.confirm_deletions().await?;
     match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
-        Ok(ObjectNames { log, indexes, manifest }) => {
+        Ok(names) => {
+            let marker = names.marker();
             // A restore takes a manifest as proof of the other objects.
-            let names = [manifest.as_str(), indexes.as_str(), log.as_str()];
+            let names = [&names.manifest, &names.indexes, &names.log, &marker].map(String::as_str);
             shared.bucket.delete(&names).await.map_err(|error| error.to_string())?;
             info!("Deleted the remote segment with {name}, because {why}");
         }

@@ -9,6 +9,7 @@ use ottla_replica_core::{
 };
 use ottla_tiered_core::{
     Catalog, Change, CopyLag, Found, LocalLog, Record, RemoteSegment, SegmentId, SegmentState,
+    sweep::{Grace, Markers},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 use test_each_file::test_each_path;
@@ -126,7 +127,7 @@ impl Script {
         let lineage = &self.lineage;
         let log = LocalLog { lineage, segments: &self.local, last_stable_offset: self.last_stable_offset };
         Ok(match (name, words) {
-            ("list", []) => join(segments.all().map(|(segment, state)| show(segment, state))),
+            ("list", []) => join(segments.all().map(|(segment, state)| show(&segment, state))),
             ("partitions", []) => format!("partitions: {}", self.catalog.partitions().count()),
             // Shows up to which offset each segment has the log's records.
             ("shared", []) => join(
@@ -154,7 +155,10 @@ impl Script {
             }
             // obsolete <leader epoch> [abandoned=0]
             ("obsolete", [epoch]) => {
-                let obsolete = segments.obsolete(lineage, epoch.parse()?, Millis(number("abandoned", 0)?));
+                let mut obsolete =
+                    segments.obsolete(lineage, epoch.parse()?, Millis(number("abandoned", 0)?));
+                let due = Markers::default().due(segments, Grace { ms: 0, store_now: None });
+                obsolete.extend(due.into_iter().map(|segment| (segment, SegmentState::DeleteStarted)));
                 join(obsolete.iter().map(|(segment, state)| show(segment, *state)))
             }
             _ => return Err(format!("unknown command {name} {words:?}").into()),

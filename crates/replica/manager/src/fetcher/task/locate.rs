@@ -21,7 +21,8 @@ use crate::{
 struct Lost {
     name: TopicPartition,
     leader_epoch: LeaderEpoch,
-    is_tiered: bool,
+    /// True if the leader may have remote records. They stay when a topic loses its settings for tiering.
+    may_be_remote: bool,
     /// True if the follower skips all records that are copied, also those on the leader's disk (KIP-1023).
     skips_copied: bool,
 }
@@ -81,7 +82,8 @@ impl FetcherDriver {
             let is_tiered = replica.tiering().is_some();
             let is_empty = view.log_start == view.log_end;
             let skips_copied = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
-            lost.push(Lost { name: replica.name.clone(), leader_epoch, is_tiered, skips_copied });
+            let may_be_remote = is_tiered || replica.remote().is_some();
+            lost.push(Lost { name: replica.name.clone(), leader_epoch, may_be_remote, skips_copied });
         }
         Some((registry.node, lost))
     }
@@ -99,8 +101,9 @@ async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Ve
         }
     };
     let ends = ask(&|_| Some(message::LATEST)).await?;
+    let locals = ask(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
+    // In this order, retention between both answers does not look like remote records.
     let starts = ask(&|_| Some(message::EARLIEST)).await?;
-    let locals = ask(&|one| one.is_tiered.then_some(message::EARLIEST_LOCAL)).await?;
     let uncopied = ask(&|one| one.skips_copied.then_some(message::FIRST_UNCOPIED)).await?;
     let mut ranges = Vec::new();
     for one in lost {
@@ -108,7 +111,7 @@ async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Ve
             [&starts, &ends, &locals, &uncopied].map(|response| message::offset_of(response, &one.name));
         let mut range = start.zip(end).map(|((start, _), (end, _))| Range { start, end, remote_end: None });
         if let Some(known) = &mut range
-            && one.is_tiered
+            && one.may_be_remote
         {
             match local.max(uncopied) {
                 Some((offset, _)) if offset <= known.start => {}

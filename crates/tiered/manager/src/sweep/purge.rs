@@ -1,0 +1,79 @@
+//! Deletes all objects of a topic, after its grace period.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use ottla_bucket::BucketError;
+use ottla_tiered_core::{RemoteSegment, Segments, description, names, sweep::NoticeKind};
+use ottla_types::{REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
+use tracing::info;
+
+use super::run_all;
+use crate::{
+    expiry::{self, MAX_SEGMENTS},
+    metadata::NOT_READY,
+    notices, scan,
+    shared::JobContext,
+};
+
+/// Deletes the first segments of each partition. After the last segment, deletes all other objects.
+///
+/// # Errors
+/// The reason with the remedy.
+pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), String> {
+    let catalog = shared.image.load().topic(REMOTE_METADATA_TOPIC).map(|catalog| catalog.id);
+    let is_ready = catalog.is_some_and(|id| shared.metadata.is_read(id));
+    let mut partitions = shared.metadata.partitions();
+    partitions.retain(|id| id.topic == topic);
+    run_all(shared, partitions.iter().map(|id| delete_first(shared, *id).boxed()).collect()).await?;
+    if !is_ready {
+        return Err(NOT_READY.to_owned());
+    }
+    if partitions.iter().all(|id| shared.metadata.with(*id, Segments::is_empty) == Some(true)) {
+        delete_rest(shared, topic).await?;
+        info!("Deleted the last objects of the deleted topic with the id {topic}");
+    }
+    Ok(())
+}
+
+async fn delete_first(shared: &JobContext, id: TopicPartitionId) -> Result<(), String> {
+    let abandoned_before = shared.abandoned_before(shared.clock.wall());
+    let first = shared
+        .metadata
+        .with(id, |all| all.deleting().chain(all.settled(abandoned_before)).take(MAX_SEGMENTS).collect());
+    let segments: Vec<Arc<RemoteSegment>> = first.unwrap_or_default();
+    let Some(first) = segments.first() else { return Ok(()) };
+    let deleted = async {
+        shared.owner.confirm_deletions().await?;
+        expiry::start(shared, &segments, &|| true).await?;
+        expiry::finish(shared, &segments, "its topic is deleted").await
+    };
+    deleted.await.inspect_err(|_| shared.counts.of(&first.topic).delete_errors.add(1))
+}
+
+/// Deletes the objects that the catalog does not name, but no foreign ones. The evidence goes last.
+async fn delete_rest(shared: &JobContext, topic: TopicId) -> Result<(), String> {
+    let bucket = &shared.bucket;
+    let text = |error: BucketError| error.to_string();
+    if let Some(name) = notices::tiered_topics(bucket).await.map_err(text)?.get(&topic) {
+        for partition in scan::partitions(bucket, name, topic).await.map_err(text)? {
+            for objects in
+                scan::list(bucket, name, TopicPartitionId { topic, partition }).await.map_err(text)?
+            {
+                let names = objects.names();
+                delete(shared, &[&names.manifest, &names.indexes, &names.log, &names.marker()]).await?;
+            }
+        }
+    }
+    let backup = bucket.list(&names::compacted_prefix(bucket.prefix(), topic)).await.map_err(text)?;
+    for some in backup.chunks(MAX_SEGMENTS) {
+        delete(shared, &Vec::from_iter(some.iter().map(|object| object.name.as_str()))).await?;
+    }
+    delete(shared, &[description::name(bucket.prefix(), topic).as_str()]).await?;
+    notices::remove(bucket, topic, &[NoticeKind::Undeleted, NoticeKind::Deleted, NoticeKind::Purged]).await
+}
+
+async fn delete(shared: &JobContext, names: &[&str]) -> Result<(), String> {
+    shared.owner.confirm_deletions().await?;
+    shared.bucket.delete(names).await.map_err(|error| error.to_string())
+}

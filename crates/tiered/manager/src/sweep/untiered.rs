@@ -1,0 +1,127 @@
+//! Looks after the remote segments of partitions that this broker leads, and that are not tiered any more.
+//!
+//! Outdated metadata can lack `remote.storage.enable=true`. So only `remote.log.delete.on.disable=true` is an
+//! order to delete. Without it, segments go only when the log start has passed them.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures::FutureExt;
+use ottla_net::blocking::{TimeSlice, block_in_place};
+use ottla_replica_manager::Replica;
+use ottla_tiered_core::{RemoteSegment, SegmentState, Segments};
+use ottla_types::TopicPartitionId;
+use tracing::warn;
+
+use super::{confirm_image, run_all};
+use crate::{
+    expiry::{self, MAX_SEGMENTS},
+    shared::{JobContext, NO_DISK},
+};
+
+/// Segments of one partition, at least one.
+struct Deletion {
+    replica: Arc<Replica>,
+    /// True if the topic's settings are the only reason. Otherwise the log has given up the segments before.
+    is_by_consent: bool,
+    segments: Vec<Arc<RemoteSegment>>,
+}
+
+/// Knowledge that one sweep leaves to the next.
+#[derive(Default)]
+pub(super) struct Untiered {
+    /// Topics whose remote records stay for lack of consent.
+    kept: BTreeSet<Arc<str>>,
+    /// True if an untiered partition has segments in any state.
+    pub(super) has_work: bool,
+}
+
+impl Untiered {
+    /// Returns the number of topics whose remote records stay for lack of consent.
+    pub(super) fn orphaned(&self) -> usize {
+        self.kept.len()
+    }
+
+    /// Deletes the first segments that are due in each partition. The error has the remedy.
+    pub(super) async fn sweep(&mut self, shared: &JobContext) -> Result<(), String> {
+        let before = std::mem::take(self);
+        shared
+            .markers
+            .lock()
+            .retain(|id, _| shared.replicas.by_id(*id).is_some_and(|it| it.view().is_leader));
+        let mut deletions = Vec::new();
+        TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
+            let Some((replica, has_consent)) = led_untiered(shared, id) else { return };
+            deletions.extend(
+                shared.metadata.with(id, |all| self.plan(shared, replica, has_consent, all)).flatten(),
+            );
+        });
+        for topic in self.kept.difference(&before.kept) {
+            warn!(
+                "Topic {topic} is not tiered, but has records in the bucket. They stay readable. Set \
+                 remote.storage.enable=true again, or delete them with remote.log.delete.on.disable=true"
+            );
+        }
+        if deletions.iter().any(|one| one.is_by_consent) {
+            confirm_image(shared).await?;
+        }
+        run_all(shared, deletions.into_iter().map(|one| delete(shared, one).boxed()).collect()).await
+    }
+
+    fn plan(
+        &mut self,
+        shared: &JobContext,
+        replica: Arc<Replica>,
+        has_consent: bool,
+        all: &Segments,
+    ) -> Option<Deletion> {
+        self.has_work |= !all.is_empty();
+        let abandoned_before = shared.abandoned_before(shared.clock.wall());
+        let mut segments: Vec<_> = if has_consent {
+            all.settled(abandoned_before).take(MAX_SEGMENTS).collect()
+        } else {
+            let log = replica.lineage();
+            if all.ending_after(log.log_start).next().is_some() {
+                self.kept.insert(Arc::clone(&replica.name().topic));
+            }
+            let obsolete = all.obsolete(&log, replica.view().leader_epoch, abandoned_before);
+            obsolete.into_iter().map(|(segment, _)| segment).collect()
+        };
+        let is_by_consent = has_consent && !segments.is_empty();
+        segments.extend(expiry::due(shared, all));
+        segments.truncate(MAX_SEGMENTS);
+        (!segments.is_empty()).then_some(Deletion { replica, is_by_consent, segments })
+    }
+}
+
+/// Returns the replica of an untiered partition that this broker leads, and true if its topic has consented.
+fn led_untiered(shared: &JobContext, id: TopicPartitionId) -> Option<(Arc<Replica>, bool)> {
+    let replica = shared.replicas.by_id(id).filter(|replica| replica.tiering().is_none())?;
+    let image = shared.image.load();
+    let partition = image.partition_by_id(id.topic, id.partition)?;
+    let view = replica.view();
+    // A replica on a hung disk keeps its old role and settings. So the image must agree with both.
+    let leads = partition.leader == shared.replicas.node() && partition.leader_epoch == view.leader_epoch;
+    let settings = shared.replicas.config().topic(image.topic_config(&replica.name().topic));
+    (view.is_leader && leads && settings.tiering.is_none()).then_some((replica, settings.drops_remote))
+}
+
+async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
+    let Deletion { replica, is_by_consent, segments } = deletion;
+    let is_wanted =
+        || led_untiered(shared, replica.id()).is_some_and(|(_, has_consent)| has_consent || !is_by_consent);
+    let deleted = async {
+        shared.owner.confirm_deletions().await?;
+        let view = replica.view();
+        let log_start = if is_by_consent { view.local_start } else { view.log_start };
+        if is_wanted() && !block_in_place(|| replica.expire_remote(view.leader_epoch, log_start)) {
+            return Err(NO_DISK.to_owned());
+        }
+        if !is_wanted() {
+            return Ok(());
+        }
+        // Tiering may be switched on again while these records are on their way.
+        shared.metadata.anticipate(&expiry::changes(shared, &segments, SegmentState::DeleteStarted));
+        expiry::delete(shared, &segments, "its topic is not tiered any more", &is_wanted).await
+    };
+    deleted.await.inspect_err(|_| shared.counts.of(&replica.name().topic).delete_errors.add(1))
+}
