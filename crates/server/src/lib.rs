@@ -21,6 +21,7 @@ pub mod open_files;
 mod program_pages;
 mod quorum;
 mod random;
+pub mod remote_tool;
 mod replication;
 pub mod scheduling;
 mod security;

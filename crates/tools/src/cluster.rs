@@ -68,12 +68,21 @@ async fn execute(args: &Args, output: &mut Output) -> Result<u8> {
 }
 
 fn connect(args: &Args) -> Result<Client> {
-    let file = args.command_config.as_deref();
+    client(&args.bootstrap_server, args.command_config.as_deref(), &[])
+}
+
+/// Returns a client for the values of `--bootstrap-server` and `--command-config`. `environment` may have
+/// options for Java, unless the process has read them before.
+///
+/// # Errors
+/// If the file cannot be read, or has wrong settings.
+pub fn client(servers: &str, file: Option<&str>, environment: &[(String, String)]) -> Result<Client> {
+    JAVA.get_or_init(|| Jvm::read(environment));
     let unreadable = |error: Exception| match error.class {
         "java.nio.file.NoSuchFileException" => anyhow!("the file {error} of --command-config does not exist"),
         _ => anyhow!("cannot read the file of --command-config: {error}"),
     };
-    let settings = Settings::load(file).map_err(unreadable)?.with_servers(&args.bootstrap_server);
+    let settings = Settings::load(file).map_err(unreadable)?.with_servers(servers);
     crate::hints::client_keys(&settings);
     let options = settings.client_options().map_err(|error| anyhow!("{error}"))?;
     let timeout = settings.get("default.api.timeout.ms").map_or(CALL_TIMEOUT, |_| options.timeout);

@@ -4,6 +4,7 @@
 //! negotiation of versions: a node that does not know a version closes the connection.
 
 pub(crate) mod console;
+pub(crate) mod undelete;
 
 use std::collections::BTreeMap;
 

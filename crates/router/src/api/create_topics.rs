@@ -6,9 +6,12 @@
 
 use std::{collections::HashSet, ops::RangeInclusive, time::Duration};
 
-use ottla_codec::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
-    create_topics_response::CreatableTopicResult,
+use ottla_codec::{
+    Undelete,
+    messages::{
+        CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
+        create_topics_response::CreatableTopicResult,
+    },
 };
 use ottla_membership::controller::OwnRequest;
 use ottla_security_core::acl::{Operation, Resource};
@@ -24,6 +27,12 @@ pub(crate) type CreateTopics = OnController<CreateTopicsRequest>;
 
 impl ControllerRequest for CreateTopicsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<CreateTopicsResponse> {
+        // An old id gives access to the records of a deleted topic, under any name.
+        if self.topics.iter().any(|topic| Undelete::of(topic).is_some())
+            && let Err(code) = ctx.check(Operation::Alter, Resource::CLUSTER)
+        {
+            return Authorization::refuse(self.refuse(ctx.api_version, &code.into()));
+        }
         let topic = |topic: &CreatableTopic| -> String { topic.name.to_string() };
         // Brokers create internal topics, and topics that a client may create by using them.
         let may_create_all = ctx.would_allow(Operation::Create, Resource::CLUSTER)

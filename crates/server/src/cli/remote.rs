@@ -1,0 +1,55 @@
+//! Arguments of `ottla remote`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use ottla_types::TopicId;
+
+/// Arguments of `ottla remote`.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub struct RemoteArgs {
+    /// A broker's configuration file. Without it, the settings come from the environment
+    #[arg(short, long, global = true)]
+    pub config: Option<PathBuf>,
+    /// Brokers to connect to first, separated by commas
+    #[arg(long, global = true, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    pub bootstrap_server: String,
+    /// File with settings for TLS and SASL, as for Kafka's tools
+    #[arg(long, global = true, value_name = "FILE")]
+    pub command_config: Option<String>,
+    /// The command.
+    #[command(subcommand)]
+    pub command: RemoteCommand,
+}
+
+/// A command of `ottla remote`.
+#[derive(Debug, PartialEq, Eq, Subcommand)]
+pub enum RemoteCommand {
+    /// Lists the topics that have objects in the bucket, also deleted ones
+    List,
+    /// Makes this cluster the owner of the bucket, and lets it delete objects again
+    Claim,
+    /// Brings back a deleted or lost tiered topic, with its records from the bucket
+    Undelete(TopicChoice),
+    /// Lets the brokers delete the objects of a deleted or lost topic at once
+    Purge {
+        /// The topic.
+        #[command(flatten)]
+        topic: TopicChoice,
+        /// Confirms that the records are lost for good
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// A topic that the bucket has, and the cluster lacks.
+#[derive(Debug, PartialEq, Eq, Args)]
+#[group(required = true, multiple = true)]
+pub struct TopicChoice {
+    /// The name of the topic
+    #[arg(long, value_name = "NAME")]
+    pub topic: Option<String>,
+    /// The id of the topic, if several deleted topics had that name
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    pub topic_id: Option<TopicId>,
+}

@@ -1,0 +1,116 @@
+//! `ottla remote undelete`: creates a topic again with its old id. Its leaders then continue from the bucket.
+
+use std::collections::BTreeMap;
+
+use ottla_bucket::Bucket;
+use ottla_client::{Client, Error, To, new_topic};
+use ottla_codec::{
+    Undelete,
+    messages::{CreateTopicsRequest, create_topics_request::CreatableTopic},
+};
+use ottla_config::{BrokerConfig, kept};
+use ottla_tiered_core::{description::Description, sweep::NoticeKind};
+use ottla_tiered_manager::{descriptions, notices, scan};
+use ottla_types::{ErrorCode, LeaderEpoch};
+
+use super::topics::Stored;
+
+/// Time in ms that the controller may take. Then the command fails, and can be repeated.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// Brings back a topic, and returns the summary.
+pub(super) async fn run(
+    bucket: &Bucket,
+    client: &Client,
+    config: &BrokerConfig,
+    topic: &Stored,
+) -> Result<String, String> {
+    if topic.notices.is_purged() {
+        return Err(too_late(topic));
+    }
+    let partitions = count_partitions(bucket, topic).await?;
+    let description = descriptions::read(bucket, topic.id).await.map_err(|error| error.to_string())?;
+    let description = description.and_then(Result::ok);
+    let epoch = topic.notices.epoch_of_return(description.as_ref().map_or(0, |it| it.leader_epoch));
+    let mut request = request(&topic.name, partitions, description.as_ref(), config);
+    Undelete { topic_id: topic.id.0, epoch }.attach(&mut request);
+    validate(client, topic, &request).await?;
+    stop_purge(bucket, topic, epoch).await?;
+    client.create_topic(request, TIMEOUT_MS).await.map_err(|error| {
+        format!("topic {topic} may not be back yet: {error}. Its objects stay. Run this command again")
+    })?;
+    let settings = match description {
+        Some(_) => "",
+        None => "The bucket lacks its settings. It has unlimited retention, and defaults otherwise.\n",
+    };
+    Ok(format!(
+        "Topic {topic} is back, with the records that had reached the bucket.\n{settings}The offsets of its \
+         consumer groups do not come back. Set them with kafka-consumer-groups --reset-offsets.\n"
+    ))
+}
+
+/// Returns the number of partitions up to the last one with objects. Fails if there is none.
+async fn count_partitions(bucket: &Bucket, topic: &Stored) -> Result<i32, String> {
+    let partitions =
+        scan::partitions(bucket, &topic.name, topic.id).await.map_err(|error| error.to_string())?;
+    let last = partitions.into_iter().max();
+    last.map(|last| last.saturating_add(1))
+        .ok_or_else(|| format!("topic {topic} has no segments in the bucket"))
+}
+
+/// Returns the topic to create. Without a description, no default may expire its records.
+fn request(
+    name: &str,
+    partitions: i32,
+    description: Option<&Description>,
+    config: &BrokerConfig,
+) -> CreatableTopic {
+    let mut configs: BTreeMap<String, String> = match description {
+        Some(it) => kept::topic_configs(&it.own, &it.inherited, &config.layers),
+        None => ["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned())).into(),
+    };
+    configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
+    let partitions = description.map_or(0, |it| it.partitions).max(partitions);
+    new_topic(name, partitions, description.map_or(-1, |it| it.replicas), &Vec::from_iter(configs))
+}
+
+/// Asks the controller whether it would create the topic, so that a refusal changes nothing.
+async fn validate(client: &Client, topic: &Stored, wanted: &CreatableTopic) -> Result<(), String> {
+    let request =
+        CreateTopicsRequest::default().with_topics(vec![wanted.clone()]).with_timeout_ms(TIMEOUT_MS);
+    let request = |_| request.clone().with_validate_only(true);
+    let answer = client.call("createTopics", To::Controller, request, |_, mut answer| {
+        let result = answer.topics.pop().unwrap_or_default();
+        if result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS.0 {
+            return Ok(None);
+        }
+        Error::check(result.error_code, result.error_message.as_deref()).map(|()| Some(result.topic_id))
+    });
+    match answer.await.map_err(|error| format!("the cluster refuses topic {topic}: {error}"))? {
+        Some(id) if id == topic.id.0 => Ok(()),
+        Some(_) => Err("the active controller cannot bring back topics. Upgrade the controllers".to_owned()),
+        None => Err(format!(
+            "the cluster has a new topic {}. Stop the clients that create it, and delete it first",
+            topic.name
+        )),
+    }
+}
+
+/// Makes the deletion void. Fails if a broker has begun to delete the objects meanwhile.
+async fn stop_purge(bucket: &Bucket, topic: &Stored, epoch: LeaderEpoch) -> Result<(), String> {
+    notices::write(bucket, topic.id, NoticeKind::Undeleted, epoch).await?;
+    let mut now = notices::read(bucket, topic.id).await?;
+    // The end of a purge deletes all notices.
+    let has_ended = now.undeleted.is_none();
+    now.undeleted = topic.notices.undeleted;
+    if has_ended || now.is_purged() {
+        notices::remove(bucket, topic.id, &[NoticeKind::Undeleted]).await?;
+        return Err(too_late(topic));
+    }
+    count_partitions(bucket, topic).await?;
+    notices::remove(bucket, topic.id, &[NoticeKind::Deleted]).await
+}
+
+fn too_late(topic: &Stored) -> String {
+    format!("topic {topic} cannot come back, because the brokers have begun to delete its objects")
+}
