@@ -6,8 +6,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_replica_core::{AbortedTransaction, LeaderEpochs, ProducerTable};
-use ottla_tiered_core::{Record, RemoteSegment, SegmentId};
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
+use ottla_tiered_core::{
+    Record, RemoteSegment, SegmentId,
+    sweep::{Notice, NoticeKind, Notices},
+};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use crate::{
     log::{Batch, Entry},
@@ -17,6 +20,8 @@ use crate::{
 
 /// Age in ms from which an unfinished copy counts as failed. Some requests take effect later than that.
 pub(crate) const GRACE_MS: i64 = 800;
+/// Time in ms for which deleted objects stay in the bucket.
+pub(crate) const DELETE_GRACE_MS: i64 = 300;
 /// Longest time in ms that a broker waits for a request. The request then counts as failed.
 const TIMEOUT_MS: i64 = 200;
 /// Longest time in ms until a request takes effect. After that, it never does.
@@ -27,6 +32,8 @@ const LATEST_MS: i64 = 1_500;
 pub(crate) struct Object {
     pub(crate) segment: RemoteSegment,
     pub(crate) batches: Vec<Batch>,
+    /// All batches of the log up to the segment's end. Only the oracle reads them.
+    pub(crate) whole_log: Vec<Batch>,
     /// Leader epochs from the log start to the segment's end.
     pub(crate) epochs: LeaderEpochs,
     /// Producers at the segment's end.
@@ -48,6 +55,10 @@ pub(crate) enum Request {
     Write(Record),
     Put(Arc<Object>),
     Delete(TopicPartitionId, SegmentId),
+    /// Writes the marker of a deleted segment.
+    Mark(TopicPartitionId, SegmentId),
+    /// Writes a notice about the partition's topic.
+    Notice(TopicPartitionId, NoticeKind, LeaderEpoch),
 }
 
 impl Request {
@@ -59,6 +70,8 @@ impl Request {
             }
             Self::Write(Record::Changed(it)) => format!("{:?}: {} writes {:?}", it.id, it.broker, it.state),
             Self::Put(object) => format!("{:?} is uploaded", object.segment.id),
+            Self::Mark(_, id) => format!("{id:?} is marked"),
+            Self::Notice(tp, kind, _) => format!("{} is {}", tp.topic, kind.extension()),
             Self::Delete(_, id) => format!("{id:?} is deleted"),
         }
     }
@@ -82,6 +95,9 @@ pub(crate) struct Remote {
     /// The records of `__remote_log_metadata`.
     pub(crate) records: Vec<Record>,
     objects: BTreeMap<SegmentId, Arc<Object>>,
+    /// The times of the markers of deleted segments.
+    pub(crate) markers: BTreeMap<SegmentId, Millis>,
+    pub(crate) notices: BTreeMap<TopicId, Notices>,
     /// Requests with the times at which they take effect.
     pending: Vec<(Millis, Request)>,
     /// All requests fail before this time.
@@ -122,11 +138,21 @@ impl Remote {
         self.now = now;
         let mut due: Vec<_> = self.pending.extract_if(.., |(at, _)| *at <= now).collect();
         due.sort_by_key(|(at, _)| *at);
-        for (_, request) in &due {
+        for (at, request) in &due {
             match request {
                 Request::Write(record) => self.records.push(record.clone()),
                 Request::Put(object) => drop(self.objects.insert(object.segment.id, Arc::clone(object))),
-                Request::Delete(_, id) => drop(self.objects.remove(id)),
+                Request::Delete(_, id) => {
+                    self.objects.remove(id);
+                    self.markers.remove(id);
+                }
+                Request::Mark(_, id) => drop(self.markers.insert(*id, *at)),
+                Request::Notice(tp, kind, epoch) => {
+                    let notices = self.notices.entry(tp.topic).or_default();
+                    let notice =
+                        if *kind == NoticeKind::Deleted { &mut notices.deleted } else { &mut notices.purged };
+                    *notice = Some(Notice { epoch: *epoch, at: *at });
+                }
             }
         }
         due
@@ -151,6 +177,8 @@ pub(crate) enum TierEvent {
     Offloaded,
     /// It has started its local log after remote records.
     StartedFromBucket(Offset),
+    /// It was elected with a log behind the bucket, and continues after the last copy.
+    Resumed(Offset),
     /// It has read these batches from the bucket for a consumer.
     Served(Vec<Batch>),
     /// It has found no remote segment for this offset.
@@ -168,6 +196,8 @@ pub struct TierCounts {
     pub reads: usize,
     /// Followers that started from the bucket.
     pub starts: usize,
+    /// Leaders that continued after the bucket.
+    pub resumes: usize,
     /// Finished copies that were deleted.
     pub expired: usize,
     /// Unfinished copies that were deleted.

@@ -3,6 +3,8 @@
 //! Simulates the driver of `ottla-tiered-manager`, and the local retention of `ottla-replica-manager`. The
 //! work has no timers: it advances after each event. A job goes on after its broker has lost the leadership.
 
+mod sweep;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -98,8 +100,11 @@ impl Tiers {
 impl Broker {
     /// Advances the catalog and the jobs. Less often, decides about the segments of each tiered replica.
     pub(super) fn run_tiers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        self.tiers.follow_records(env);
+        if !env.hangs && self.tiers.read == Some(env.remote.records.len()) {
+            self.release_held(env, disk);
+        }
         let tiers = &mut self.tiers;
-        tiers.follow_records(env);
         let Some(read) = tiers.read else { return };
         tiers.copies.retain(|_, job| job.advance(env, read));
         tiers.deletions.retain(|_, job| job.advance(env, read));
@@ -107,6 +112,7 @@ impl Broker {
             return;
         }
         tiers.next_plan = env.now.plus(env.rng.between(30, 120));
+        tiers.sweep_topics(env, &self.image);
         for (&tp, replica) in &mut self.replicas {
             let topic = self.image.topic_by_id(tp.topic).filter(|topic| !is_internal_topic(&topic.name));
             let (Some(topic), Some(log)) = (topic, disk.logs.get_mut(&tp)) else { continue };
@@ -208,7 +214,9 @@ fn copy_job(
     };
     let added = Record::Added(segment.clone());
     let finished = change(env, &segment, SegmentState::CopyFinished);
-    let object = Object { segment, batches: log.read(base, end, usize::MAX), epochs, producers, aborted };
+    let whole_log = log.read(0, end, usize::MAX);
+    let object =
+        Object { segment, batches: log.read(base, end, usize::MAX), whole_log, epochs, producers, aborted };
     Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])
 }
 
@@ -220,15 +228,11 @@ fn deletions(env: &Env<'_>, segments: &Segments, replica: &Replica) -> Vec<Reque
     if env.has(PlantedFault::SweepUncovered) {
         let started = segments.all().filter(|(_, state)| *state == SegmentState::CopyStarted);
         let old = started.filter(|(segment, _)| segment.started < abandoned_before);
-        obsolete.extend(old.map(|(segment, state)| (Arc::clone(segment), state)));
+        obsolete.extend(old);
     }
-    let mut requests = Vec::new();
-    for (segment, state) in obsolete {
-        if state != SegmentState::DeleteStarted {
-            requests.push(Request::Write(change(env, &segment, SegmentState::DeleteStarted)));
-        }
-        requests.push(Request::Delete(replica.tp, segment.id));
-        requests.push(Request::Write(change(env, &segment, SegmentState::DeleteFinished)));
+    let mut requests = sweep::started_deletions(env, segments);
+    for (segment, _) in obsolete {
+        requests.push(Request::Write(change(env, &segment, SegmentState::DeleteStarted)));
     }
     requests
 }

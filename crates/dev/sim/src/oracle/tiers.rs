@@ -3,6 +3,7 @@
 //! - Each remote record of each replica has a finished copy, unless a leader has deleted the record.
 //! - A replica finds that copy, and serves no other record in its place.
 //! - A follower's log start is never above the log starts of all leaders.
+//! - An object stays for the grace period after its marker, or after the notice of its deleted topic.
 //! - After healing, the leader can read all records from its log start on, and the bucket has no garbage.
 //!
 //! The other checks treat the remote records of a replica like its local ones (see `log/tiers.rs`).
@@ -11,18 +12,22 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
 use ottla_tiered_core::{Record, SegmentId, SegmentState};
-use ottla_types::{Millis, NodeId, Offset, TopicPartitionId};
+use ottla_types::{Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use super::{Disks, Violation, wrong};
 use crate::{
     env::Note,
     log::{Batch, Entry, Log},
-    tiering::{GRACE_MS, Object, Request, TierCounts, TierEvent},
+    tiering::{DELETE_GRACE_MS, GRACE_MS, Object, Request, TierCounts, TierEvent},
 };
 
 #[derive(Default)]
 pub(crate) struct Tiers {
     partitions: BTreeMap<TopicPartitionId, Tier>,
+    /// The time of the first marker of each segment.
+    marked: BTreeMap<SegmentId, Millis>,
+    /// The time of the first notice of each deleted topic.
+    noticed: BTreeMap<TopicId, Millis>,
     pub(crate) counts: TierCounts,
 }
 
@@ -132,6 +137,16 @@ impl Tiers {
                 self.counts.starts += 1;
                 tier.check_copies(node, tp, log)
             }
+            TierEvent::Resumed(_) => {
+                self.counts.resumes += 1;
+                if log.start() > tier.deleted {
+                    return wrong(
+                        "resumed-keeps-log-start",
+                        format!("{tp:?}: node {node} starts at {}", log.start()),
+                    );
+                }
+                tier.check_copies(node, tp, log)
+            }
             TierEvent::Served(batches) => {
                 self.counts.reads += batches.len();
                 batches.iter().try_for_each(|batch| check_served(node, tp, batch, log))
@@ -149,13 +164,15 @@ impl Tiers {
         &mut self,
         at: Millis,
         request: &Request,
+        image: &Image,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let tp = match request {
             Request::Write(record) => record.partition(),
             Request::Put(object) => object.segment.partition,
-            Request::Delete(tp, _) => *tp,
+            Request::Delete(tp, _) | Request::Mark(tp, _) | Request::Notice(tp, ..) => *tp,
         };
+        self.check_grace(at, request, image)?;
         let tier = self.partitions.entry(tp).or_default();
         match request {
             Request::Write(Record::Added(segment)) => {
@@ -181,9 +198,33 @@ impl Tiers {
                 }
             }
             Request::Delete(_, id) => drop(tier.objects.remove(id)),
+            Request::Mark(..) | Request::Notice(..) => return Ok(()),
+        }
+        if self.noticed.contains_key(&tp.topic) {
+            // Replicas that have not heard of the topic's deletion lose their remote records, too.
+            tier.deleted = Offset::MAX;
         }
         let mut logs = disks.0.keys().filter_map(|node| Some((*node, disks.log(*node, tp)?)));
         logs.try_for_each(|(node, log)| tier.check_copies(node, tp, log))
+    }
+
+    /// Checks that only deleted topics get notices, and that objects stay for the grace period.
+    fn check_grace(&mut self, at: Millis, request: &Request, image: &Image) -> Result<(), Violation> {
+        match request {
+            Request::Notice(tp, ..) if image.topic_by_id(tp.topic).is_some() => {
+                return wrong("deletions-have-evidence", format!("{} exists, but gets a notice", tp.topic));
+            }
+            Request::Notice(tp, ..) => drop(self.noticed.entry(tp.topic).or_insert(at)),
+            Request::Mark(_, id) => drop(self.marked.entry(*id).or_insert(at)),
+            Request::Delete(tp, id) => {
+                let since = self.marked.get(id).into_iter().chain(self.noticed.get(&tp.topic)).min();
+                if since.is_none_or(|since| at.since(*since) < DELETE_GRACE_MS) {
+                    return wrong("deleted-objects-stay", format!("{tp:?}: {id:?} is deleted too early"));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Returns a record that its leader cannot read, or garbage. Called after all faults are healed.

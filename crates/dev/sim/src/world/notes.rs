@@ -51,7 +51,7 @@ impl World {
             if self.trace.is_on() {
                 self.trace_line(0, &request.name());
             }
-            self.oracle.tiers.stored(at, &request, &Disks(&self.nodes))?;
+            self.oracle.tiers.stored(at, &request, &self.oracle.image, &Disks(&self.nodes))?;
         }
         Ok(())
     }

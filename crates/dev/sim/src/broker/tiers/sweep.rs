@@ -1,0 +1,61 @@
+//! Deletions in the bucket with the real rules: markers of segments, notices of topics, and the grace period.
+
+use ottla_metadata::Image;
+use ottla_tiered_core::{
+    RemoteSegment, SegmentState, Segments,
+    sweep::{Fate, Grace, Markers, Presence},
+};
+
+use super::{Job, Tiers, change};
+use crate::{
+    env::Env,
+    tiering::{DELETE_GRACE_MS, GRACE_MS, Request},
+};
+
+fn grace(env: &Env<'_>) -> Grace {
+    Grace { ms: DELETE_GRACE_MS, store_now: Some(env.remote.now) }
+}
+
+fn finish(env: &Env<'_>, segment: &RemoteSegment) -> [Request; 2] {
+    let finished = change(env, segment, SegmentState::DeleteFinished);
+    [Request::Delete(segment.partition, segment.id), Request::Write(finished)]
+}
+
+/// Returns the requests that mark a partition's deleted segments, or delete their objects.
+pub(super) fn started_deletions(env: &Env<'_>, segments: &Segments) -> Vec<Request> {
+    let mut markers = Markers::default();
+    env.remote.markers.iter().for_each(|(id, at)| markers.note(*id, *at));
+    let mut requests = Vec::new();
+    for segment in segments.deleting() {
+        if markers.allows_deletion(segment.id, grace(env)) {
+            requests.extend(finish(env, &segment));
+        } else if !env.remote.markers.contains_key(&segment.id) {
+            requests.push(Request::Mark(segment.partition, segment.id));
+        }
+    }
+    requests
+}
+
+impl Tiers {
+    /// Takes the next step for the topics that the image lacks. All brokers do, however old their image is.
+    pub(super) fn sweep_topics(&mut self, env: &Env<'_>, image: &Image) {
+        for (tp, segments) in self.catalog.partitions().filter(|(_, segments)| !segments.is_empty()) {
+            let presence = match image.topic_by_id(tp.topic) {
+                Some(_) => continue,
+                None => image.removed_topics.get(tp.topic).map_or(Presence::Unknown, Presence::Removed),
+            };
+            let notices = env.remote.notices.get(&tp.topic).copied().unwrap_or_default();
+            let requests = match notices.fate(presence, grace(env)) {
+                Fate::Write(kind, epoch) => vec![Request::Notice(tp, kind, epoch)],
+                Fate::Purge => {
+                    let settled = segments.settled(env.remote.now.plus(-GRACE_MS));
+                    let starts =
+                        settled.map(|it| Request::Write(change(env, &it, SegmentState::DeleteStarted)));
+                    segments.deleting().flat_map(|segment| finish(env, &segment)).chain(starts).collect()
+                }
+                _ => continue,
+            };
+            self.deletions.entry(tp).or_insert_with(|| Job::of(requests));
+        }
+    }
+}
