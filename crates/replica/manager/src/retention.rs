@@ -264,7 +264,7 @@ impl Replica {
         due.or_else(|| log.waits_for_future(limits, now).copied().map(Due::Future))
     }
 
-    /// Returns the segments that leave the disk: they are due and copied, and this broker has seen the copies.
+    /// Returns the segments that leave the disk: they are due, and this broker has seen their copies.
     fn offloaded(
         &self,
         log: &StoredLog<'_>,
