@@ -158,9 +158,9 @@ faults! {
     /// Brokers take a started copy for a finished one, and delete their local segments.
     TrustStartedCopy = "trust-started-copy", seed 0;
     /// Brokers choose remote segments by their offsets alone, also those of a replaced leader.
-    IgnoreLineage = "ignore-lineage", seed 13;
+    IgnoreLineage = "ignore-lineage", seed 50;
     /// A leader deletes an old unfinished copy, although no other segment has its records.
-    SweepUncovered = "sweep-uncovered", seed 4;
+    SweepUncovered = "sweep-uncovered", seed 1;
     /// A follower takes its leader's local log start for the log start.
     ForgetRemoteStart = "forget-remote-start", seed 0;
     /// Leaders keep the objects of failed copies.

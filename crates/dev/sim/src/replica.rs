@@ -87,7 +87,11 @@ impl Replica {
     /// Returns the leader to fetch from and its epoch.
     pub(crate) fn follows(&self) -> Option<(NodeId, LeaderEpoch)> {
         match self.partition.role() {
-            Role::Follower { leader, leader_epoch } if leader != NO_LEADER => Some((leader, leader_epoch)),
+            Role::Follower { leader, leader_epoch }
+                if ![NO_LEADER, self.partition.node()].contains(&leader) =>
+            {
+                Some((leader, leader_epoch))
+            }
             _ => None,
         }
     }
@@ -141,6 +145,22 @@ impl Replica {
         if cuts {
             self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
         }
+    }
+
+    /// Replaces the log of a held replica, like `Held::continue_after` of `ottla-replica-manager`. `batches`
+    /// are the remote ones.
+    pub(crate) fn continue_after(
+        &mut self,
+        env: &mut Env<'_>,
+        log: &mut Log,
+        head: RemoteHead,
+        batches: Vec<Batch>,
+    ) {
+        let mut effects = Effects::default();
+        self.partition.on(env.now, Event::BehindRemote(Box::new(head)), &mut effects);
+        self.perform(env, log, &mut effects, false);
+        log.stand_for(batches);
+        self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
     }
 
     /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica-manager`.

@@ -119,3 +119,10 @@ fn repeats_a_run_when_the_seed_is_equal() {
         }
     }
 }
+
+#[test]
+fn continues_after_bucket_when_leader_is_behind() {
+    let is_resumed = |seed| run_all(seed..seed + 1).iter().any(|report| report.tiers.resumes > 0);
+    // The first seed has such a leader. A changed simulation may need the later ones.
+    assert!((FIRST_TIERED_SEED + 151..FIRST_TIERED_SEED + 250).any(is_resumed));
+}

@@ -7,7 +7,7 @@ use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, T
 use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
 use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
-use ottla_types::TopicPartitionId;
+use ottla_types::{TopicPartitionId, is_internal_topic};
 
 use super::{Broker, lifecycle::log_dir};
 use crate::{PlantedFault, disk::Disk, env::Env, replica::Replica};
@@ -138,19 +138,12 @@ impl Broker {
             && assigned.has_leader()
             && assigned.is_in_sync(self.id);
         let event = if assigned.leader == self.id || usurps {
-            Event::Lead(LeaderTerm {
-                leader_epoch: assigned.leader_epoch,
-                partition_epoch: assigned.partition_epoch,
-                replicas: assigned.replicas.clone(),
-                isr: assigned.isr.clone(),
-                newcomers: assigned.newcomers().collect(),
-                recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
-                brokers: registrations(image),
-                rules,
-            })
+            Event::Lead(term(image, assigned, rules))
         } else {
             Event::Follow { leader: assigned.leader, leader_epoch: assigned.leader_epoch }
         };
+        let is_tiered =
+            env.variant.tiers && image.topic_by_id(tp.topic).is_some_and(|it| !is_internal_topic(&it.name));
         let followed = self.replicas[&tp].follows();
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             let follows_anew =
@@ -160,6 +153,12 @@ impl Broker {
             if is_elected && assigned.replicas.len() > 1 {
                 replica.on(env, log, Event::PrepareToLead { leader_epoch }, done);
             }
+            let event = match event {
+                Event::Lead(term) if is_tiered && replica.partition.doubt(&term).is_some() => {
+                    Event::Hold { leader_epoch }
+                }
+                other => other,
+            };
             let proposal = replica.on(env, log, event, done);
             if follows_anew && env.has(PlantedFault::TruncateToHighWatermark) {
                 let to = replica.partition.high_watermark();
@@ -180,6 +179,19 @@ impl Broker {
             let event = Event::RulesChanged(rules(image, &topic.name));
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
         }
+    }
+}
+
+pub(super) fn term(image: &Image, assigned: &Assigned, rules: Rules) -> LeaderTerm {
+    LeaderTerm {
+        leader_epoch: assigned.leader_epoch,
+        partition_epoch: assigned.partition_epoch,
+        replicas: assigned.replicas.clone(),
+        isr: assigned.isr.clone(),
+        newcomers: assigned.newcomers().collect(),
+        recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
+        brokers: registrations(image),
+        rules,
     }
 }
 

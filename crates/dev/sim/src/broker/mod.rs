@@ -8,6 +8,7 @@ mod deletion;
 mod feed;
 mod fetch;
 mod groups;
+mod held;
 mod hosting;
 mod isr;
 mod lifecycle;

@@ -46,6 +46,7 @@ use crate::{
     env::{Addr, Note},
     log::Log,
     quorum::FactBatch,
+    tiering::TierEvent,
     variant::Variant,
 };
 
@@ -205,7 +206,7 @@ impl Oracle {
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
-            Note::Tiers { tp, event: crate::tiering::TierEvent::StartedFromBucket(offset) } => {
+            Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) | TierEvent::Resumed(offset) } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.skipped = history.skipped.max(*offset);
                 Ok(())

@@ -23,7 +23,7 @@ pub(super) struct History {
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
-    /// A follower has skipped the remote records before this offset.
+    /// A replica has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,

@@ -1,0 +1,97 @@
+//! Compares held replicas with the bucket, and lets them lead.
+//!
+//! Simulates `repair/resume.rs` of `ottla-tiered-manager`. The catalog of a run loses nothing, so a current
+//! catalog stands for the listing.
+
+use std::sync::Arc;
+
+use ottla_replica_core::{Effects, Event, Partition, RemoteHead};
+use ottla_state_machine::Marker;
+use ottla_tiered_core::{
+    Segments,
+    repair::{Step, next_step},
+    scan::Chain,
+};
+use ottla_types::{ErrorCode, TopicPartitionId};
+
+use super::{
+    Broker,
+    coordinator::marker_batch,
+    hosting::{rules, term},
+};
+use crate::{
+    disk::Disk,
+    env::{Env, Note},
+    log::{Batch, Log},
+    replica::Replica,
+    tiering::TierEvent,
+};
+
+impl Broker {
+    /// Releases the held replicas whose downloads succeed. The catalog must be current.
+    pub(super) fn release_held(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        let held = self.replicas.values().filter(|replica| replica.partition.held_in().is_some());
+        for tp in held.map(|replica| replica.tp).collect::<Vec<_>>() {
+            self.release(env, disk, tp);
+        }
+    }
+
+    fn release(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) -> Option<()> {
+        let partition = &self.replicas[&tp].partition;
+        let topic = self.image.topic_by_id(tp.topic)?;
+        let assigned =
+            topic.partition(tp.partition).filter(|it| Some(it.leader_epoch) == partition.held_in())?;
+        let term = term(&self.image, assigned, rules(&self.image, &topic.name));
+        let newer = newer_log(env, self.tiers.segments(tp)?, partition).ok()?;
+        self.with_replica(env, disk, tp, |replica, env, log, done| {
+            if let Some((head, batches)) = newer {
+                replica.continue_after(env, log, head, batches);
+                abort_open_transactions(env, replica, log);
+                env.note(Note::Tiers { tp, event: TierEvent::Resumed(log.local_start()) });
+            }
+            replica.on(env, log, Event::Lead(term), done)
+        });
+        Some(())
+    }
+}
+
+fn abort_open_transactions(env: &mut Env<'_>, replica: &mut Replica, log: &mut Log) {
+    let producers = replica.partition.producers().clone();
+    for (id, producer) in producers.iter().filter(|(_, one)| one.transaction_start().is_some()) {
+        let marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
+        let (_, mut batch) = marker_batch(env, replica.tp, (id, producer.epoch().max(0)), marker);
+        batch.facts.base_offset = log.end();
+        batch.facts.last_offset = log.end();
+        batch.leader_epoch = replica.epoch();
+        replica.partition.replicated(
+            env.wall,
+            &batch.facts,
+            batch.leader_epoch,
+            batch.end(),
+            &mut Effects::default(),
+        );
+        log.append(batch);
+    }
+    log.sync_to(log.end());
+}
+
+/// Returns the head of the bucket's log if the replica is behind it, with that log's batches for the oracle.
+fn newer_log(
+    env: &mut Env<'_>,
+    segments: &Segments,
+    partition: &Partition,
+) -> Result<Option<(RemoteHead, Vec<Batch>)>, ErrorCode> {
+    let log = partition.lineage();
+    let epoch = partition.held_in().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let mut whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
+    Chain::sort(&mut whole);
+    let object = match next_step(&log, partition.is_incomplete(), epoch, &whole) {
+        Step::Lead => return Ok(None),
+        // The metadata of a run never goes back, so this leader is replaced already.
+        Step::SkipEpochs(_) => return Err(ErrorCode::FENCED_LEADER_EPOCH),
+        Step::ContinueAfter(last) => env.remote.get(env.rng, last.id)?,
+    };
+    let producers = object.producers.at_local_start(object.segment.offsets.end, &object.aborted);
+    let chain = Chain::new(whole, object.epochs.entries(), producers, log.log_start..log.local_start);
+    Ok(Some((chain.head, object.whole_log.clone())))
+}
