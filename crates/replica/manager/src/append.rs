@@ -286,8 +286,8 @@ impl Replica {
         Ticket(Some(pending))
     }
 
-    /// True for a partition of `__remote_log_metadata`. Brokers delete segments because of its records, so each
-    /// replica syncs them at once, whatever `ottla.acks.all.fsync` says.
+    /// True for a partition of `__remote_log_metadata`. Brokers delete segments because of its records, so
+    /// each replica syncs them at once, whatever `ottla.acks.all.fsync` says.
     pub(crate) fn is_catalog(&self) -> bool {
         &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC
     }

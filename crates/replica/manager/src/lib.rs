@@ -90,7 +90,10 @@ pub use ottla_replica_core::{
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};
 pub use registry::HostedTopic;
-pub use remote::{LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentCopy, held::{Held, HeldLog}};
+pub use remote::{
+    LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentCopy,
+    held::{Held, HeldLog},
+};
 pub use repair::REPAIR_TAG;
 pub use replica::Replica;
 pub use ticket::Ticket;

@@ -75,7 +75,8 @@ fn is_lasting(config: &ConfigRecord) -> bool {
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
 }
 
-/// Returns the cluster id with the image's offset on a second line, the settings, and one entry for each record.
+/// Returns the cluster id with the image's offset on a second line, the settings, and one entry for each
+/// record.
 pub(crate) fn encode_metadata(
     cluster_id: &str,
     image: &Image,

@@ -51,7 +51,8 @@ fn position(segment: &RemoteSegment) -> (LeaderEpoch, Offset) {
     (segment.epoch_of(segment.offsets.end - 1).unwrap_or(-1), segment.offsets.end)
 }
 
-/// True if the segment has newer records than the log. A later leader wins over a longer log, as in a restore.
+/// True if the segment has newer records than the log. A later leader wins over a longer log, as in a
+/// restore.
 pub fn is_behind(log: &Lineage, segment: &RemoteSegment) -> bool {
     let is_older = match log.epochs.epoch_of(log.log_end - 1) {
         Some(epoch) => (epoch, log.log_end) < position(segment),

@@ -108,8 +108,8 @@ impl<M: Machine> Core<M> {
         self.sync_if_due(now)
     }
 
-    /// Syncs the metadata log. A single voter syncs at once: after the loss of its store, that log is the only
-    /// copy. Other members have ticks, so they need no timer for this.
+    /// Syncs the metadata log. A single voter syncs at once: after the loss of its store, that log is the
+    /// only copy. Other members have ticks, so they need no timer for this.
     pub(super) fn sync_if_due(&mut self, now: Millis) -> Result<(), RaftError> {
         if self.sync_due.is_some_and(|due| due <= now || self.is_sole_voter()) && self.log.try_sync()? {
             self.sync_due = None;

@@ -74,7 +74,8 @@ impl Segments {
         std::iter::successors(first_from(from), move |link| first_from(link.offsets.end))
     }
 
-    /// Returns the first of `offsets` at which no segment has the log's record. Visits all segments before it.
+    /// Returns the first of `offsets` at which no segment has the log's record. Visits all segments before
+    /// it.
     pub fn first_gap(&self, log: &Lineage, offsets: Range<Offset>) -> Option<Offset> {
         let mut next = offsets.start;
         while next < offsets.end {

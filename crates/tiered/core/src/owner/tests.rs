@@ -1,3 +1,5 @@
+//! Tests of the rules for the owner of a bucket.
+
 use ottla_types::Millis;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of the rules that repair a log and its catalog.
+
 use ottla_replica_core::{LeaderEpochs, retention::StoredSegment};
 use uuid::Uuid;
 

@@ -1,3 +1,5 @@
+//! Tests of the rules that delete remote segments.
+
 use ottla_replica_core::LeaderEpochs;
 use ottla_types::{TopicId, TopicPartitionId};
 

@@ -28,8 +28,8 @@ const MIN_RECORDS: usize = 200;
 /// record, and the records that a start reads.
 const SEGMENTS_PER_RECORD: usize = 16;
 
-/// First capacity in bytes of a snapshot's buffer. Unused pages cost no memory. glibc always returns such a large
-/// buffer to the system, but keeps a smaller one for each thread.
+/// First capacity in bytes of a snapshot's buffer. Unused pages cost no memory. glibc always returns such a
+/// large buffer to the system, but keeps a smaller one for each thread.
 const BUFFER_BYTES: usize = 33 << 20;
 
 impl Part {
@@ -139,8 +139,8 @@ impl MetadataLog {
         }
     }
 
-    /// Returns the path of a snapshot, in the first log dir that works. Kafka ignores unknown files there, but
-    /// refuses unknown directories.
+    /// Returns the path of a snapshot, in the first log dir that works. Kafka ignores unknown files there,
+    /// but refuses unknown directories.
     fn snapshot_path(&self, index: i32) -> Option<PathBuf> {
         let mut dirs = self.replicas.dir_status().into_iter();
         let dir = dirs.find(|dir| !dir.hangs && !self.replicas.is_dir_offline(&dir.path))?;
