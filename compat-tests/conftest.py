@@ -67,7 +67,7 @@ def new_broker(tmp_path):
 
 @pytest.fixture
 def new_cluster(tmp_path):
-    """Creates clusters without starting them: `new_cluster("3", namespaces=True).start()`. With `secure`, all
+    """Creates clusters without starting them: `new_cluster("3", hosts="ipv4").start()`. With `secure`, all
     listeners have TLS and SASL."""
     mine: list[Cluster] = []
 
@@ -78,10 +78,12 @@ def new_cluster(tmp_path):
 
     yield make
     logs = {}
-    for made in mine:
+    # A cluster with hosts returns this thread to the network in which the cluster was created.
+    for made in reversed(mine):
         made.close()
-        logs |= {str(node.log_file): node.log for node in made.nodes.values() if node.target == "ottla"}
-        for node in made.nodes.values():
+        nodes = [*made.nodes.values(), *made.replaced]
+        logs |= {str(node.log_file): node.log for node in nodes if node.target == "ottla"}
+        for node in nodes:
             shutil.rmtree(node.data, ignore_errors=True)
     panicked = [name for name, log in logs.items() if "panicked at" in log]
     assert not panicked, f"panics: {panicked}"

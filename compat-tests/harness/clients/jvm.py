@@ -68,7 +68,8 @@ class Jvm:
 
     def run(self, main: str, *arguments: str, stdin: str = "", patience: float = 120) -> Outcome:
         """Runs a main class to its end. After a timeout the JVM is killed, and the next call starts a new one."""
-        if self.process is None or self.process.poll() is not None:
+        if self.process is None or self.process.poll() is not None or self._is_in_another_network():
+            self.close()
             self._start()
         command = " ".join([main, _encode(stdin), *map(_encode, arguments)]) + "\n"
         self.process.stdin.write(command.encode())
@@ -84,6 +85,10 @@ class Jvm:
             timeout=150,
         )
         return Outcome(done.returncode, done.stdout, done.stderr)
+
+    def _is_in_another_network(self) -> bool:
+        """True if the caller has entered or left a private network since the JVM's start."""
+        return os.readlink(f"/proc/{self.process.pid}/ns/net") != os.readlink("/proc/thread-self/ns/net")
 
     def _start(self) -> None:
         mode = ["tools"] if self.version == settings.KAFKA_TOOLS_VERSION else []

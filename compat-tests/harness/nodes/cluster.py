@@ -5,10 +5,12 @@ server.properties of each node starts both Ottla and Kafka. A node's kind can th
 """
 
 import base64
+import http.client
 import os
 import re
 import shutil
 import signal
+from contextlib import closing
 from pathlib import Path
 
 from harness import settings
@@ -18,6 +20,8 @@ from harness.ports import free_port
 from harness.waiting import until
 
 COMBINED, CONTROLLER, BROKER = "broker,controller", "controller", "broker"
+#: The port of Ottla's pages, on a node that has its own host.
+HTTP_PORT = 9404
 
 
 def parse_layout(text: str) -> tuple[int, int, int]:
@@ -35,14 +39,16 @@ class Node(Broker):
 
     process_group = 0
 
-    def __init__(self, cluster: "Cluster", number: int, roles: str, kind: str, version: str):
+    def __init__(self, cluster: "Cluster", number: int, roles: str, kind: str, version: str, machine: int | None = None):
         self.cluster, self.number, self.roles = cluster, number, roles
+        #: The number of the node's host and directory. Only a successor's differs from its node id.
+        self.machine = machine or number
         self.paused = False
         self.overrides: dict[str, str] = {}
         # The directory id of this node's metadata log. It is chosen here, because the format of each node needs the ids
         # of all voters.
         self.directory_id = base64.urlsafe_b64encode(b"D" + os.urandom(15)).decode()[:22]
-        super().__init__(cluster.directory / f"node{number}", {}, kind, version)
+        super().__init__(cluster.directory / f"node{self.machine}", {}, kind, version)
         self.cluster_id = cluster.cluster_id
 
     def _defaults(self) -> dict[str, str]:
@@ -66,13 +72,12 @@ class Node(Broker):
 
     def configure(self) -> None:
         """Writes the node's properties."""
-        listeners, brokers = [], len(self.cluster.brokers)
-        if self.is_broker:
-            listeners.append(f"PLAINTEXT://{self.host}:{self.port}")
-        advertised = ",".join(listeners)
+        brokers = len(self.cluster.brokers)
+        ports = {"PLAINTEXT": self.port} if self.is_broker else {}
         if self.is_controller:
-            listeners.append(f"CONTROLLER://{self.host}:{self.controller_port}")
-            advertised += ("," if advertised else "") + f"CONTROLLER://{self.host}:{self.controller_port}"
+            ports["CONTROLLER"] = self.controller_port
+        # The address of a host can change, so its node listens on all addresses.
+        bound = "" if self.cluster.network else self.host
         copies, least = str(min(3, brokers)), str(2 if brokers >= 3 else 1)
         self.properties = {
             "process.roles": self.roles,
@@ -80,8 +85,9 @@ class Node(Broker):
             **self.cluster.quorum_properties(),
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
-            "listeners": ",".join(listeners),
-            "advertised.listeners": advertised,
+            "listeners": ",".join(f"{name}://{bound}:{port}" for name, port in ports.items()),
+            "advertised.listeners": ",".join(f"{name}://{self.host}:{port}" for name, port in ports.items()),
+            **({"ottla.http.address": f"[::]:{HTTP_PORT}"} if self.cluster.network else {}),
             **({"inter.broker.listener.name": "PLAINTEXT"} if self.is_broker else {}),
             "log.dirs": str(self.data),
             "default.replication.factor": copies,
@@ -99,6 +105,27 @@ class Node(Broker):
 
     def format_options(self) -> list[str]:
         return self.cluster.format_options(self)
+
+    def spawn(self):
+        if self.cluster.network:
+            self.cluster.network.hosts[self.machine].boot()
+        return super().spawn()
+
+    def vanish(self) -> None:
+        """Ends the node with its host, which closes no connection. The next start boots the host."""
+        self.cluster.network.hosts[self.machine].power_off()
+        self.kill()
+
+    def page(self, path: str, timeout: float = 10) -> tuple[int | None, str]:
+        """Returns the status and the body of a page of Ottla on its own host. Without an answer, the status is None."""
+        address = self.cluster.network.address(self.machine)
+        try:
+            with closing(http.client.HTTPConnection(address, HTTP_PORT, timeout=timeout)) as connection:
+                connection.request("GET", path)
+                response = connection.getresponse()
+                return response.status, response.read().decode()
+        except (OSError, http.client.HTTPException):
+            return None, ""
 
     def pause(self) -> None:
         """Pauses the process. Its connections stay open. On a busy machine, threads continue after the signal until
@@ -153,10 +180,12 @@ class Node(Broker):
 
 class Cluster:
     """The nodes by their number. `quorum` is `static` (controller.quorum.voters) or `dynamic` (initial controllers,
-    KIP-853)."""
+    KIP-853). With `hosts` (`ipv4`, `ipv6` or `dual`), each node has its own host in `network`."""
 
     #: librdkafka's settings for TLS and SASL, if the listeners need them.
     login: dict[str, str] | None = None
+    #: The same for the listeners of controllers.
+    controller_login: dict[str, str] | None = None
 
     def __init__(
         self,
@@ -165,7 +194,7 @@ class Cluster:
         kind: str = settings.TARGET,
         version: str = settings.KAFKA_BROKER_VERSION,
         overrides: dict[str, str] | None = None,
-        namespaces: bool = False,
+        hosts: str | None = None,
         quorum: str = "static",
         base_port: int | None = None,
         kinds: dict[int, tuple[str, str]] | None = None,
@@ -176,11 +205,13 @@ class Cluster:
         self.cluster_id, self.overrides, self.quorum = self._cluster_id(), overrides or {}, quorum
         combined, controllers, brokers = parse_layout(layout)
         roles = [COMBINED] * combined + [CONTROLLER] * controllers + [BROKER] * brokers
-        self.network = Network(list(range(1, len(roles) + 1))) if namespaces else None
+        self.network = Network(self.directory / "hosts", hosts) if hosts else None
         self.base_port = base_port
         #: The release whose features the new cluster has. Use the oldest release of any broker that will join.
         self.release = release
         self.nodes: dict[int, Node] = {}
+        #: The nodes that have a successor.
+        self.replaced: list[Node] = []
         for number, role in enumerate(roles, 1):
             self.add(number, role, *(kinds or {}).get(number, (kind, version)), configure=False)
         self.initial = [n for n in self.nodes.values() if n.is_controller]
@@ -200,13 +231,27 @@ class Cluster:
         """Adds a node without starting it."""
         node = self.nodes[number] = Node(self, number, roles, kind, version)
         if self.network:
-            node.place(self.network.address(number), 9092, 9093, self.network.prefix(number))
+            self._give_host(node)
         elif self.base_port:
             node.place("127.0.0.1", self.base_port + number - 1, self.base_port + 100 + number - 1, ())
         else:
             node.place("127.0.0.1", free_port(), free_port(), ())
         if configure:
             node.configure()
+        return node
+
+    def _give_host(self, node: Node) -> None:
+        host = self.network.add(node.machine, f"node{node.number}")
+        node.place(host.name, 9092, 9093, host.prefix)
+
+    def successor(self, old: Node) -> Node:
+        """Gives a node's id and name to a new host with an empty disk, without a start. The old node may run on."""
+        self.replaced.append(old)
+        node = Node(self, old.number, old.roles, old.target, old.version, machine=100 + len(self.replaced))
+        self.nodes[old.number] = node
+        node.overrides = dict(old.overrides)
+        self._give_host(node)
+        node.configure()
         return node
 
     # ---- the cluster in the nodes' properties
@@ -272,7 +317,7 @@ class Cluster:
 
     def close(self) -> None:
         """Kills all running nodes and removes the network."""
-        for node in self.nodes.values():
+        for node in [*self.nodes.values(), *self.replaced]:
             if node.alive():
                 node.kill()
         if self.network:

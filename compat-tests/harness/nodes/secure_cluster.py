@@ -7,6 +7,7 @@ from harness.nodes import sasl
 from harness.nodes.acls import PROPERTIES, acl, denials
 from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.nodes.cluster import Cluster, Node
+from harness.nodes.host import ZONE
 from harness.waiting import until
 from harness.wire.connection import Connection, Place
 
@@ -25,13 +26,14 @@ class SecureCluster(Cluster):
     def __init__(self, directory: Path, layout: str = "3", overrides: dict[str, str] | None = None, **options):
         self.ca = CA(Path(directory) / "ca")
         self.login = self.login_of("app")
+        self.controller_login = self.login_of("node")
         super().__init__(
             directory,
             layout,
             **options,
             overrides={
                 "listener.security.protocol.map": "CONTROLLER:SASL_SSL,PLAINTEXT:SASL_SSL",
-                **key_store(self.ca.issue("node")),
+                **key_store(self.ca.issue("node", f"IP:127.0.0.1,DNS:localhost,DNS:*.{ZONE}")),
                 **trust_store(self.ca),
                 "sasl.mechanism.inter.broker.protocol": SCRAM,
                 "sasl.mechanism.controller.protocol": "PLAIN",

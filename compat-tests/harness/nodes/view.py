@@ -7,7 +7,7 @@ from harness import settings
 from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
 from harness.wire import requests
-from harness.wire.connection import Connection
+from harness.wire.connection import Connection, Place
 
 #: Resource types of configs.
 TOPIC_CONFIGS, BROKER_CONFIGS = 2, 4
@@ -133,6 +133,11 @@ def quorum(node: Node, timeout: float = 2) -> Quorum | None:
         by_node(voters + observers, "LastFetchTimestamp"),
         by_node(voters, "ReplicaDirectoryId"),
     )
+
+
+def quorum_of(controller: Node, timeout: float = 2) -> Quorum | None:
+    """Returns the quorum if this controller reports that it is the active one."""
+    return quorum(Place(controller.host, controller.controller_port, controller.cluster.controller_login), timeout)
 
 
 def newest_quorum(cluster: Cluster, but: tuple[int, ...] = ()) -> Quorum | None:

@@ -27,7 +27,8 @@ RUNS = [
 @pytest.mark.parametrize("faults", RUNS)
 def test_finds_no_anomaly_during_faults(new_cluster, faults):
     """Runs the short form of scripts/chaos, with a few rounds of each fault. The history checker must find nothing."""
-    cluster = new_cluster("3", namespaces="cut" in faults, quorum="dynamic" if faults == "voters" else "static").start()
+    hosts = "ipv4" if "cut" in faults else None
+    cluster = new_cluster("3", hosts=hosts, quorum="dynamic" if faults == "voters" else "static").start()
     with Chaos(cluster, seed=1, pauses=(5, 12), cuts=(10, 14), say=print) as chaos:
         chaos.run(ROUNDS[faults])
         outcome = chaos.finish()
