@@ -1,8 +1,8 @@
 """An idempotent load with acks=all, readers and a consumer group. It runs as a separate process and logs every result.
 
 The value of each record is `producer number`. Each producer numbers the records of each partition 0, 1, 2, ...
-Except for idempotence, clients have librdkafka's default settings. `_LINES` explains the log's lines. Times come
-from CLOCK_MONOTONIC, which all processes of a machine share.
+Except for idempotence and `Plan.config`, clients have librdkafka's defaults. `_LINES` explains the log's lines. Times
+come from CLOCK_MONOTONIC, which all processes of a machine share.
 """
 
 import faulthandler
@@ -37,6 +37,8 @@ class Plan:
     codec: str = "none"
     #: The clients' settings for TLS and SASL.
     login: dict[str, str] | None = None
+    #: More settings for all clients.
+    config: dict[str, str] | None = None
 
 
 #: A client call that should take half a second counts as a deadlock after this many seconds.
@@ -81,6 +83,18 @@ class Load:
         """True if every partition has acknowledged a record after that time (of time.monotonic)."""
         seen = self._last()
         return len(seen) == self.plan.partitions and all(at > since for at in seen.values())
+
+    def idle_since(self, position: int) -> list[str]:
+        """Returns the partitions that lack a write, a read or a commit after this byte of the log."""
+        with self.log.open() as lines:
+            lines.seek(position)
+            seen = set(re.findall(r"^([ARC]) \S+ (\d+) ", lines.read(), re.MULTILINE))
+        return [
+            f"librdkafka's {what} of {self.plan.topic}-{partition}"
+            for letter, what in {"A": "writes", "R": "reads", "C": "commits"}.items()
+            for partition in range(self.plan.partitions)
+            if (letter, str(partition)) not in seen
+        ]
 
     def _last(self) -> dict[int, float]:
         """Returns the time of the last acknowledgement of each partition, from the end of the log."""
@@ -183,7 +197,7 @@ class _Worker:
 
     def __init__(self, plan: Plan):
         self.plan = plan
-        self.common = {"bootstrap.servers": plan.bootstrap, **(plan.login or {})}
+        self.common = {"bootstrap.servers": plan.bootstrap, **(plan.login or {}), **(plan.config or {})}
         self.out = open(plan.log, "a", buffering=1)
         self.stopping, self.ending = threading.Event(), threading.Event()
         self.lock = threading.Lock()

@@ -50,7 +50,10 @@ def error_in(answer) -> int:
 class Client:
     """Connections to the brokers of a cluster, for one thread."""
 
-    def __init__(self, cluster: Cluster):
+    def __init__(self, cluster: Cluster, timeout: float = settings.PATIENCE, max_backoff: float = MAX_BACKOFF):
+        """After `timeout` seconds without an answer, the client gives up a connection."""
+        self._timeout = timeout
+        self._max_backoff = max_backoff
         self.cluster, self.closed = cluster, False
         self._connections: dict[Node, Connection] = {}
         self._routes: dict[tuple, Node] = {}
@@ -65,7 +68,7 @@ class Client:
         """Sends one request. Returns None if the node does not answer."""
         try:
             if node not in self._connections:
-                self._connections[node] = Connection(node)
+                self._connections[node] = Connection(node, self._timeout)
             return self._connections[node].ask(api, version, body)
         except (OSError, AssertionError):
             if broken := self._connections.pop(node, None):
@@ -87,7 +90,7 @@ class Client:
             if answer and code not in RETRIABLE:
                 raise Refused(f"{api} for {route} got error {code} from node {node.number}")
             time.sleep(pause)
-            pause = min(2 * pause, MAX_BACKOFF)
+            pause = min(2 * pause, self._max_backoff)
         raise AssertionError(f"{api} for {route} had no success in {settings.PATIENCE:.0f} s; last error: {code}")
 
     def _find(self, route: tuple) -> Node | None:

@@ -53,6 +53,19 @@ class Producer:
         """Continues with the producer id and the epoch of a response."""
         self.id, self.epoch, self._sequences = answer["ProducerId"], answer["ProducerEpoch"], Counter()
 
+    @property
+    def ids(self) -> dict:
+        """Returns the fields that name the producer in requests about its transaction."""
+        return {"TransactionalId": self.transactional_id, "ProducerId": self.id, "ProducerEpoch": self.epoch}
+
+    def announce(self, partitions: list[Partition], group: str) -> None:
+        """Adds partitions of one topic and a group to the transaction, as producers do without KIP-890."""
+        coordinator = (TRANSACTION, self.transactional_id)
+        topics = [{"Name": partitions[0][0], "Partitions": [index for _, index in partitions]}]
+        old = {f"V3AndBelow{key}": value for key, value in (self.ids | {"Topics": topics}).items()}
+        self.client.insist(coordinator, "AddPartitionsToTxn", 3, old)
+        self.client.insist(coordinator, "AddOffsetsToTxn", 3, self.ids | {"GroupId": group})
+
     def send(self, partition: Partition, count: int, key: bytes | None = None, version: int = 8) -> list[Sent]:
         """Writes a batch of new values, and waits for its acknowledgement."""
         values = [f"{self.id} {next(self._numbers)}".encode().ljust(VALUE) for _ in range(count)]
@@ -193,12 +206,9 @@ class Load:
         name = f"transactions-{self.name}"
         producer, coordinator = Producer(client, self.ledger, name), (TRANSACTION, name)
         for number in itertools.count():
-            ids = {"TransactionalId": name, "ProducerId": producer.id, "ProducerEpoch": producer.epoch}
+            ids = producer.ids
             if not implicit:
-                topics = [{"Name": self.transactional[0][0], "Partitions": [index for _, index in self.transactional]}]
-                old = {f"V3AndBelow{key}": value for key, value in (ids | {"Topics": topics}).items()}
-                client.insist(coordinator, "AddPartitionsToTxn", 3, old)
-                client.insist(coordinator, "AddOffsetsToTxn", 3, ids | {"GroupId": name})
+                producer.announce(self.transactional, name)
             version = 12 if implicit else 8
             sent = [one for to in self.transactional for one in producer.send(to, dice.randint(1, 4), version=version)]
             client.insist((GROUP, name), "TxnOffsetCommit", 5 if implicit else 3, ids | self._commit(name, number))

@@ -39,12 +39,15 @@ class Node(Broker):
 
     process_group = 0
 
-    def __init__(self, cluster: "Cluster", number: int, roles: str, kind: str, version: str, machine: int | None = None):
+    def __init__(
+        self, cluster: "Cluster", number: int, roles: str, kind: str, version: str, machine: int | None = None
+    ):
         self.cluster, self.number, self.roles = cluster, number, roles
         #: The number of the node's host and directory. Only a successor's differs from its node id.
         self.machine = machine or number
         self.paused = False
-        self.overrides: dict[str, str] = {}
+        #: Properties of only this node. None leaves a key out.
+        self.overrides: dict[str, str | None] = {}
         # The directory id of this node's metadata log. It is chosen here, because the format of each node needs the ids
         # of all voters.
         self.directory_id = base64.urlsafe_b64encode(b"D" + os.urandom(15)).decode()[:22]
@@ -79,7 +82,7 @@ class Node(Broker):
         # The address of a host can change, so its node listens on all addresses.
         bound = "" if self.cluster.network else self.host
         copies, least = str(min(3, brokers)), str(2 if brokers >= 3 else 1)
-        self.properties = {
+        properties = {
             "process.roles": self.roles,
             "node.id": str(self.number),
             **self.cluster.quorum_properties(),
@@ -101,6 +104,7 @@ class Node(Broker):
             **self.cluster.overrides,
             **self.overrides,
         }
+        self.properties = {key: value for key, value in properties.items() if value is not None}
         self.write_config()
 
     def format_options(self) -> list[str]:
@@ -250,6 +254,8 @@ class Cluster:
         node = Node(self, old.number, old.roles, old.target, old.version, machine=100 + len(self.replaced))
         self.nodes[old.number] = node
         node.overrides = dict(old.overrides)
+        node.binary = old.binary
+        node.jvm = old.jvm
         self._give_host(node)
         node.configure()
         return node
