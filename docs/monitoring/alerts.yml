@@ -12,6 +12,11 @@ groups:
         expr: changes(process_start_time_seconds{job="ottla"}[1h]) >= 3
         annotations:
           summary: "{{ $labels.instance }} has restarted {{ $value }} times within an hour. Look for a panic or a fatal error in its log"
+      - alert: PeerUnreachable
+        expr: ottla_peer_unreachable == 1
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.role }} {{ $labels.peer }} at {{ $labels.address }}. Its log has the cause"
       # Only controllers have the metric, so the job must scrape them. The sum is 0 if none of them answers.
       - alert: NoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount or 0 * up{job="ottla"}) != 1
@@ -155,6 +160,11 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} cannot read __remote_log_metadata, so {{ $value }} tiered replicas wait"
+      - alert: BrokerIsCutOff
+        expr: ottla_broker_aside == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from its cluster, and serves no clients. Check its network"
       - alert: BalancerIsStuck
         expr: ottla_balancer_stuck == 1
         for: 30m
@@ -166,6 +176,16 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+      - alert: ClockSkew
+        expr: 10 < abs(ottla_clock_skew_seconds)
+        for: 2m
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the other nodes by {{ $value | humanizeDuration }}. Check NTP"
+      - alert: ClockUnconfirmed
+        expr: ottla_clock_expiry_paused > 0
+        for: 5m
+        annotations:
+          summary: "No other node has confirmed the clock of {{ $labels.instance }}, so nothing expires there. Start the other nodes"
       - alert: BrokerBusy
         expr: kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent < 0.1
         for: 10m

@@ -47,6 +47,8 @@ pub struct ControllerServices {
     pub loggers: Loggers,
     /// Collects facts for the console.
     pub reporter: crate::Reporter,
+    /// Tells this node's clock, and the peers that it cannot reach.
+    pub network_watch: Arc<ottla_membership::network::NetworkWatch>,
     /// Limits the clients, also those whose requests brokers forward.
     pub quotas: Arc<Quotas>,
 }
@@ -61,6 +63,7 @@ pub fn controller_table(services: &ControllerServices) -> Table {
     lines.push(envelope(inner));
     // Private APIs, which ApiVersions does not list.
     lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
+    lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
     lines.push(line(|s| ottla_raft::OttlaRaft::new(s.quorum.clone(), s.cluster_id.clone(), s.node_id)));
     Table::of(lines, services)
 }

@@ -87,6 +87,8 @@ pub struct Services {
     pub loggers: Loggers,
     /// Collects facts for the console.
     pub reporter: crate::Reporter,
+    /// Tells this node's clock, and the peers that it cannot reach.
+    pub network_watch: Arc<ottla_membership::network::NetworkWatch>,
 }
 
 /// An API with its supported versions.
@@ -243,6 +245,7 @@ pub fn table(services: &Services) -> Table {
     // Private APIs, which ApiVersions does not list.
     lines.push(line(|s| ottla_act_as::OttlaActAs { listener: s.config.listeners.to_brokers.clone() }));
     lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
+    lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
     Table::of(lines, services)
 }
 

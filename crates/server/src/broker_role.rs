@@ -16,10 +16,11 @@ use ottla_membership::{
     failed_dirs::DirWatch,
     neighbours,
     registration::{self, Links, Registration},
+    standing::{self, StandingParts},
 };
 use ottla_metadata::Endpoint;
 use ottla_metrics::Metrics;
-use ottla_net::Bound;
+use ottla_net::{Bound, peer::PeerOptions};
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Controllers, Router, Services, table};
 use ottla_service::Task;
@@ -34,9 +35,7 @@ use crate::{
     logging,
     node::NodeParts,
     random::{incarnation_id, random},
-    replication,
-    security::Security,
-    settings,
+    replication, settings,
 };
 
 /// Maximum bytes of frame buffers that are kept for reuse: a few large batches for some connections.
@@ -59,7 +58,7 @@ impl BrokerParts {
         dirs: &OpenDirs,
         clock: &Arc<dyn Clock>,
         metrics: &Arc<Metrics>,
-        security: &Security,
+        peers: PeerOptions,
     ) -> Result<Self> {
         let offline_dirs = dirs.offline.clone();
         let metrics = metrics.clone();
@@ -69,7 +68,7 @@ impl BrokerParts {
         dirs.all.iter().for_each(|dir| dir.set_recovery_threads(threads));
         let replicas =
             ReplicaManager::open(options, dirs.all.clone(), clock.clone()).context("Loading logs")?;
-        let coordinators = BrokerCoordinators::start(config, &replicas, clock, security);
+        let coordinators = BrokerCoordinators::start(config, &replicas, clock, peers);
         Ok(Self { replicas, coordinators })
     }
 }
@@ -107,10 +106,10 @@ impl BrokerRole {
         controller: &ActiveController,
     ) -> Result<Self> {
         let NodeParts { config, cluster_id, applier, image, security, .. } = node;
-        let controller = controller.clone();
-        let tiering = start_tiering(node, &parts.replicas, &controller)?;
+        let tiering = start_tiering(node, &parts.replicas, controller)?;
         replication::start(node, &parts.replicas, controller.clone());
-        let links = Links { controller, image: image.clone(), replicas: parts.replicas.clone() };
+        let links =
+            Links { controller: controller.clone(), image: image.clone(), replicas: parts.replicas.clone() };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
         let listeners = advertised.clone();
         let incarnation = incarnation_id();
@@ -120,6 +119,7 @@ impl BrokerRole {
         parts.replicas.set_broker_epoch(registration.epoch());
         applier.registers(config.node_id, registration.epoch()).await;
         dynamic_values::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
+        node.network_watch.check_clock(controller).await;
         applier.open();
         // Clients must not see the certificates of the configuration file if dynamic values name others.
         let current = applier.config().borrow().clone();
@@ -133,15 +133,14 @@ impl BrokerRole {
 
     /// Accepts connections and sends heartbeats.
     pub(crate) async fn serve(mut self, node: &NodeParts, controller: &ActiveController) -> Serving {
-        let NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security } =
+        let NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security, .. } =
             node.clone();
         let BrokerParts { replicas, coordinators } = &self.parts;
         let dirs =
             DirWatch::new(replicas.clone(), &config, &settings, absolute(&config.dirs.metadata_log_dir));
         let losses = Arc::new(Losses::new(image.clone()));
         let between = config.listeners.to_brokers.as_str();
-        let neighbours =
-            neighbours::start(config.node_id, between, security.brokers.clone(), &image, &losses);
+        let neighbours = neighbours::start(config.node_id, between, node.peers(), &image, &losses);
         // Without the HTTP server, no page shows the metrics of clients.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
@@ -167,12 +166,13 @@ impl BrokerRole {
             producer_ids: coordinators.all.producer_ids.clone(),
             controllers,
             peers: node.peers(),
-            losses,
+            losses: losses.clone(),
             deleted_topics: applier.deleted_topics.clone(),
             metrics: exporter.metrics().clone(),
             telemetry: telemetry.clone(),
             check_files: listeners::check(&security, &applier.config()),
             loggers: logging::loggers(),
+            network_watch: node.network_watch.clone(),
             reporter: crate::console::reporter(&exporter, Some(controller.clone())),
         };
         let authorizer = applier.authorizer.clone();
@@ -180,7 +180,7 @@ impl BrokerRole {
         let metrics = exporter.metrics();
         let quotas = applier.quotas.clone();
         let router = Router::new(table(&services), authenticator, clock, metrics, authorizer, quotas);
-        let router = router.advertising(&config.listeners.advertised);
+        let router = router.advertising(&config.listeners.advertised).stepping_aside_with(replicas.clone());
         drop(services);
         let connections = Connections::follow(applier.config(), &image, false).await;
         let admission = connections.admission.clone();
@@ -206,16 +206,25 @@ impl BrokerRole {
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
         let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
-        let mut services = vec![heartbeats, Self::start_balancer(node, between)];
+        let standing = standing::start(StandingParts {
+            replicas: replicas.clone(),
+            image,
+            losses,
+            peers: node.peers(),
+            end_requests: listeners.request_ender(),
+        });
+        let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
         Serving { role: self, listeners, services, neighbours, _connections: connections }
     }
 
     /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
-    fn start_balancer(node: &NodeParts, listener: &str) -> Task {
+    fn start_balancer(&self, node: &NodeParts, listener: &str) -> Task {
+        let replicas = self.parts.replicas.clone();
         ottla_balancer_manager::start(BalancerParts {
             node_id: node.config.node_id,
+            has_session: Arc::new(move || replicas.has_session()),
             configs: node.applier.config(),
             image: node.image.clone(),
             listener: listener.to_owned(),
@@ -246,6 +255,7 @@ impl BrokerRole {
             cluster_id: node.cluster_id.clone(),
             replicas: self.parts.replicas.clone(),
             groups: self.parts.coordinators.all.groups.clone(),
+            image: node.image.clone(),
             share_states: self.parts.coordinators.all.state_store.clone(),
             controller: controller.clone(),
             counts,
@@ -279,6 +289,7 @@ fn start_tiering(
         controller: controller.clone(),
         listener: listener.to_owned(),
         peers: node.peers(),
+        backups: Box::new(ottla_backup::Refills::default()),
         clock: clock.clone(),
         random: random(),
     };

@@ -39,13 +39,8 @@ impl ControllerRole {
                 info!("The controller listens on {address} (listener {})", one.name());
             }
         }
-        let presence = Presence::new(
-            config.node_id,
-            quorum.handle.clone(),
-            image.clone(),
-            clock.clone(),
-            config.listeners.inter_broker.clone(),
-        );
+        let presence =
+            Presence::new(&config, quorum.handle.clone(), image.clone(), clock.clone(), node.peers());
         let services = ControllerServices {
             node_id: config.node_id,
             cluster_id,
@@ -57,6 +52,7 @@ impl ControllerRole {
             clock: clock.clone(),
             broker_connections: presence.clone(),
             loggers: logging::loggers(),
+            network_watch: node.network_watch.clone(),
             reporter: crate::console::reporter(&exporter, None),
             quotas: quotas.clone(),
         };

@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, Settings};
 use ottla_exporter::Exporter;
+use ottla_membership::network::NetworkWatch;
 use ottla_metadata::ImageCell;
-use ottla_net::{Admission, BufferPool, Server, peer::PeerOptions};
+use ottla_net::{
+    Admission, BufferPool, Server,
+    peer::{Network, PeerOptions},
+};
 use ottla_router::{Authenticator, Router};
 use ottla_types::Clock;
 
@@ -23,12 +27,19 @@ pub(crate) struct NodeParts {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) exporter: Arc<Exporter>,
     pub(crate) security: Security,
+    pub(crate) network: Arc<Network>,
+    pub(crate) network_watch: Arc<NetworkWatch>,
 }
 
 impl NodeParts {
     /// Returns the settings of connections to other brokers.
     pub(crate) fn peers(&self) -> PeerOptions {
-        settings::peers(&self.config, &self.security.brokers)
+        settings::peers(&self.config, &self.security.brokers, &self.network)
+    }
+
+    /// Returns the settings of connections to controllers.
+    pub(crate) fn controller_peers(&self) -> PeerOptions {
+        settings::peers(&self.config, &self.security.controllers, &self.network)
     }
 
     /// Returns an authenticator that reads the users' credentials from `image`.

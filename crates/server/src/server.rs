@@ -8,20 +8,22 @@
 use std::{pin::Pin, sync::Arc};
 
 use anyhow::{Context, Result};
-use ottla_config::Loaded;
+use ottla_clock::NodeClock;
+use ottla_config::{BrokerConfig, Loaded};
 use ottla_console::ConsoleParts;
 use ottla_exporter::{Exporter, Node, State};
 use ottla_membership::{
     controller::{ActiveController, ControllerAccess, follow_leader},
     controller_registration, endpoints,
     feed::{self, Feed},
+    network::{NetworkParts, NetworkWatch},
     quorum::Quorum,
 };
 use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
-use ottla_net::Bound;
+use ottla_net::{Bound, peer::Network};
 use ottla_raft::SegmentLog;
-use ottla_service::{abort_on_panic, halt, spawn_job};
+use ottla_service::{Task, abort_on_panic, halt, spawn_job};
 use ottla_types::Clock;
 use tracing::{info, warn};
 
@@ -47,6 +49,7 @@ pub struct Server {
     broker: Option<BrokerRole>,
     /// `None` if the console is off.
     console: Option<ConsoleParts>,
+    clock_rounds: Task,
     /// Kept open and locked until the end.
     dirs: OpenDirs,
 }
@@ -91,7 +94,9 @@ impl Server {
     /// # Errors
     /// The reason why the node cannot start, for the operator. Examples are a dir that is not formatted, a
     /// used port, damaged files, and a cluster that refuses this node.
-    async fn start(loaded: &Loaded, clock: Arc<dyn Clock>, stop: Stop<'_>) -> Result<Option<Self>> {
+    async fn start(loaded: &Loaded, machine: Arc<dyn Clock>, stop: Stop<'_>) -> Result<Option<Self>> {
+        let node_clock = Arc::new(NodeClock::new(machine));
+        let clock: Arc<dyn Clock> = node_clock.clone();
         let image = Arc::new(ImageCell::default());
         let metrics = Arc::new(Metrics::default());
         let dirs = log_dirs::open(&loaded.broker, &clock, &metrics)?;
@@ -109,21 +114,18 @@ impl Server {
             image: image.clone(),
             clock: clock.clone(),
         });
-        let http_address = config.http_address.as_deref().filter(|address| !address.is_empty());
-        if let Some(address) = http_address {
-            exporter.listen(address).await;
-        }
-        if http_address.is_some() || config.console.is_on {
-            exporter.start_rates().detach();
-        }
+        start_exporter(&config, &exporter).await;
         let cluster_id: Arc<str> = dirs.cluster_id().into();
         info!(
             "Starting Ottla {}, node {} of cluster {cluster_id}",
             env!("CARGO_PKG_VERSION"),
             config.node_id
         );
+        let network = Arc::new(Network::new(cluster_id.clone(), image.clone()));
+        exporter.show(network.clone());
+        let peers = settings::peers(&config, &security.brokers, &network);
         let parts = match config.is_broker {
-            true => Some(BrokerParts::load(&config, &dirs, &clock, &metrics, &security)?),
+            true => Some(BrokerParts::load(&config, &dirs, &clock, &metrics, peers)?),
             false => None,
         };
         let followers = parts.as_ref().map(|parts| (parts.replicas.clone(), parts.coordinators.clone()));
@@ -131,15 +133,34 @@ impl Server {
         security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
+        let network_watch = NetworkWatch::new(NetworkParts {
+            config: config.clone(),
+            image: applier.newest.clone(),
+            clock: node_clock,
+            brokers: settings::peers(&config, &security.brokers, &network),
+            controllers: settings::peers(&config, &security.controllers, &network),
+        });
         let settings = loaded.settings.clone();
-        let node = NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security };
+        let node = NodeParts {
+            config,
+            settings,
+            cluster_id,
+            image,
+            applier,
+            clock,
+            exporter,
+            security,
+            network,
+            network_watch,
+        };
         let (metadata, access) = start_metadata(&node, loaded, &dirs, bound.controller, metadata_log).await?;
         let controller = ActiveController::new(access);
         if matches!(metadata, Metadata::Quorum(_)) {
             spawn_job(register_controller(node.clone(), controller.clone(), endpoints));
         }
         let console = console::parts(&node, &bound.broker);
-        let mut server = Self { node, controller, metadata, broker: None, console, dirs };
+        let clock_rounds = node.network_watch.clone().start(controller.clone(), node.exporter.add_source());
+        let mut server = Self { node, controller, metadata, broker: None, console, clock_rounds, dirs };
         if let Some(parts) = parts {
             let joining =
                 BrokerRole::join(parts, &server.node, &server.dirs, bound.broker, &server.controller);
@@ -169,7 +190,7 @@ impl Server {
     /// # Errors
     /// A log could not be closed cleanly. The next start recovers it.
     async fn serve(self, stop: Stop<'_>) -> Result<()> {
-        let Self { node, controller, metadata, broker, console, dirs } = self;
+        let Self { node, controller, metadata, broker, console, clock_rounds, dirs } = self;
         let id = node.config.node_id;
         let serving = match broker {
             Some(broker) => Some(broker.serve(&node, &controller).await),
@@ -193,6 +214,7 @@ impl Server {
         }
         node.exporter.set_state(State::Stopping);
         drop(console);
+        drop(clock_rounds);
         let mut closed = Ok(());
         if let Some(serving) = serving {
             info!("[BrokerServer id={id}] shutting down");
@@ -204,6 +226,17 @@ impl Server {
         drop(dirs);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server stopped");
         closed
+    }
+}
+
+/// Opens the port for metrics, and measures rates if a page shows them.
+async fn start_exporter(config: &BrokerConfig, exporter: &Arc<Exporter>) {
+    let http_address = config.http_address.as_deref().filter(|address| !address.is_empty());
+    if let Some(address) = http_address {
+        exporter.listen(address).await;
+    }
+    if http_address.is_some() || config.console.is_on {
+        exporter.start_rates().detach();
     }
 }
 
@@ -253,13 +286,13 @@ async fn start_metadata(
     bound: Vec<Bound>,
     log: SegmentLog,
 ) -> Result<(Metadata, ControllerAccess)> {
-    let NodeParts { config, cluster_id, image, exporter, security, .. } = node;
+    let NodeParts { config, cluster_id, image, exporter, .. } = node;
     let applier = node.applier.clone();
     let access = |quorum, leader, kraft_version| ControllerAccess {
         node_id: config.node_id,
         quorum,
         leader,
-        peers: settings::peers(config, &security.controllers),
+        peers: node.controller_peers(),
         image: image.clone(),
         kraft_version,
         metrics: exporter.metrics().clone(),
@@ -272,7 +305,7 @@ async fn start_metadata(
             cluster_id,
             Box::new(move |image| applier.publish(image)),
             exporter.metrics(),
-            security.controllers.clone(),
+            node.controller_peers(),
         )?;
         exporter.show_leader(feed.leader());
         let version = feed.kraft_version();

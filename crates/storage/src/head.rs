@@ -98,7 +98,7 @@ impl LogReader {
     pub fn last_write(&self, base: Offset) -> Option<Millis> {
         let written = fs::metadata(self.segment_path(base)).and_then(|found| found.modified()).ok()?;
         let since = written.duration_since(std::time::UNIX_EPOCH).ok()?;
-        i64::try_from(since.as_millis()).ok().map(Millis)
+        Some(self.shared.clock.file_time(since.into()))
     }
 
     /// Removes the segments that lie completely below the log start from the log, and renames their files to

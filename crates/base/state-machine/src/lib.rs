@@ -39,6 +39,8 @@ pub struct Ctx<'a> {
     pub now: Millis,
     /// Wall clock in milliseconds since the epoch, for timestamps in records.
     pub wall: Millis,
+    /// The earliest wall clock time that may be true, for expiries. It lags while clocks are in doubt.
+    pub earliest: Millis,
     /// Random numbers for ids. The log contains the ids, so a replay needs no random numbers.
     pub rng: &'a mut dyn FnMut() -> u64,
 }

@@ -36,6 +36,14 @@ pub fn millis(ms: impl Into<i64>) -> Duration {
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock time, as written into records. It may jump.
     fn wall(&self) -> Millis;
+    /// Returns the earliest wall clock time that may be true. Every deletion and expiry uses it (ADR 0049).
+    fn earliest(&self) -> Millis {
+        self.wall()
+    }
+    /// Returns the latest wall clock time at which a file with this modification time may have been written.
+    fn file_time(&self, modified: Millis) -> Millis {
+        modified
+    }
     /// Returns the time since the process started. It never goes back, so timeouts use it.
     fn monotonic(&self) -> Duration;
     /// Returns the monotonic time in milliseconds, the unit of deadlines in pure code.

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Instant};
 
 use ottla_codec::{StrBytes, messages::*};
 use ottla_controller_core::{
-    Answer, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
+    Answer, Command, Controller, Evidence, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_metadata::records;
 use ottla_state_machine::{Ctx, Machine, Token};
@@ -33,7 +33,7 @@ impl World {
             *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             *seed ^ (*seed >> 31)
         };
-        let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut rng };
+        let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut rng };
         // Brokers hold the published state meanwhile, so that changed parts must be copied.
         let published = self.state.clone();
         let start = Instant::now();
@@ -125,6 +125,7 @@ fn run(topics: i32, partitions: i32) {
         id: 1,
         epoch: world.state.image.broker(1).expect("registered").epoch,
         since: Millis(0),
+        evidence: Evidence::RefusedConnection,
     };
     world.decide_and_apply("a broker lost", lost);
     world.register("it registers anew", 1, 2);

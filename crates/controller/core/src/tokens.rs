@@ -143,9 +143,9 @@ impl DecisionBuilder<'_, '_> {
         if self.state.token_secret() == Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED) {
             return;
         }
-        let wall = self.ctx.wall;
+        let now = self.ctx.earliest;
         let tokens = &self.state.image.security.tokens;
-        let expired = tokens.values().filter(|one| token::has_expired(one, wall)).take(REMOVED_AT_ONCE);
+        let expired = tokens.values().filter(|one| token::has_expired(one, now)).take(REMOVED_AT_ONCE);
         let expired: Vec<_> = expired.cloned().collect();
         let interval = match expired.len() == REMOVED_AT_ONCE {
             true => 0,

@@ -55,8 +55,8 @@ pub fn follow_leader(
 }
 
 /// Returns the address of a controller. In a static quorum, `controller.quorum.voters` decides. Otherwise the
-/// address comes from the controller's registration, else from the list of voters, else from that key. A new
-/// leader may not be registered yet, because only a leader can register controllers.
+/// address comes from the list of voters, else from the controller's registration, else from that key. The
+/// registration may be that of a replaced process, and a new leader may have none yet.
 fn address(
     config: &BrokerConfig,
     image: &ImageCell,
@@ -66,6 +66,12 @@ fn address(
     let image = image.load();
     let view = quorum.quorum();
     let is_static = quorum.status().borrow().kraft_version == 0;
+    let mut listed = view.voters.iter().filter(|voter| voter.id == id).flat_map(|voter| &voter.endpoints);
+    if let Some(name) = config.listeners.controllers.first()
+        && let Some(at) = listed.find(|at| *at.name == **name)
+    {
+        return Some(ControllerAddress { id, host: at.host.clone(), port: at.port });
+    }
     let registered = if is_static { None } else { registered(config, &image, id) };
     let voter = || view.voters.into_iter().find(|voter| voter.id == id)?.endpoints.into_iter().next();
     let configured = || config.quorum.voters.iter().find(|voter| voter.id == id);
@@ -77,7 +83,7 @@ fn address(
 
 /// Returns the endpoint of a registered controller on the first of the controllers' listeners. Connections
 /// use the login and the TLS settings of this listener.
-fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId) -> Option<&'a Endpoint> {
+pub(crate) fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId) -> Option<&'a Endpoint> {
     let name = config.listeners.controllers.first()?;
     image.controllers.get(&id)?.listeners.iter().find(|at| *at.name == **name)
 }

@@ -9,6 +9,8 @@
 //! - [`quorum`]: this node's member of the metadata quorum, and messages between controllers;
 //! - [`presence`]: how the active controller notices lost brokers;
 //! - [`neighbours`]: how brokers notice lost brokers;
+//! - [`network`]: the clocks of other nodes, and who cannot reach whom;
+//! - [`standing`]: how a broker notices that it is cut off;
 //! - [`Losses`]: delays responses that would name a lost broker, until the controller elects new leaders.
 
 mod broker_client;
@@ -19,11 +21,13 @@ pub mod failed_dirs;
 pub mod feed;
 mod losses;
 pub mod neighbours;
+pub mod network;
 pub mod presence;
 mod probes;
 pub mod producer;
 pub mod quorum;
 pub mod registration;
+pub mod standing;
 
 pub use broker_client::broker_client;
 pub use losses::Losses;

@@ -42,6 +42,9 @@ pub type Publish<M> = Box<dyn FnMut(&<M as Machine>::State) + Send>;
 pub trait Transport: Send + 'static {
     /// Sends messages or drops them.
     fn send(&mut self, messages: Vec<Message>);
+    /// Sends a request without messages to the member with this raft id, to learn which process answers. The
+    /// result goes to [`Handle::answered`] or [`Handle::unreachable`].
+    fn probe(&mut self, _to: u64) {}
     /// Updates the addresses of members: raft id and endpoints to try.
     fn addresses(&mut self, addresses: Vec<(u64, Vec<VoterEndpoint>)>);
 }
@@ -109,11 +112,13 @@ where
     let (events, queue) = sync_channel(QUEUE_CAPACITY);
     let (status, watching) = watch::channel(Status::default());
     let stopping = Arc::clone(&disk.stopping);
-    let mut ctx = Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut *rng };
+    let mut ctx = Ctx { now: clock.ticks(), wall: clock.wall(), earliest: clock.earliest(), rng: &mut *rng };
+    let directory_id = options.directory_id;
     let core = Core::open(options, codec, initial, disk, &mut ctx)?;
     publish(core.committed());
     let shared = Arc::new(HandleState::default());
-    let handle = Handle { events, status: watching, shared: shared.clone(), raft_id: core.raft_id() };
+    let handle =
+        Handle { events, status: watching, shared: shared.clone(), raft_id: core.raft_id(), directory_id };
     let (waiting, changing) = Default::default();
     let started = clock.monotonic();
     let effects = Effects { publish, transport, metrics, clock: clock.clone(), waiting, changing };
@@ -255,7 +260,12 @@ impl<M: Machine> Driver<M> {
     /// Passes an event to the core. [`Self::process`] performs the effects.
     fn handle(&mut self, event: Event<M>) {
         let token = self.token();
-        let mut ctx = Ctx { now: self.clock.ticks(), wall: self.clock.wall(), rng: &mut *self.rng };
+        let mut ctx = Ctx {
+            now: self.clock.ticks(),
+            wall: self.clock.wall(),
+            earliest: self.clock.earliest(),
+            rng: &mut *self.rng,
+        };
         match event {
             Event::Command(command, reply) => {
                 self.effects.waiting.insert(token, (self.clock.monotonic(), reply));
@@ -268,6 +278,8 @@ impl<M: Machine> Driver<M> {
             Event::Step(message) => self.core.step(*message, &mut ctx),
             Event::Seen(seen, sender_raft_id) => self.core.seen(seen, sender_raft_id),
             Event::Lost(node) => self.core.node_lost(node, &mut ctx),
+            Event::Contested(raft_id) => self.effects.transport.probe(raft_id),
+            Event::ObserverAsked(observer) => self.core.observer_asked(observer),
             Event::Unreachable(to) => self.core.unreachable(to),
             Event::SnapshotSent(to, delivered) => self.core.snapshot_sent(to, delivered),
             Event::Snapshot => self.core.snapshot(),
@@ -281,7 +293,8 @@ impl<M: Machine> Driver<M> {
     /// Lets the core process the events, and performs its effects.
     fn process(&mut self) -> Result<(), RaftError> {
         let Self { core, effects, clock, rng, .. } = self;
-        let mut ctx = Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut **rng };
+        let mut ctx =
+            Ctx { now: clock.ticks(), wall: clock.wall(), earliest: clock.earliest(), rng: &mut **rng };
         // Callers read the voters as soon as their change is answered. Publish the new view first.
         let mut changed = Vec::new();
         core.process(&mut ctx, &mut |output| match output {

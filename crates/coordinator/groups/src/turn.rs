@@ -68,6 +68,11 @@ impl Turn<'_, '_> {
         self.ctx.wall.0
     }
 
+    /// Returns the wall clock for expiries, in milliseconds since the epoch.
+    pub(crate) fn earliest_ms(&self) -> i64 {
+        self.ctx.earliest.0
+    }
+
     /// Returns the monotonic time in `ms` milliseconds. Negative values count as 0.
     pub(crate) fn after(&self, ms: i64) -> Millis {
         self.ctx.now.plus(ms.max(0))

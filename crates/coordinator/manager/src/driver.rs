@@ -68,7 +68,12 @@ pub(crate) struct World<C: Hosted> {
 impl<C: Hosted> World<C> {
     fn with_ctx<R>(&self, work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
         let mut rng = || (self.rng.lock())();
-        work(&mut Ctx { now: self.clock.ticks(), wall: self.clock.wall(), rng: &mut rng })
+        work(&mut Ctx {
+            now: self.clock.ticks(),
+            wall: self.clock.wall(),
+            earliest: self.clock.earliest(),
+            rng: &mut rng,
+        })
     }
 }
 

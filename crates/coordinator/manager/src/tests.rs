@@ -405,7 +405,7 @@ async fn appends_several_batches_when_records_are_many() {
 fn joins_at_once_when_the_initial_delay_is_zero() {
     let mut groups = no_groups();
     let mut rng = || 1;
-    let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut rng };
+    let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut rng };
     groups.lead(&mut ctx);
     groups.decide(&mut ctx, Token(0), join("").command());
     assert_eq!(groups.deadline(), Some(Millis(0)));

@@ -15,6 +15,9 @@ use crate::{
 /// A decision of the transaction coordinator.
 type Decided = DecisionOf<Transactions>;
 
+/// Milliseconds until the next check of an id that has expired only by a clock that is in doubt.
+const CLOCK_DOUBT_MS: i64 = 60_000;
+
 impl Transactions {
     /// Returns the transaction of an existing transactional id.
     fn find(&self, id: &str) -> Result<&Transaction, ErrorCode> {
@@ -234,7 +237,7 @@ impl Transactions {
         if transaction.state == State::Ongoing
             && let Some(due_ms) = transaction.due_ms(self.config.id_expiration_ms)
         {
-            let left = due_ms.saturating_sub(ctx.wall.0.max(transaction.started_ms));
+            let left = due_ms.saturating_sub(ctx.earliest.0.max(transaction.started_ms));
             self.timeouts.insert(id.clone(), ctx.now.plus(left.max(0)));
         }
     }
@@ -246,7 +249,10 @@ impl Transactions {
         match transaction.state {
             State::Ongoing => self.timeouts.get(id).copied(),
             State::PrepareCommit | State::PrepareAbort => Some(ctx.now),
-            _ => Some(ctx.now.plus(due_ms.saturating_sub(ctx.wall.0).max(0))),
+            _ => {
+                let unsure_ms = due_ms.saturating_sub(ctx.earliest.0).clamp(0, CLOCK_DOUBT_MS);
+                Some(ctx.now.plus(due_ms.saturating_sub(ctx.wall.0).max(unsure_ms)))
+            }
         }
     }
 

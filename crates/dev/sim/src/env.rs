@@ -93,6 +93,8 @@ pub(crate) struct Env<'a> {
     pub(crate) now: Millis,
     /// The node's wall clock.
     pub(crate) wall: Millis,
+    /// The wall clock for expiries.
+    pub(crate) earliest: Millis,
     /// True while the disk of the partitions does not answer.
     pub(crate) hangs: bool,
     /// True while that disk has no room for appends.
@@ -133,6 +135,6 @@ impl Env<'_> {
     pub(crate) fn with_ctx<R>(&mut self, work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
         let rng = &mut *self.rng;
         let mut draw = || rng.next();
-        work(&mut Ctx { now: self.now, wall: self.wall, rng: &mut draw })
+        work(&mut Ctx { now: self.now, wall: self.wall, earliest: self.earliest, rng: &mut draw })
     }
 }

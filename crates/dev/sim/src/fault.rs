@@ -173,6 +173,12 @@ faults! {
     MissCordon = "miss-cordon", seed 1;
     /// A move names only one replica, and may change the replication factor.
     MoveToOneReplica = "move-to-one-replica", seed 0;
+    /// Each node believes the wall clock of its machine.
+    BelieveMachine = "believe-machine", seed 0;
+    /// Heartbeats do not name the leaders that a broker cannot reach.
+    HideUnreachable = "hide-unreachable", seed 0;
+    /// A broker that is cut off takes itself for the last survivor.
+    TakeSilentForDead = "take-silent-for-dead", seed 0;
 }
 
 impl PlantedFault {

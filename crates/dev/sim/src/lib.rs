@@ -22,6 +22,9 @@
 //! and die for good (`nemesis/brokers.rs`). `oracle/balance.rs` has the promises. Brokers have no racks, and
 //! one log dir without a limit.
 //!
+//! From [`FIRST_CUT_SEED`] on, brokers step aside and leaders hand over (`broker/standing.rs`). Each run
+//! begins with one lasting cut, which the cluster must work around (`nemesis/gray.rs`).
+//!
 //! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
 //! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
 //! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
@@ -31,6 +34,8 @@
 //! The disk of a controller only loses unsynced data, or is replaced.
 //!
 //! Disks of partitions also damage batches, hang and fill. The real rules of repair then run (ADR 0027).
+//!
+//! The wall clock of one machine may step by days (`world/clocks.rs`).
 //!
 //! [`PlantedFault`] plants a fault in the drivers, to show that the checks find it.
 
@@ -66,7 +71,7 @@ pub use fault::PlantedFault;
 pub use oracle::{BalanceCounts, Violation};
 pub use sharing::ShareCounts;
 pub use tiering::TierCounts;
-pub use variant::{FIRST_BALANCE_SEED, FIRST_SHARE_SEED, FIRST_TIERED_SEED};
+pub use variant::{FIRST_BALANCE_SEED, FIRST_CUT_SEED, FIRST_SHARE_SEED, FIRST_TIERED_SEED};
 
 use client::{
     Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Rereader,
@@ -78,8 +83,8 @@ use world::World;
 /// Options for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of events during which faults happen. Runs with newer groups, tiers or the balancer take twice
-    /// as many.
+    /// Number of events during which faults happen. Runs with newer groups, tiers, cuts or the balancer take
+    /// twice as many.
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
@@ -228,10 +233,13 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
             return Err(failure(world, "topics could not be created"));
         }
     }
+    if world.variant.cuts {
+        nemesis::hold_one_cut(world)?;
+    }
     // Several sessions of groups, segments of tiers or plans of the balancer must fit into a run.
     let variant = world.variant;
     let is_long = variant.modern_groups || variant.share_groups || variant.tiers || variant.balances;
-    let end = world.steps + options.steps * if is_long { 2 } else { 1 };
+    let end = world.steps + options.steps * if is_long || variant.cuts { 2 } else { 1 };
     world.nemesis_after(100_000);
     while world.steps < end {
         world.step()?;

@@ -13,6 +13,8 @@ use crate::{env::Addr, rng::Rng};
 pub(crate) struct Network {
     /// Pairs of sender and receiver between which all messages are lost.
     cut: BTreeSet<(Addr, Addr)>,
+    /// Pairs of brokers whose first cannot fetch from the second, nor probe it.
+    pub(crate) closed_ports: BTreeSet<(Addr, Addr)>,
     /// Lost messages in a thousand.
     pub(crate) loss: u64,
     pub(crate) duplicates: u64,
@@ -44,6 +46,11 @@ pub(crate) enum Passage {
 }
 
 impl Network {
+    /// True if neither direction between two nodes is cut.
+    pub(crate) fn joins(&self, one: Addr, other: Addr) -> bool {
+        !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
+    }
+
     /// Returns the delay of each copy of a message, in microseconds. Empty if the message is lost.
     pub(crate) fn deliveries(&self, rng: &mut Rng, from: Addr, to: Addr) -> Vec<u64> {
         if from == to {
@@ -120,6 +127,7 @@ impl Network {
     /// Ends all cuts.
     pub(crate) fn mend(&mut self) {
         self.cut.clear();
+        self.closed_ports.clear();
     }
 
     /// Ends all network faults.

@@ -1,5 +1,6 @@
 //! The world: virtual time, nodes, clients and their events. It runs on one thread, determined by one seed.
 
+mod clocks;
 mod delivery;
 mod notes;
 
@@ -97,6 +98,7 @@ pub(crate) struct World {
     membership_requests: BTreeMap<Addr, u64>,
     pub(crate) network: Network,
     remote: Remote,
+    clocks: clocks::Clocks,
     pub(crate) nemesis: Nemesis,
     pub(crate) oracle: Oracle,
     pub(crate) known: Known,
@@ -123,6 +125,7 @@ impl World {
             membership_requests: BTreeMap::new(),
             network,
             remote: Remote::default(),
+            clocks: clocks::Clocks::new(seed, fault),
             nemesis,
             oracle: Oracle::new(variant),
             known: Known { brokers: Vec::new(), controllers: Vec::new(), draining: false, leaderless: None },
@@ -266,12 +269,14 @@ impl World {
         let mut out = Vec::new();
         let mut notes = Vec::new();
         let now = self.now;
+        let times = self.times(addr)?;
         let node = self.nodes.get_mut(&addr);
         let skew = node.as_ref().map_or(Skew::TRUE, |node| node.skew);
         let mut env = Env {
             node: addr,
             now: skew.local(now),
-            wall: skew.wall(now),
+            wall: times.wall,
+            earliest: times.earliest,
             hangs: node.as_ref().is_some_and(|node| node.hung_until > now),
             is_full: node.as_ref().is_some_and(|node| node.full_until > now),
             rng: &mut self.rng,
@@ -325,6 +330,7 @@ impl World {
         node.broker = None;
         node.balancer = None;
         node.controller = None;
+        self.clocks.end(id);
         match how {
             End::Killed => {}
             End::Stopped => node.disk.close(epoch),

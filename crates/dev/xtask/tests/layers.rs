@@ -11,7 +11,7 @@ use house::{Crate, Source, code, crates, lines_without_tests, sources};
 /// Crates by layer. A crate may only depend on crates of lower layers.
 const LAYERS: &[&[&str]] = &[
     &["types", "metrics"],
-    &["state-machine", "codec", "records", "report"],
+    &["state-machine", "codec", "records", "report", "clock"],
     &["metadata", "replica-core", "config"],
     &[
         "controller-core",

@@ -1,5 +1,7 @@
 //! The report of a node for the console (ADR 0034). It travels as JSON, and missing fields are empty.
 
+pub mod network;
+
 pub use ottla_metrics::Decision;
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,10 @@
 //!
 //! The API keys of these messages start at 30,000, and ApiVersions does not list them. There is no
 //! negotiation of versions: a node that does not know a version closes the connection.
+//! [`OTTLA_NETWORK`] is the exception.
 
 pub(crate) mod console;
+pub(crate) mod network;
 pub(crate) mod undelete;
 
 use std::collections::BTreeMap;
@@ -23,14 +25,19 @@ use crate::{
 /// The API for raft messages between the members of the metadata quorum.
 pub const OTTLA_RAFT: i16 = 30_000;
 
+/// The API for a node's clock and its unreachable peers. ApiVersions lists it to Ottla's own software. So it
+/// is never sent to Kafka, which would log an error and close the connection.
+pub const OTTLA_NETWORK: i16 = 30_003;
+
 /// Tag of an empty field in `AlterPartitionReassignments`. With it, the controller refuses a cancellation
 /// that changes the replication factor, or leaves fewer than `min.insync.replicas`. Kafka ignores it.
 pub const SAFE_CANCEL_TAG: i32 = 10_000;
 
-static APIS: [Api; 3] = [
+static APIS: [Api; 4] = [
     private(OTTLA_RAFT, "OttlaRaft", false, true),
     private(OTTLA_RAFT + 1, "OttlaActAs", true, false),
     private(OTTLA_RAFT + 2, "OttlaReport", true, true),
+    private(OTTLA_NETWORK, "OttlaNetwork", true, true),
 ];
 
 const fn private(key: i16, name: &'static str, broker: bool, controller: bool) -> Api {
@@ -63,7 +70,9 @@ static REQUEST: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root:
 static RESPONSE: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &RAFT_RESPONSE };
 
 pub(crate) fn request_shape(key: i16) -> Option<&'static MessageShape> {
-    [&REQUEST, &console::ACT_AS, &console::REPORT].get(APIS.iter().position(|api| api.key == key)?).copied()
+    [&REQUEST, &console::ACT_AS, &console::REPORT, &network::REQUEST]
+        .get(APIS.iter().position(|api| api.key == key)?)
+        .copied()
 }
 
 pub(crate) fn response_shape(key: i16) -> Option<&'static MessageShape> {

@@ -224,7 +224,7 @@ impl Cleaner {
 
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, Taken)> {
         let now = self.registry.clock.ticks();
-        let wall = self.registry.clock.wall();
+        let wall = self.registry.clock.earliest();
         let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
         let lists = is_old || self.due.lock().is_empty();
         if lists {

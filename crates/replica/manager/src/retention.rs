@@ -160,7 +160,7 @@ impl Retention {
         let clock = &self.registry.clock;
         let alarm = self.alarm();
         let started = clock.monotonic();
-        let wall = clock.wall();
+        let wall = clock.earliest();
         let mut due = Vec::new();
         let mut warned = self.warned.lock();
         let before = std::mem::take(&mut *warned);
@@ -170,6 +170,8 @@ impl Retention {
                 .flatten()
             {
                 Some(Due::Delete(_) | Due::Offload(_)) => due.push(Arc::clone(replica)),
+                // While the clock is in doubt, the present looks like the future.
+                Some(Due::Future(segment)) if segment.newest <= clock.wall() => {}
                 Some(Due::Future(segment)) => {
                     if before.get(&replica.id()) != Some(&segment.base) {
                         replica.warn_of_future(&segment, wall);

@@ -114,7 +114,7 @@ impl Upkeep {
 
     fn expire_producers(&self) {
         let registry = &self.parts.registry;
-        let now = registry.clock.wall();
+        let now = registry.clock.earliest();
         let after_ms = registry.config().producer_id_expiration_ms.into();
         registry.each_in(&self.dir, |replica| {
             replica.with(|owned| owned.partition.expire_producers(now, after_ms));

@@ -10,7 +10,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::{
-    StrBytes, api,
+    OTTLA_NETWORK, StrBytes, api,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
@@ -19,6 +19,7 @@ use ottla_codec::{
 use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_types::{ErrorCode, NodeId};
 
+use super::ottla_network::OttlaNetwork;
 use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served, text::wire};
 
 pub(crate) struct ApiVersions {
@@ -77,7 +78,11 @@ impl Handler for ApiVersions {
             (Some(cluster), node) if *cluster == self.cluster_id && node == self.node_id => {}
             _ => return refused(ErrorCode::REBOOTSTRAP_REQUIRED),
         }
-        let response = ApiVersionsResponse::default().with_api_keys(self.listed());
+        let mut listed = self.listed();
+        if &*request.client_software_name == "ottla" {
+            listed.push(entry(OTTLA_NETWORK, &OttlaNetwork::VERSIONS));
+        }
+        let response = ApiVersionsResponse::default().with_api_keys(listed);
         let features = names_software(ctx.api_version);
         Reply::Now(if features { self.with_features(response, ctx.api_version) } else { response })
     }

@@ -67,6 +67,7 @@ pub(crate) mod offset_delete;
 pub(crate) mod offset_fetch;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod ottla_act_as;
+pub(crate) mod ottla_network;
 pub(crate) mod ottla_raft;
 pub(crate) mod ottla_report;
 pub(crate) mod produce;

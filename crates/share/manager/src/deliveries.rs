@@ -181,7 +181,7 @@ impl Deliveries {
     pub(crate) fn with_ctx<T>(&self, decide: impl FnOnce(&mut Ctx<'_>) -> T) -> T {
         let clock = &self.parts.clock;
         let mut rng = || (self.parts.rng.lock())();
-        decide(&mut Ctx { now: clock.ticks(), wall: clock.wall(), rng: &mut rng })
+        decide(&mut Ctx { now: clock.ticks(), wall: clock.wall(), earliest: clock.earliest(), rng: &mut rng })
     }
 
     pub(crate) fn queue(&self, group: &str, partition: TopicPartitionId) -> Option<Arc<Queue>> {

@@ -29,13 +29,14 @@ pub(crate) struct Expiry {
 impl Expiry {
     /// Applies the rules at the wall clock `now`.
     pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog, now: Millis) -> Self {
-        let log_start = segments.retained_start(&local(log), log.retention, now);
+        let retention = shared.grace().retention(log.retention, shared.owner.restored_at());
+        let log_start = segments.retained_start(&local(log), retention, now);
         let lineage = Lineage { log_start, ..log.lineage.clone() };
         let abandoned_before = shared.abandoned_before(now);
         let unused = segments.obsolete(&lineage, log.leader_epoch, abandoned_before);
         let mut obsolete: Vec<_> = unused.into_iter().map(|(segment, _)| segment).collect();
-        if log.retention.ms >= 0 {
-            let expired_before = now.plus(-log.retention.ms);
+        if retention.ms >= 0 {
+            let expired_before = now.plus(-retention.ms);
             obsolete.extend(segments.outlived(&lineage, log.leader_epoch, abandoned_before, expired_before));
         }
         obsolete.extend(due(shared, segments));
@@ -60,13 +61,18 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     leadership.run(shared.owner.confirm_deletions()).await?;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
         let log = leadership.log()?;
-        let now = shared.clock.wall();
+        let now = shared.clock.earliest();
         let plan = shared.metadata.with(replica.id(), |segments| Expiry::plan(shared, segments, &log, now));
         let Expiry { log_start, obsolete } = plan.ok_or(NOT_READY)?;
         // An unchanged log start may not be on disk yet either.
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
+    let log_start = replica.view().log_start;
+    let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
+    let mut retired: Vec<_> = unpassed.map(|it| Record::retirement(it, shared.clock.wall())).collect();
+    retired.retain(|record| !shared.metadata.has(record));
+    leadership.run(shared.metadata.write(&retired, &|| leadership.lasts())).await?;
     leadership
         .run(delete(shared, &obsolete, "the log does not need it any more", &|| leadership.lasts()))
         .await

@@ -54,7 +54,7 @@ impl Machine for Counter {
 }
 
 fn draft(machine: &mut Replicated<Counter>, token: u64, by: i64) -> Option<Vec<i64>> {
-    let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut || 4 };
+    let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 4 };
     let decision = machine.draft(&mut ctx, Token(token), by)?;
     let records = decision.records.clone();
     machine.accept(decision);

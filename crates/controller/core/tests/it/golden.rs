@@ -11,6 +11,7 @@ use ottla_controller_core::{
 };
 use ottla_metadata::Fact;
 use ottla_replica_core::recovery::{LogReport, Loss, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
+use ottla_replica_core::standing::{ReachReport, STANDING_TAG};
 use ottla_security_core::{Principal, quotas::Requester};
 use ottla_state_machine::{Ctx, Machine, Token};
 use ottla_types::{Millis, TopicPartitionId};
@@ -76,7 +77,12 @@ impl Runner {
             *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             *seed ^ (*seed >> 29)
         };
-        let mut ctx = Ctx { now: self.now, wall: Millis(1_000_000 + self.now.0), rng: &mut rng };
+        let mut ctx = Ctx {
+            now: self.now,
+            wall: Millis(1_000_000 + self.now.0),
+            earliest: Millis(1_000_000 + self.now.0),
+            rng: &mut rng,
+        };
         let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);
         if self.shows_audit {
             decision.records.iter().for_each(|fact| Controller::apply(&mut self.state, fact));
@@ -155,9 +161,14 @@ impl Runner {
         let offset = key(args, "offset")?.unwrap_or(self.state.image.position.offset);
         let offline = args.take_key("offline").map(uuids).unwrap_or_default();
         let cordoned = args.take_key("cordoned").map(uuids);
-        let reports = self.reports(args)?;
+        let reports = self.reports(args)?.map(|bytes| (REPORTS_TAG, bytes));
+        let keeps_followers = key(args, "keeps_followers")?.unwrap_or(false);
+        let reach = key::<String>(args, "unreachable")?.map(|ids| {
+            let unreachable = ids.split(',').filter_map(|id| id.parse().ok()).collect();
+            (STANDING_TAG, ReachReport { unreachable, keeps_followers }.encode())
+        });
         let wants: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
-        let unknown_tagged_fields = reports.map(|bytes| (REPORTS_TAG, bytes)).into_iter().collect();
+        let unknown_tagged_fields = reports.into_iter().chain(reach).collect();
         Ok(Command::BrokerHeartbeat(
             BrokerHeartbeatRequest { unknown_tagged_fields, ..Default::default() }
                 .with_broker_id(BrokerId(id))

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use ottla_codec::{StrBytes, messages::*, persisted::metadata::MetadataRecord};
 use ottla_controller_core::{
-    Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
+    Command, Controller, Evidence, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_metadata::{Fact, records};
 use ottla_records::Batch;
@@ -115,7 +115,7 @@ impl World {
             *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             *seed ^ (*seed >> 31)
         };
-        let mut ctx = Ctx { now: self.now, wall: Millis(5), rng: &mut rng };
+        let mut ctx = Ctx { now: self.now, wall: Millis(5), earliest: Millis(5), rng: &mut rng };
         let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);
         if !decision.records.is_empty() {
             let bytes = records::encode(&decision.records, Millis(5)).expect("encodes");
@@ -335,6 +335,7 @@ impl World {
                 id,
                 epoch: self.state.image.broker(id)?.epoch,
                 since: Millis(self.now.0 - ago),
+                evidence: if ago % 2 == 0 { Evidence::UncleanRestart } else { Evidence::RefusedConnection },
             },
             Step::Unregister { id } => {
                 Command::UnregisterBroker(UnregisterBrokerRequest::default().with_broker_id(BrokerId(id)))

@@ -371,7 +371,7 @@ fn leads_without_store_only_when_alone_in_log() {
         let mut disk = MemoryDisk::default().open();
         disk.log.append(&[batch.stamp(0, 5)]).expect("written");
         let options = Options::new(1, voter(&1).directory_id, initial_voters);
-        let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut || 1 };
+        let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 1 };
         Core::open(options, support::codec(), State::new(support::settings(1)), disk, &mut ctx)
     };
     for configured in [InitialVoters::Static(vec![voter(&1)]), InitialVoters::Join] {

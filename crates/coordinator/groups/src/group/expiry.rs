@@ -82,7 +82,7 @@ impl Group {
     /// Deletes expired offsets. The wall clock may have changed since the timer was set, so each offset is
     /// compared again.
     pub(crate) fn expire(&self, turn: &mut Turn<'_, '_>) {
-        let now = turn.wall_ms();
+        let now = turn.earliest_ms();
         let base = base(&self.members);
         let retention_ms = turn.config.offsets_retention_ms;
         let mut stays = false;

@@ -99,8 +99,15 @@ impl World {
             drawn += 1;
             drawn
         };
-        let result =
-            work(&mut self.groups, &mut Ctx { now: Millis(self.now), wall: Millis(self.now), rng: &mut rng });
+        let result = work(
+            &mut self.groups,
+            &mut Ctx {
+                now: Millis(self.now),
+                wall: Millis(self.now),
+                earliest: Millis(self.now),
+                rng: &mut rng,
+            },
+        );
         self.drawn = drawn;
         result
     }

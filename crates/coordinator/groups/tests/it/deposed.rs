@@ -20,7 +20,7 @@ struct Led {
 }
 
 fn with_ctx<R>(work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
-    work(&mut Ctx { now: Millis(0), wall: Millis(0), rng: &mut || 1 })
+    work(&mut Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 1 })
 }
 
 fn no_groups() -> Groups {

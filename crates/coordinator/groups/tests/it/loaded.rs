@@ -103,7 +103,7 @@ fn member(id: Arc<str>, member_epoch: i32, instance_id: Option<Arc<str>>) -> Mem
 }
 
 fn ask<Q: Ask<Groups>>(groups: &mut Groups, question: Q) -> Q::Answer {
-    let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut || 0 };
+    let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 0 };
     let (_, answer) = groups.decide(&mut ctx, Token(0), question.command()).answers.remove(0);
     Q::answer(answer).expect("the declared answer")
 }
@@ -146,7 +146,12 @@ impl World {
             self.drawn += 1;
             self.drawn
         };
-        let ctx = &mut Ctx { now: Millis(self.now), wall: Millis(self.now), rng: &mut rng };
+        let ctx = &mut Ctx {
+            now: Millis(self.now),
+            wall: Millis(self.now),
+            earliest: Millis(self.now),
+            rng: &mut rng,
+        };
         let mut decision = decide(&mut self.groups, ctx);
         if !decision.records.is_empty() && std::mem::take(&mut self.refuses) {
             decision = self.groups.refused(ctx, decision, ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -307,7 +312,7 @@ impl World {
         let log = compacted(&self.log, point.index(self.log.len() + 1), purges);
         let mut loaded = Self::load(&self.cluster, &log);
         assert_eq!(Self::picture(&mut loaded), lived);
-        let mut ctx = Ctx { now: Millis(0), wall: Millis(0), rng: &mut || 0 };
+        let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 0 };
         loaded.lead(&mut ctx);
         assert_ne!(loaded.deadline(), Some(Millis(0)), "no tombstone is missing, and no member is expelled");
         let mut owners = BTreeMap::new();

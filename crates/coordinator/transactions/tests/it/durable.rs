@@ -10,7 +10,7 @@ use ottla_transactions::{
 use ottla_types::{Millis, TopicPartition};
 
 fn with_ctx<R>(work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
-    work(&mut Ctx { now: Millis(0), wall: Millis(0), rng: &mut || 0 })
+    work(&mut Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 0 })
 }
 
 /// Appends a decision's records to the log. They are not durable yet.

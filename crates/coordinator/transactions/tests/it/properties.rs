@@ -77,7 +77,7 @@ impl World {
         work: impl FnOnce(&mut Transactions, &mut Ctx<'_>) -> DecisionOf<Transactions>,
     ) -> Vec<Answer> {
         let now = Millis(self.now);
-        let decision = work(&mut self.core, &mut Ctx { now, wall: now, rng: &mut || 0 });
+        let decision = work(&mut self.core, &mut Ctx { now, wall: now, earliest: now, rng: &mut || 0 });
         self.core.accept(&decision.records);
         self.log.extend(decision.records);
         for markers in self.core.take_work() {

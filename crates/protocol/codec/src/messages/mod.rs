@@ -9,5 +9,6 @@ pub use crate::{
     private::{
         OttlaRaftEndpoint, OttlaRaftRequest, OttlaRaftResponse,
         console::{OttlaActAsRequest, OttlaConsoleResponse, OttlaReportRequest},
+        network::OttlaNetworkRequest,
     },
 };

@@ -94,7 +94,7 @@ impl Wire for OttlaReportRequest {
 wire::message!(OttlaReportRequest);
 wire::request!(OttlaReportRequest, 30_002, OttlaConsoleResponse, 0);
 
-/// The response to both requests.
+/// The response to both requests, and to OttlaNetwork.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OttlaConsoleResponse {
     /// 0, or the reason for a refusal.
@@ -136,7 +136,7 @@ mod tests {
     use std::fmt::Debug;
 
     use super::*;
-    use crate::{Encodable, Request, decode};
+    use crate::{Encodable, Request, decode, messages::OttlaNetworkRequest};
 
     fn round_trip<R: Request + PartialEq + Debug>(request: &R) {
         let mut bytes = Vec::new();
@@ -152,5 +152,7 @@ mod tests {
         round_trip(&OttlaActAsRequest { principal: "ann".into(), address: "127.0.0.1:9".into() });
         round_trip(&OttlaReportRequest { parts: 5, name: Some("".into()) });
         round_trip(&OttlaReportRequest { parts: -1, name: None });
+        round_trip(&OttlaNetworkRequest { node_id: Some(0), clock_origin: Some(-7) });
+        round_trip(&OttlaNetworkRequest::default());
     }
 }

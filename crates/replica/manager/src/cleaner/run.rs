@@ -137,11 +137,14 @@ impl Run<'_> {
 
     fn facts(&self) -> Result<CleaningFacts, End> {
         let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(End::Stopped)?;
-        let delete_retention_ms = self.replica.settings.load().delete_retention_ms;
+        let now = self.registry.clock.earliest();
+        // A new delete horizon is a timestamp, so it must not count from a time that lags.
+        let lag_ms = self.registry.clock.wall().since(now).max(0);
+        let delete_retention_ms = self.replica.settings.load().delete_retention_ms.saturating_add(lag_ms);
         Ok(self.replica.with(|owned| {
             let producers = owned.partition.producers();
             CleaningFacts {
-                now: self.registry.clock.wall(),
+                now,
                 delete_retention_ms,
                 high_watermark: owned.partition.high_watermark(),
                 last_records: producers.last_records(),

@@ -58,7 +58,7 @@ impl Harness {
 
     fn carry_out(&mut self, decide: impl FnOnce(&mut ShareStates, &mut Ctx<'_>) -> DecisionOf<ShareStates>) {
         let mut rng = || 0;
-        let ctx = &mut Ctx { now: self.now, wall: self.now, rng: &mut rng };
+        let ctx = &mut Ctx { now: self.now, wall: self.now, earliest: self.now, rng: &mut rng };
         let mut decision = decide(&mut self.core, ctx);
         if let Some(error) = self.refusal.take_if(|_| !decision.records.is_empty()) {
             decision = self.core.refused(ctx, decision, error);

@@ -93,7 +93,7 @@ impl Leader {
     fn with_core<T>(&mut self, work: impl FnOnce(&mut SharePartition, &mut Ctx<'_>) -> T) -> Result<T> {
         let now = Millis(self.now);
         let random = self.random;
-        Ok(work(self.core()?, &mut Ctx { now, wall: now, rng: &mut || random }))
+        Ok(work(self.core()?, &mut Ctx { now, wall: now, earliest: now, rng: &mut || random }))
     }
 
     /// Runs a command without output.

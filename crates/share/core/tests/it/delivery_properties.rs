@@ -136,7 +136,7 @@ impl World {
 
     fn with_core<T>(&mut self, work: impl FnOnce(&mut SharePartition, &mut Ctx<'_>) -> T) -> T {
         let now = Millis(self.model.now);
-        work(&mut self.core, &mut Ctx { now, wall: now, rng: &mut || NO_JITTER })
+        work(&mut self.core, &mut Ctx { now, wall: now, earliest: now, rng: &mut || NO_JITTER })
     }
 
     fn run(&mut self, event: Event) {

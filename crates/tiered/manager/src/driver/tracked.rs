@@ -172,7 +172,9 @@ impl Tracked {
             let schedule = scrub::schedule(shared, id, segments, &log, now);
             let scrubs =
                 schedule.is_due(now, config.remote.scrub_interval_ms, config.remote.task_interval_ms);
-            [copy, if schedule.has_new_gap() { None } else { expiry }, scrubs.then_some(Work::Scrub)]
+            // Expiry would take a scrub's slow copy for a failed one, because the catalog has its records.
+            let waits = schedule.has_new_gap() || self.jobs[JobKind::Scrub as usize].stage == Stage::Running;
+            [copy, if waits { None } else { expiry }, scrubs.then_some(Work::Scrub)]
         });
         let works = JobKind::ALL.into_iter().zip(works.unwrap_or_default());
         works
@@ -218,7 +220,7 @@ impl Tracked {
         let if_stable = LocalLog { last_stable_offset: Offset::MAX, ..local };
         let is_behind = tiering.copies && segments.next_copy(&if_stable, lag, wall).is_some();
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
-        let Expiry { log_start, obsolete } = Expiry::plan(shared, segments, log, wall);
+        let Expiry { log_start, obsolete } = Expiry::plan(shared, segments, log, shared.clock.earliest());
         let amounts = Progress {
             copy_lag: Amount::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
             delete_lag: Amount::of(obsolete.iter().map(|segment| u64::from(segment.size))),

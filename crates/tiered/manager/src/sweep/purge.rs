@@ -37,7 +37,7 @@ pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), Str
 }
 
 async fn delete_first(shared: &JobContext, id: TopicPartitionId) -> Result<(), String> {
-    let abandoned_before = shared.abandoned_before(shared.clock.wall());
+    let abandoned_before = shared.abandoned_before(shared.clock.earliest());
     let first = shared
         .metadata
         .with(id, |all| all.deleting().chain(all.settled(abandoned_before)).take(MAX_SEGMENTS).collect());

@@ -18,7 +18,7 @@ use crate::{
     shared::{JobContext, NO_DISK},
 };
 
-/// Segments of one partition, at least one.
+/// Segments of one partition. Without any, only the log start moves.
 struct Deletion {
     replica: Arc<Replica>,
     /// True if the topic's settings are the only reason. Otherwise the log has given up the segments before.
@@ -75,7 +75,7 @@ impl Untiered {
         all: &Segments,
     ) -> Option<Deletion> {
         self.has_work |= !all.is_empty();
-        let abandoned_before = shared.abandoned_before(shared.clock.wall());
+        let abandoned_before = shared.abandoned_before(shared.clock.earliest());
         let mut segments: Vec<_> = if has_consent {
             all.settled(abandoned_before).take(MAX_SEGMENTS).collect()
         } else {
@@ -86,10 +86,11 @@ impl Untiered {
             let obsolete = all.obsolete(&log, replica.view().leader_epoch, abandoned_before);
             obsolete.into_iter().map(|(segment, _)| segment).collect()
         };
-        let is_by_consent = has_consent && !segments.is_empty();
+        let view = replica.view();
+        let is_by_consent = has_consent && (!segments.is_empty() || view.log_start < view.local_start);
         segments.extend(expiry::due(shared, all));
         segments.truncate(MAX_SEGMENTS);
-        (!segments.is_empty()).then_some(Deletion { replica, is_by_consent, segments })
+        (is_by_consent || !segments.is_empty()).then_some(Deletion { replica, is_by_consent, segments })
     }
 }
 

@@ -114,7 +114,7 @@ impl World {
             ..Options::new(id, member.directory, member.initial_voters.clone())
         };
         let mut rng = || next(&mut self.seed);
-        let mut ctx = Ctx { now: Millis(now), wall: Millis(now), rng: &mut rng };
+        let mut ctx = Ctx { now: Millis(now), wall: Millis(now), earliest: Millis(now), rng: &mut rng };
         let initial = State::new(support::settings(id));
         let core = Core::open(options, support::codec(), initial, member.disk.open(), &mut ctx);
         member.core = Some(core?);
@@ -146,7 +146,8 @@ impl World {
     ) -> Option<T> {
         let core = self.members.get_mut(&id)?.core.as_mut()?;
         let mut rng = || next(&mut self.seed);
-        let mut ctx = Ctx { now: Millis(self.now), wall: Millis(self.now), rng: &mut rng };
+        let mut ctx =
+            Ctx { now: Millis(self.now), wall: Millis(self.now), earliest: Millis(self.now), rng: &mut rng };
         Some(act(core, &mut ctx))
     }
 
@@ -154,7 +155,8 @@ impl World {
         let Some(member) = self.members.get_mut(&id) else { return };
         let (Some(core), places) = (member.core.as_mut(), &mut member.places) else { return };
         let mut rng = || next(&mut self.seed);
-        let mut ctx = Ctx { now: Millis(self.now), wall: Millis(self.now), rng: &mut rng };
+        let mut ctx =
+            Ctx { now: Millis(self.now), wall: Millis(self.now), earliest: Millis(self.now), rng: &mut rng };
         let net = &mut self.net;
         let answers = &mut self.answers;
         let changed = &mut self.changed;

@@ -339,7 +339,12 @@ impl Conversation {
             drawn += 1;
             drawn
         };
-        let mut ctx = Ctx { now: Millis(now), wall: Millis(EPOCH_MS + now), rng: &mut rng };
+        let mut ctx = Ctx {
+            now: Millis(now),
+            wall: Millis(EPOCH_MS + now),
+            earliest: Millis(EPOCH_MS + now),
+            rng: &mut rng,
+        };
         let result = work(self.core(), &mut ctx);
         self.drawn = drawn;
         result

@@ -221,7 +221,7 @@ impl Conversation {
         let now = self.now;
         let wall = Millis(EPOCH_MS + self.now + self.stepped);
         let mut rng = || unreachable!("transactions need no random numbers");
-        work(self.core(), &mut Ctx { now: Millis(now), wall, rng: &mut rng })
+        work(self.core(), &mut Ctx { now: Millis(now), wall, earliest: wall, rng: &mut rng })
     }
 
     fn decide(&mut self, token: Token, command: Command) -> String {

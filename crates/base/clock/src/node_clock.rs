@@ -1,0 +1,73 @@
+//! The clock that all parts of a node read.
+
+use std::{sync::Arc, time::Duration};
+
+use arc_swap::ArcSwap;
+use ottla_types::{Clock, Millis};
+
+use crate::{Keeper, Origin, Round};
+
+/// The machine's clock, as a [`Keeper`] corrects it. Readers take no lock.
+pub struct NodeClock {
+    machine: Arc<dyn Clock>,
+    keeper: ArcSwap<Keeper>,
+}
+
+impl NodeClock {
+    /// Returns a clock that follows `machine`. Nothing expires before the first [`decide`](Self::decide).
+    pub fn new(machine: Arc<dyn Clock>) -> Self {
+        Self { machine, keeper: ArcSwap::default() }
+    }
+
+    /// Returns the present state.
+    pub fn keeper(&self) -> Keeper {
+        **self.keeper.load()
+    }
+
+    /// Returns the machine's clock without any correction.
+    pub fn machine(&self) -> Origin {
+        Origin::of(self.machine.wall(), self.ticks())
+    }
+
+    /// Calls [`Keeper::observe`].
+    pub fn observe(&self) {
+        self.change(Keeper::observe);
+    }
+
+    /// Calls [`Keeper::decide`].
+    pub fn decide(&self, round: &Round) {
+        self.change(|keeper, now, machine| keeper.decide(now, machine, round));
+    }
+
+    fn change(&self, change: impl Fn(&mut Keeper, Millis, Millis)) {
+        self.keeper.rcu(|keeper| {
+            let mut keeper = **keeper;
+            change(&mut keeper, self.ticks(), self.machine.wall());
+            keeper
+        });
+    }
+}
+
+impl Clock for NodeClock {
+    fn wall(&self) -> Millis {
+        let keeper = self.keeper.load();
+        let machine = self.machine.wall();
+        // A single node saves the look at the monotonic clock.
+        if keeper.confirmed().is_none() { machine } else { keeper.wall(self.ticks(), machine) }
+    }
+
+    fn earliest(&self) -> Millis {
+        self.keeper.load().earliest(self.ticks(), self.machine.wall())
+    }
+
+    fn file_time(&self, modified: Millis) -> Millis {
+        // The machine may have stepped back a moment ago.
+        let mut keeper = self.keeper();
+        keeper.observe(self.ticks(), self.machine.wall());
+        keeper.file_time(modified)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.machine.monotonic()
+    }
+}

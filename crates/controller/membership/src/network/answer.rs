@@ -1,0 +1,93 @@
+//! Answers the questions of other nodes and of operators.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, join_all};
+use ottla_clock::{Origin, Reading};
+use ottla_codec::messages::{OttlaConsoleResponse, OttlaNetworkRequest};
+use ottla_net::peer::{PeerId, PeerState};
+use ottla_report::network::{NodeView, Unreachable};
+use ottla_types::{Clock as _, NodeId};
+use tokio::time::timeout;
+
+use super::{INTERVAL_MS, NetworkWatch, witnesses::MAX_BROKERS};
+
+/// Longest wait for the view of a controller. Afterwards, the operator's answer lacks it.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of unreachable peers in a view. Further ones are left out.
+const MAX_UNREACHABLE: usize = 1000;
+
+impl NetworkWatch {
+    /// Answers a request that the caller has authorized.
+    pub fn answer(self: Arc<Self>, request: OttlaNetworkRequest) -> BoxFuture<'static, OttlaConsoleResponse> {
+        if let Some((id, origin)) = request.node_id.zip(request.clock_origin) {
+            self.note_clock(id, Origin(origin));
+        }
+        Box::pin(async move {
+            let mut views = vec![self.view()];
+            if request.node_id.is_none() {
+                // Operators usually reach only the brokers.
+                let controllers = self.other_controllers();
+                let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one, None)));
+                let answers = join_all(asked).await;
+                views.extend(answers.into_iter().filter_map(|answer| Some(answer.ok()?.ok()??.0)));
+            }
+            OttlaConsoleResponse {
+                error_code: 0,
+                report: serde_json::to_vec(&views).unwrap_or_default().into(),
+            }
+        })
+    }
+
+    fn view(&self) -> NodeView {
+        let clock = &self.parts.clock;
+        let keeper = clock.keeper();
+        let now = clock.ticks();
+        let peers = self.parts.controllers.network.peers();
+        NodeView {
+            id: self.parts.config.node_id,
+            machine_ms: clock.machine().at(now).0,
+            confirmed_ms: keeper.confirmed().map(|confirmed| confirmed.at(now).0),
+            monotonic_ms: self.needs_clocks().then_some(now.0),
+            skew_ms: keeper.skew_ms(),
+            is_skewed: keeper.is_skewed(),
+            unreachable: peers.into_iter().filter_map(unreachable).take(MAX_UNREACHABLE).collect(),
+        }
+    }
+
+    /// True if this node cannot ask brokers, and the other controllers are too few to outvote its machine.
+    fn needs_clocks(&self) -> bool {
+        !self.parts.config.is_broker && self.other_controllers().len() < 2
+    }
+
+    fn note_clock(&self, id: NodeId, origin: Origin) {
+        if !self.needs_clocks() {
+            return;
+        }
+        let mut sent = self.sent_clocks.lock();
+        if sent.len() < MAX_BROKERS || sent.contains_key(&id) {
+            sent.insert(id, (origin, self.parts.clock.ticks()));
+        }
+    }
+
+    /// Returns the clocks that brokers have sent lately, and forgets the older ones.
+    pub(super) fn sent_clocks(&self) -> Vec<Reading> {
+        let now = self.parts.clock.ticks();
+        let mut sent = self.sent_clocks.lock();
+        sent.retain(|_, (_, arrival)| now.since(*arrival) < 2 * INTERVAL_MS);
+        sent.values().map(|&(machine, _)| Reading { machine, confirmed: None }).collect()
+    }
+}
+
+fn unreachable(peer: PeerState) -> Option<Unreachable> {
+    let outage = peer.outage?;
+    let (host, port) = peer.address;
+    Some(Unreachable {
+        id: peer.id.map(PeerId::node),
+        // Only controllers have bootstrap addresses.
+        role: peer.id.map_or("controller", PeerId::role).to_owned(),
+        address: if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") },
+        cause: outage.cause,
+        seconds: outage.duration.as_secs(),
+    })
+}

@@ -1,0 +1,72 @@
+//! Tells the operator about the clock, in the log and in metrics.
+
+use std::sync::Arc;
+
+use ottla_clock::Keeper;
+use ottla_metrics::{Source, Text};
+use ottla_report::network::skew_text;
+use ottla_types::Millis;
+use parking_lot::Mutex;
+use tracing::{info, warn};
+
+/// Milliseconds for which a node may be without the time of others after its start. Then it warns.
+const QUIET_MS: i64 = 60_000;
+
+/// The metrics of the clock, as of the last round.
+#[derive(Debug, Default)]
+pub struct ClockMetrics(Mutex<Shown>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Shown {
+    skew_ms: i64,
+    is_skewed: bool,
+    is_paused: bool,
+}
+
+impl Source for ClockMetrics {
+    fn write(&self, text: &mut Text) {
+        let shown = *self.0.lock();
+        text.gauge("ottla_clock_skew_seconds", "Time by which this machine is ahead of the other nodes")
+            .value(shown.skew_ms as f64 / 1000.0);
+        text.gauge("ottla_clock_expiry_paused", "1 if nothing expires, because no other node tells its time")
+            .value(u8::from(shown.is_paused));
+    }
+}
+
+/// Logs each change of the clock's state once.
+pub(super) struct Notices {
+    metrics: Arc<ClockMetrics>,
+    started: Millis,
+}
+
+impl Notices {
+    pub(super) fn new(metrics: Arc<ClockMetrics>, started: Millis) -> Self {
+        Self { metrics, started }
+    }
+
+    pub(super) fn update(&self, keeper: Keeper, now: Millis) {
+        let is_paused = keeper.is_paused() && now.since(self.started) > QUIET_MS;
+        let new = Shown { skew_ms: keeper.skew_ms(), is_skewed: keeper.is_skewed(), is_paused };
+        let old = std::mem::replace(&mut *self.metrics.0.lock(), new);
+        if new.is_skewed && !old.is_skewed {
+            let effect = match keeper.confirmed() {
+                Some(_) => "This node keeps the cluster's time instead",
+                None => "No majority agrees on a time, so data expires by the earliest clock",
+            };
+            warn!(
+                "The clock of this machine is {} the other nodes. {effect}. Check the time service (NTP)",
+                skew_text(new.skew_ms)
+            );
+        } else if old.is_skewed && !new.is_skewed {
+            info!("The clock of this machine no longer differs from the other nodes");
+        }
+        if new.is_paused && !old.is_paused {
+            warn!(
+                "No other node has confirmed the clock of this machine, so nothing expires by age for now. \
+                 Start the other nodes, or unregister those that are gone"
+            );
+        } else if old.is_paused && !new.is_paused {
+            info!("Data expires by age again");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Chooses the nodes whose clocks count, and asks them.
+
+use std::collections::BTreeMap;
+
+use ottla_clock::{Origin, Reading};
+use ottla_codec::messages::{
+    DescribeQuorumRequest, OttlaNetworkRequest,
+    describe_quorum_request::{PartitionData, TopicData},
+};
+use ottla_metadata::Image;
+use ottla_net::peer::{Peer, PeerError, PeerId};
+use ottla_report::network::NodeView;
+use ottla_types::{Clock as _, METADATA_TOPIC, Millis};
+
+use super::NetworkWatch;
+use crate::controller::{ActiveController, registered};
+
+/// Maximum number of brokers whose clocks count for one node. The others are not asked.
+pub(super) const MAX_BROKERS: usize = 4;
+
+/// Another node whose clock counts.
+pub(super) struct Witness {
+    pub(super) id: PeerId,
+    peer: Peer,
+}
+
+/// The result of a question for the time.
+pub(super) enum Told {
+    Time(Reading),
+    /// The node runs Kafka, and is not the active controller.
+    NoTime,
+    /// No usable answer has come.
+    Nothing,
+}
+
+impl NetworkWatch {
+    /// True if the cluster has another node, running or not.
+    pub(super) fn knows_others(&self, image: &Image) -> bool {
+        let config = &self.parts.config;
+        let voters = config.quorum.voters.iter().map(|voter| &voter.id);
+        voters.chain(image.controllers.keys()).chain(image.brokers.keys()).any(|id| *id != config.node_id)
+    }
+
+    /// Returns the other controllers.
+    pub(super) fn other_controllers(&self) -> Vec<Witness> {
+        let config = &self.parts.config;
+        let image = self.parts.image.get();
+        let mut all = BTreeMap::new();
+        for voter in &config.quorum.voters {
+            all.insert(voter.id, (&*voter.host, voter.port));
+        }
+        if all.is_empty() {
+            for &id in image.controllers.keys() {
+                all.extend(registered(config, &image, id).map(|at| (id, (&*at.host, at.port))));
+            }
+        }
+        all.remove(&config.node_id);
+        self.controllers.retain(|id| all.contains_key(id));
+        let witnesses = all.into_iter().map(|(node, (host, port))| {
+            let id = PeerId::Controller(node);
+            Witness { id, peer: self.controllers.to(node, id, host, port) }
+        });
+        witnesses.collect()
+    }
+
+    /// Returns the other controllers, and for a broker the brokers with the next ids. A node without the
+    /// broker role has no login for brokers.
+    pub(super) fn witnesses(&self, controller: &ActiveController) -> Vec<Witness> {
+        let config = &self.parts.config;
+        let mut all = self.other_controllers();
+        // Controllers do not register before metadata version 3.7.
+        let leader = controller.access().leader.borrow().clone();
+        if let Some(at) = leader
+            && all.is_empty()
+        {
+            let id = PeerId::Controller(at.id);
+            all.push(Witness { id, peer: self.controllers.separate(Some(id), &at.host, at.port) });
+        }
+        if !config.is_broker {
+            return all;
+        }
+        let image = self.parts.image.get();
+        let ids = || image.alive_brokers().filter(|it| !it.in_controlled_shutdown).map(|it| it.id);
+        let ring = ids().filter(|id| *id > config.node_id).chain(ids().filter(|id| *id < config.node_id));
+        let new = ring.filter(|id| all.iter().all(|known| known.id.node() != *id));
+        let chosen: Vec<_> = new.take(MAX_BROKERS).collect();
+        self.brokers.retain(|id| chosen.contains(id));
+        for id in chosen {
+            let peer = self.brokers.to_broker(&image, id, &config.listeners.to_brokers);
+            all.extend(peer.map(|peer| Witness { id: PeerId::Broker(id), peer }));
+        }
+        all
+    }
+
+    /// Returns the view of a node, with the monotonic time of the question. `None` after a refusal.
+    pub(super) async fn ask_view(
+        &self,
+        witness: &Witness,
+        clock_origin: Option<i64>,
+    ) -> Result<Option<(NodeView, Millis)>, PeerError> {
+        let mut sent = Millis(0);
+        let request = |_| {
+            // The connection is open now, so its setup is no part of the round trip.
+            sent = self.parts.clock.ticks();
+            OttlaNetworkRequest { node_id: Some(self.parts.config.node_id), clock_origin }
+        };
+        let (_, answer) = witness.peer.ask(0..=0, request).await?;
+        let view = serde_json::from_slice::<[NodeView; 1]>(&answer.report).ok();
+        Ok(view.filter(|[view]| view.id == witness.id.node()).map(|[view]| (view, sent)))
+    }
+
+    /// Asks a node for its time, and tells it this machine's time if it wants that.
+    pub(super) async fn ask_time(&self, witness: &Witness) -> Told {
+        let clock = &self.parts.clock;
+        let (view, sent) = match self.ask_view(witness, None).await {
+            Ok(Some(answer)) => answer,
+            Err(PeerError::Unsupported { .. }) => {
+                return self.ask_kafka(witness).await.map_or(Told::NoTime, Told::Time);
+            }
+            Ok(None) | Err(_) => return Told::Nothing,
+        };
+        let now = clock.ticks();
+        let reading = Reading::new(sent, now, Millis(view.machine_ms), view.confirmed_ms.map(Millis));
+        let Some(reading) = reading else { return Told::Nothing };
+        if let Some(monotonic_ms) = view.monotonic_ms
+            && !self.parts.config.is_controller
+        {
+            let origin = Origin::of(clock.machine().at(now), Millis(monotonic_ms));
+            // After a failure, the next round sends the clock again.
+            let _ = self.ask_view(witness, Some(origin.0)).await;
+        }
+        Told::Time(reading)
+    }
+
+    /// Reads the clock of Kafka's active controller, which describes itself as caught up at this moment.
+    async fn ask_kafka(&self, witness: &Witness) -> Option<Reading> {
+        let PeerId::Controller(id) = witness.id else { return None };
+        let topic = TopicData::default()
+            .with_topic_name(ottla_client::topic_name(METADATA_TOPIC))
+            .with_partitions(vec![PartitionData::default()]);
+        let request = |_| DescribeQuorumRequest::default().with_topics(vec![topic]);
+        let sent = self.parts.clock.ticks();
+        let (_, answer) = witness.peer.ask(1..=2, request).await.ok()?;
+        let state = answer.topics.first()?.partitions.first().filter(|state| state.leader_id.0 == id)?;
+        let own = state.current_voters.iter().filter(|voter| voter.replica_id.0 == id);
+        let wall_ms = own.map(|voter| voter.last_caught_up_timestamp).max().filter(|ms| *ms > 0)?;
+        Reading::new(sent, self.parts.clock.ticks(), Millis(wall_ms), None)
+    }
+}

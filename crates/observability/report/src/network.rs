@@ -1,0 +1,82 @@
+//! A node's view of the network: its clocks, and the peers that it cannot reach (ADR 0049).
+
+use serde::{Deserialize, Serialize};
+
+/// The view of one node. All times are in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeView {
+    /// Node id.
+    pub id: i32,
+    /// The wall clock of the node's machine.
+    pub machine_ms: i64,
+    /// The time that the node keeps, if it was ever confirmed.
+    pub confirmed_ms: Option<i64>,
+    /// The node's monotonic clock. Only a controller that needs the clocks of brokers tells it.
+    pub monotonic_ms: Option<i64>,
+    /// Time by which the machine is ahead of the other nodes. Negative if it is behind.
+    pub skew_ms: i64,
+    /// True if that time exceeds the tolerance.
+    pub is_skewed: bool,
+    /// The peers that have not answered for some seconds.
+    pub unreachable: Vec<Unreachable>,
+}
+
+/// A peer that a node cannot reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Unreachable {
+    /// Node id. `None` for a bootstrap address.
+    pub id: Option<i32>,
+    /// `broker` or `controller`.
+    pub role: String,
+    /// Host and port.
+    pub address: String,
+    /// The latest error.
+    pub cause: String,
+    /// Duration of the outage so far.
+    pub seconds: u64,
+}
+
+/// A fault of the network or of a clock, in words for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// The fault, as a sentence.
+    pub fact: String,
+    /// The remedy, as a sentence.
+    pub remedy: &'static str,
+    /// True for a peer that has not told its own view. Such a peer may just be down.
+    pub may_be_down: bool,
+}
+
+/// Returns the faults in the views of all nodes that have answered.
+pub fn findings(views: &[NodeView]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for view in views {
+        for Unreachable { id, role, address, cause, seconds } in &view.unreachable {
+            let peer = id.map_or_else(|| format!("the {role}"), |id| format!("{role} {id}"));
+            found.push(Finding {
+                fact: format!(
+                    "Node {} cannot reach {peer} at {address} (for {seconds} s): {cause}.",
+                    view.id
+                ),
+                remedy: "Check DNS, routes and firewalls between them.",
+                may_be_down: views.iter().all(|other| Some(other.id) != *id),
+            });
+        }
+        found.extend(view.is_skewed.then(|| Finding {
+            fact: format!("The clock of node {} is {} the other nodes.", view.id, skew_text(view.skew_ms)),
+            remedy: "Check the time service (NTP) of its machine.",
+            may_be_down: false,
+        }));
+    }
+    found
+}
+
+/// Returns a skew in words, such as `12 s ahead of` or `30 days behind`.
+pub fn skew_text(skew_ms: i64) -> String {
+    let ms = skew_ms.unsigned_abs();
+    let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms >= 2 * size).unwrap_or((1000, "s"));
+    format!("{} {unit} {}", (ms + size / 2) / size, if skew_ms < 0 { "behind" } else { "ahead of" })
+}

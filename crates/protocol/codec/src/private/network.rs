@@ -1,0 +1,51 @@
+//! The request for a node's clock and its unreachable peers (ADR 0049).
+
+use anyhow::Result;
+use kafka_protocol::protocol::buf::ByteBuf;
+
+use super::always;
+use crate::{
+    guard::{FieldType, MessageShape, Shape},
+    wire::{self, Sink, Wire},
+};
+
+pub(super) static REQUEST: MessageShape = MessageShape {
+    min: 0,
+    max: 0,
+    flexible: 0,
+    root: &Shape(&[always(FieldType::Fixed(4)), always(FieldType::Fixed(1)), always(FieldType::Fixed(8))]),
+};
+
+/// Asks a node for its view of the network. The response has a list of views as JSON, the receiver's first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OttlaNetworkRequest {
+    /// The node that asks. `None` for an operator, who also gets the views of the controllers.
+    pub node_id: Option<i32>,
+    /// The wall clock of the sender's machine, minus the receiver's monotonic clock, in milliseconds. A delay
+    /// of the request does not falsify this value.
+    pub clock_origin: Option<i64>,
+}
+
+impl Wire for OttlaNetworkRequest {
+    const MIN: i16 = 0;
+    const MAX: i16 = 0;
+
+    fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
+        out.i32(self.node_id.unwrap_or(-1));
+        out.bool(self.clock_origin.is_some());
+        out.i64(self.clock_origin.unwrap_or(0));
+        wire::put_unknown_tags(out, &Default::default());
+        Ok(())
+    }
+
+    fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
+        let node_id = wire::get_i32(buf)?;
+        let has_clock = wire::get_bool(buf)?;
+        let origin = wire::get_i64(buf)?;
+        wire::get_unknown_tags(buf)?;
+        Ok(Self { node_id: (node_id >= 0).then_some(node_id), clock_origin: has_clock.then_some(origin) })
+    }
+}
+
+wire::message!(OttlaNetworkRequest);
+wire::request!(OttlaNetworkRequest, 30_003, OttlaConsoleResponse, 0);
