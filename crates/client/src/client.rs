@@ -8,8 +8,8 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_codec::{Request, api};
-use ottla_net::peer::{Address, AnyRequest, AnyResponse, Connections, Peer, PeerError, PeerOptions};
+use ottla_codec::{ErrorCodes, Request, api};
+use ottla_net::peer::{Address, AnyRequest, AnyResponse, Connections, Peer, PeerError, PeerId, PeerOptions};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -138,7 +138,7 @@ impl Client {
     /// # Errors
     /// The error of `answer`, or the reason why there is no response. Retriable errors are only returned
     /// after [`ClientOptions::timeout`].
-    pub async fn call<R: Request, T, E: Failure>(
+    pub async fn call<R: Request<Response: ErrorCodes>, T, E: Failure>(
         &self,
         name: &str,
         to: To<'_>,
@@ -195,7 +195,7 @@ impl Client {
     ///
     /// # Errors
     /// The reason why there is no response. The error is retriable if the node is unknown or unreachable.
-    pub async fn once<R: Request>(
+    pub async fn once<R: Request<Response: ErrorCodes>>(
         &self,
         name: &str,
         to: To<'_>,
@@ -206,12 +206,12 @@ impl Client {
         self.decode::<R>(name, response)
     }
 
-    pub(crate) fn decode<R: Request>(
+    pub(crate) fn decode<R: Request<Response: ErrorCodes>>(
         &self,
         name: &str,
         (peer, response): Response,
     ) -> Result<(i16, R::Response), Error> {
-        response.decode::<R>().map_err(|error| self.unanswered(name, &peer, error))
+        peer.decode::<R>(response).map_err(|error| self.unanswered(name, &peer, error))
     }
 
     /// Sends a request once, in one of these versions.
@@ -239,7 +239,10 @@ impl Client {
             };
             let response =
                 answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
-                    if matches!(error, Error::Unreachable { .. }) && matches!(to, To::Any | To::Controller) {
+                    // A broker that has stepped aside refuses records, and its metadata is out of date.
+                    let has_turn = matches!(to, To::Any | To::Controller)
+                        || self.any_peer().is_some_and(|any| any.address() == peer.address());
+                    if matches!(error, Error::Unreachable { .. }) && has_turn {
                         self.turn.fetch_max(turn + 1, Ordering::Relaxed);
                     }
                 })?;
@@ -265,7 +268,10 @@ impl Client {
             PeerError::Connect(fault) if fault.kind() == io::ErrorKind::InvalidData => {
                 Error::Handshake { address, reason: fault.to_string() }
             }
-            PeerError::Connect(_) | PeerError::Disconnected | PeerError::TimedOut => {
+            PeerError::Connect(_)
+            | PeerError::WrongNode(_)
+            | PeerError::Disconnected
+            | PeerError::TimedOut => {
                 if self.failed.fetch_add(1, Ordering::Relaxed) < self.bootstrap.len()
                     && let Some(notice) = self.notice
                 {
@@ -298,6 +304,11 @@ impl Client {
         self.find_peer(to).boxed()
     }
 
+    /// Returns a new connection that no other request uses.
+    pub(crate) fn separate(&self, (host, port): &Address) -> Peer {
+        self.connections.separate(None, host, *port)
+    }
+
     /// Returns the node whose turn it is. The known nodes follow the bootstrap servers.
     fn any_peer(&self) -> Option<Peer> {
         let nodes = self.nodes.lock();
@@ -313,14 +324,15 @@ impl Client {
             To::Controller | To::Broker(_) if self.controllers => self.cluster().await?.controller,
             To::Any | To::Controller => return Ok(self.any_peer()),
             To::Group(group) => {
-                let (host, port) = self.coordinator(group).await?.address;
+                let Node { id, address: (host, port), .. } = self.coordinator(group).await?;
                 // Kafka's clients have a separate connection for the coordinator, too.
-                return Ok(Some(self.connections.at(NodeId::MIN, &host, port)));
+                return Ok(Some(self.connections.to(NodeId::MIN, PeerId::Broker(id), &host, port)));
             }
             To::Broker(id) | To::Node(id) => id,
         };
+        let expected = if self.controllers { PeerId::Controller(id) } else { PeerId::Broker(id) };
         if let Some(addresses) = &self.addresses {
-            return addresses(id).map(|(host, port)| Some(self.connections.at(id, &host, port)));
+            return addresses(id).map(|(host, port)| Some(self.connections.to(id, expected, &host, port)));
         }
         let known = |id| self.nodes.lock().iter().find(|node| node.id == id).map(|node| node.address.clone());
         let address = match known(id) {
@@ -330,7 +342,7 @@ impl Client {
                 known(id)
             }
         };
-        Ok(address.map(|(host, port)| self.connections.at(id, &host, port)))
+        Ok(address.map(|(host, port)| self.connections.to(id, expected, &host, port)))
     }
 }
 

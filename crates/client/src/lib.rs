@@ -16,6 +16,7 @@ mod cluster;
 mod consumer;
 mod error;
 mod fetch;
+mod network;
 mod partitioner;
 mod producer;
 mod retries;

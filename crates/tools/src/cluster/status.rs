@@ -4,6 +4,7 @@ use anyhow::Result;
 use ottla_balancer_core::{Broker, Dir, Load, Partition, Quorum, Unhealthy};
 use ottla_balancer_manager::Survey;
 use ottla_client::Client;
+use ottla_report::network::{NodeView, findings};
 use ottla_types::{NodeId, TopicPartition};
 use serde_json::{Value, json};
 
@@ -22,12 +23,15 @@ struct Status {
     quorum: Option<Quorum>,
     loads: Vec<Load>,
     unhealthy: Unhealthy,
+    /// The views of the nodes that have told theirs.
+    network: Vec<NodeView>,
 }
 
 pub(super) async fn run(client: &Client, output: &mut Output) -> Result<u8> {
     let (survey, quorum) = look(client).await?;
     let unhealthy = survey.cluster.unhealthy(None);
-    let status = Status { loads: survey.cluster.loads(), survey, quorum, unhealthy };
+    let network = client.network(&survey.nodes).await;
+    let status = Status { loads: survey.cluster.loads(), survey, quorum, unhealthy, network };
     let problems = status.problems();
     output.object(|| status.object(&problems));
     status.print(&problems, output);
@@ -78,6 +82,9 @@ impl Status {
         }
         let behind = self.quorum.iter().flat_map(|quorum| &quorum.voters).filter(|voter| !voter.current);
         found.extend(behind.map(|voter| format!("Voter {} of the quorum is down or behind.", voter.id)));
+        // A node that is down is a problem above already.
+        let faults = findings(&self.network).into_iter().filter(|fault| !fault.may_be_down);
+        found.extend(faults.map(|fault| format!("{} {}", fault.fact, fault.remedy)));
         found
     }
 
@@ -115,6 +122,20 @@ impl Status {
         let topics = count(cluster.topics.len(), "topic");
         output.line(format_args!("Partitions: {} in {topics}", cluster.partitions().count()));
         self.print_moves(output);
+        self.print_network(output);
+    }
+
+    fn print_network(&self, output: &mut Output) {
+        if self.network.len() > 1 {
+            let skew_ms = self.network.iter().map(|view| view.skew_ms.unsigned_abs()).max().unwrap_or(0);
+            output.line(format_args!("Clocks:     largest skew {:.1} s", skew_ms as f64 / 1000.0));
+        }
+        let mut silent = findings(&self.network);
+        silent.retain(|fault| fault.may_be_down);
+        if !silent.is_empty() {
+            output.line("Network:    some nodes are down or cut off");
+            silent.iter().for_each(|fault| output.line(format_args!("  {}", fault.fact)));
+        }
     }
 
     fn print_moves(&self, output: &mut Output) {
@@ -164,10 +185,14 @@ impl Status {
             let left = partition.bytes_left();
             json!({ "partition": name.to_string(), "from": from, "to": to, "bytes_left": left })
         });
+        let network = self.network.iter().map(
+            |view| json!({ "id": view.id, "clock_skew_ms": view.skew_ms, "unreachable": view.unreachable }),
+        );
         let names = |names: &[TopicPartition]| Value::from_iter(names.iter().map(ToString::to_string));
         json!({
             "cluster_id": self.survey.id, "healthy": problems.is_empty(), "problems": problems,
             "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
+            "network": Value::from_iter(network),
             "partitions": {
                 "total": self.survey.cluster.partitions().count(),
                 "offline": names(&self.unhealthy.offline),

@@ -9,7 +9,7 @@ use ottla_codec::{
     Request,
     messages::{OttlaConsoleResponse, OttlaReportRequest},
 };
-use ottla_report::Report;
+use ottla_report::{Report, network::NodeView};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{
@@ -50,7 +50,7 @@ impl Answers<Report> {
 }
 
 /// Sends a request once to each broker that runs. `read` returns `None` for a useless response.
-pub(crate) async fn ask_all<R: Request, T>(
+pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
     client: &Client,
     request: impl Fn(i16) -> R + Sync,
     read: impl Fn(R::Response) -> Option<T>,
@@ -80,6 +80,14 @@ pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
     report.await?.ok_or_else(|| {
         PageError::invalid("A broker has sent a malformed report. Let all nodes run the same version.")
     })
+}
+
+/// Returns each node's view of the network and the clocks. Empty without Describe on the cluster.
+pub(crate) async fn network(client: &Client) -> Vec<NodeView> {
+    match client.cluster_with_fenced().await {
+        Ok(cluster) => client.network(&cluster.nodes).await,
+        Err(_) => Vec::new(),
+    }
 }
 
 fn parse(answer: &OttlaConsoleResponse) -> Option<Report> {

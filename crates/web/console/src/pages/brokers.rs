@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use maud::{Markup, html};
 use ottla_balancer_core::Load;
 use ottla_client::{Client, Error, Quorum};
-use ottla_report::{Report, part};
+use ottla_report::{Report, network::NodeView, part};
 use ottla_types::{CollectTree as _, NodeId, SharedSort as _};
 
 use super::{balance, problems};
@@ -32,7 +32,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     );
     let any = any?;
     let reports = reports?;
-    let quorum = quorum(client).await;
+    let (views, quorum) = futures::join!(client.network(&reports.nodes), quorum(client));
     let live = html! {
         (reports.warning())
         @if !reports.denies(part::DISKS) { (balance::progress(request)) }
@@ -44,6 +44,10 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             Some(Ok(quorum)) => (voters(&quorum)),
             Some(Err(error)) => (html::empty(&PageError::from(error).text)),
             None => (html::alert(Tone::Bad, &html! { "No active controller answers. Start a majority of the controllers." })),
+        }
+        @if views.len() > 1 || views.iter().any(|view| !view.unreachable.is_empty()) {
+            h2 { "Network and clocks" }
+            (network(&views))
         }
     };
     Reply::page(
@@ -122,6 +126,28 @@ fn disks(reports: &Answers<Report>) -> Markup {
         }
     };
     html::table("Disks", &["Log directory", "State", "Used", "Scrub", "Damage"], &rows)
+}
+
+fn network(views: &[NodeView]) -> Markup {
+    let rows = html! {
+        @for view in views {
+            tr {
+                td.tight { "Node " (view.id) }
+                td.wide {
+                    @if view.unreachable.is_empty() { span.hint { "none" } }
+                    @for peer in &view.unreachable {
+                        div { (peer.role) @if let Some(id) = peer.id { " " (id) } " at " (peer.address) }
+                        div.hint { "for " (peer.seconds) " s: " (peer.cause) }
+                    }
+                }
+                td.n {
+                    @if view.is_skewed { (html::badge(Tone::Warn, "wrong")) " " }
+                    (format!("{:.1} s", (view.skew_ms / 100) as f64 / 10.0))
+                }
+            }
+        }
+    };
+    html::table("Network", &["Node", "Unreachable peers", "#Clock skew"], &rows)
 }
 
 fn voters(quorum: &Quorum) -> Markup {

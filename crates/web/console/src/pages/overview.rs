@@ -23,13 +23,14 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
     // Answers of one connection come in order, so the questions that may wait for a controller come last.
     let topics = cluster::any_report(client, part::STATES).await?.states;
-    let (reports, quorum, decisions) = futures::join!(
+    let (network, reports, quorum, decisions) = futures::join!(
+        cluster::network(client),
         cluster::reports(client, part::SAMPLES | part::GROUPS | part::DISKS, None),
         brokers::quorum(client),
         cluster::any_report(client, part::DECISIONS),
     );
     let reports = reports?;
-    let problems = problems::find(&topics, &reports, &quorum);
+    let problems = problems::find(&topics, &reports, &quorum, &network);
     let groups = groups::all(&reports);
     let own = || topics.iter().filter(|topic| !ottla_types::is_protected_topic(&topic.name));
     let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN_GROUPS).cloned().collect();

@@ -2,7 +2,10 @@
 
 use maud::{Markup, html};
 use ottla_client::{Error, Failure as _, Quorum};
-use ottla_report::{Disk, Report, TopicState};
+use ottla_report::{
+    Disk, Report, TopicState,
+    network::{NodeView, findings},
+};
 use ottla_types::{NodeId, SharedSort as _};
 
 use crate::{
@@ -43,6 +46,7 @@ pub(crate) fn find(
     topics: &[TopicState],
     reports: &Answers<Report>,
     quorum: &Option<Result<Quorum, Error>>,
+    network: &[NodeView],
 ) -> Vec<Problem> {
     let mut found = of_quorum(quorum);
     for node in reports.missing() {
@@ -53,6 +57,12 @@ pub(crate) fn find(
             remedy: html! { "Start it, and check its log. If it is gone for good, " a href=(drain) { "drain it" } "." },
         });
     }
+    // A node that is down is a problem above already.
+    found.extend(findings(network).into_iter().filter(|fault| !fault.may_be_down).map(|fault| Problem {
+        tone: Tone::Warn,
+        fact: html! { (fault.fact) },
+        remedy: html! { (fault.remedy) },
+    }));
     found.extend(of_partitions(topics));
     found.extend(of_groups(reports));
     for (id, report) in &reports.by_node {
