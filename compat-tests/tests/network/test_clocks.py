@@ -57,7 +57,7 @@ def until_retention_ran(cluster, node) -> None:
     for _ in range(2):
         old = {"value": b"x", "timestamp": int(time.time() - 8 * DAY) * 1000}
         (record,) = rdkafka.produce(cluster.bootstrap, STALE, [old], enable_idempotence=False)
-        until("the deletion of an old record", lambda at=record.offset(): first_offset(node, STALE) > at)
+        until("the deletion of an old record", lambda record=record: first_offset(node, STALE) > record.offset())
 
 
 @pytest.mark.parametrize("layout", ["3", pytest.param("2", marks=pytest.mark.long)])
