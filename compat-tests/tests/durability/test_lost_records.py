@@ -71,6 +71,22 @@ def test_elects_after_timeout_when_a_replica_stays_away(new_machines):
     numbers.assert_everywhere(29)
 
 
+@pytest.mark.long
+def test_elects_after_timeout_when_the_controller_changes(new_machines):
+    overrides = {"ottla.unclean.recovery.timeout.ms": "1000", "broker.session.timeout.ms": "10000"}
+    machines = new_machines("1+3", overrides=overrides)
+    controller, first, second, absent = machines.nodes.values()
+    numbers = Numbers(machines, [absent.number, first.number, second.number], FIVE_PER_SEGMENT)
+    numbers.write(28)
+    machines.kill(*machines.nodes.values())
+    machines.boot(controller, first, second)
+    machines.kill(controller)
+    machines.boot(controller)
+    machines.until("a new leader", lambda: numbers.leader(first) in (first.number, second.number))
+    numbers.write(1)
+    assert numbers.read(29) == list(range(29))
+
+
 def test_operator_ends_wait_when_a_replica_stays_away(new_machines):
     machines, numbers = crash_and_leave_one_away(new_machines, 3_600_000)
     asked = machines.nodes[1]

@@ -53,6 +53,8 @@ pub(crate) struct Change<'a> {
     may_lead: &'a dyn Fn(NodeId) -> bool,
     /// Returns the log dir for a replica that has none recorded.
     new_dir: &'a dyn Fn(NodeId) -> Uuid,
+    /// Returns the number of replicas that cannot reach a broker. Elections avoid such brokers.
+    pub(crate) cuts: &'a dyn Fn(NodeId) -> usize,
     /// Rule for the election, if the change needs an election.
     pub(crate) election: Election,
     /// True if the last known leader must not lead just because it led last. Another log may be more
@@ -60,8 +62,8 @@ pub(crate) struct Change<'a> {
     pub(crate) waits_for_reports: bool,
     /// Active replica with the most complete log. It leads if no replica is known to have all records.
     pub(crate) most_complete: Option<NodeId>,
-    /// Replicas that have failed together, the last known leader first. They become the last known eligible
-    /// replicas, so that later controllers know of the common crash.
+    /// Replicas that have failed together. They become the last known eligible replicas, so that later
+    /// controllers know of the common crash.
     pub(crate) crashed: Option<Vec<NodeId>>,
     /// Requested in-sync set.
     pub(crate) isr: Vec<NodeId>,
@@ -92,6 +94,7 @@ impl<'a> Change<'a> {
             rules,
             may_lead,
             new_dir,
+            cuts: &|_| 0,
             election: rules.election(),
             waits_for_reports: false,
             most_complete: None,
@@ -212,9 +215,10 @@ impl<'a> Change<'a> {
         };
         let preferred =
             (self.election == Election::Preferred).then(|| self.replicas.first().copied()).flatten();
+        let preferred = preferred.filter(|node| (self.cuts)(*node) == 0);
         let first =
             preferred.into_iter().chain([self.old.leader]).find(|node| *node != NO_LEADER && valid(node));
-        first.or_else(|| self.replicas.iter().copied().find(|node| valid(node)))
+        first.or_else(|| self.replicas.iter().copied().filter(valid).min_by_key(|node| (self.cuts)(*node)))
     }
 
     /// Returns a leader that may lack records: the replica with the most complete log. Without reports about
@@ -250,19 +254,26 @@ impl<'a> Change<'a> {
     }
 
     /// Remembers the last leader while the partition has none. That replica is the best candidate if no
-    /// eligible one returns.
+    /// eligible one returns. The other replicas of a common crash follow it, even before the leader is
+    /// fenced.
     fn remember_last_leader(&self, record: &mut PartitionChangeRecord) {
         let old = self.old;
         if !self.rules.elr_enabled {
             return;
         }
-        if record.leader == NO_LEADER && old.leader != NO_LEADER && old.last_known_elr.is_empty() {
-            record.last_known_elr = Some(vec![old.leader]);
-        } else if record.leader >= 0 && !old.last_known_elr.is_empty() {
-            record.last_known_elr = Some(Vec::new());
-        } else if !old.last_known_elr.is_empty() {
-            record.last_known_elr = self.crashed.clone().filter(|crashed| *crashed != old.last_known_elr);
-        }
+        let leader = if record.leader == SAME_LEADER { old.leader } else { record.leader };
+        let last = if leader == NO_LEADER { old.leader } else { leader };
+        let known = match self.crashed.clone() {
+            Some(mut crashed) if old.has_leader() && old.is_in_sync(last) => {
+                crashed.sort_by_key(|node| *node != last);
+                crashed
+            }
+            _ if leader != NO_LEADER => Vec::new(),
+            _ if old.has_leader() => vec![last],
+            Some(crashed) if !old.last_known_elr.is_empty() => crashed,
+            _ => return,
+        };
+        record.last_known_elr = (known != old.last_known_elr).then_some(known);
     }
 
     /// Records changed replicas, their log dirs, and the progress of a reassignment.

@@ -124,8 +124,9 @@ impl DecisionBuilder<'_, '_> {
         self.change_where(topic, index, |node| node != without, intent)
     }
 
-    /// Changes one partition, and remembers its new state for the rest of the decision.
-    fn change_where(
+    /// Changes one partition, and remembers its new state for the rest of the decision. Only the brokers that
+    /// `may` picks can lead.
+    pub(crate) fn change_where(
         &mut self,
         topic: &Topic,
         index: i32,
@@ -144,8 +145,11 @@ impl DecisionBuilder<'_, '_> {
                 && !reports.has_lost(node, id, &old)
         };
         let new_dir = |node| state.new_dir(node);
+        let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
         let mut change = Change::new(&old, rules, &may_lead, &new_dir);
+        change.cuts = &cuts;
         change.waits_for_reports = reports.is_awaited(&old);
+        change.crashed = reports.crashed_in_sync(&old, rules.min_isr);
         intent(&mut change);
         let record = change.record(topic.id, index)?;
         let mut after = Partition::clone(&old);
@@ -178,8 +182,11 @@ impl DecisionBuilder<'_, '_> {
                         && dir_online(&state.image, partition, node)
                         && !reports.has_lost(node, id, partition)
                 };
+                let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
+                change.cuts = &cuts;
                 change.waits_for_reports = reports.is_awaited(partition);
+                change.crashed = reports.crashed_in_sync(partition, rules.min_isr);
                 change.isr.retain(|node| Some(*node) != affected.without);
                 change.unclean = if (affected.unclean)(partition) { affected.without } else { None };
                 if let Some(record) = change.record(topic.id, index) {

@@ -18,7 +18,7 @@ use crate::{
     DecisionBuilder,
     brokers::Timer,
     elections::MAX_ELECTIONS_PER_DECISION,
-    partitions::{dir_online, topics_with},
+    partitions::{Affected, dir_online, topics_with},
 };
 
 /// Reports of one broker. `None` for a broker that cannot report, such as Kafka.
@@ -33,6 +33,8 @@ pub(crate) struct Recovery {
     seen: BTreeMap<NodeId, Millis>,
     /// Brokers whose process has ended on a running machine. Their silence is no sign of a power cut.
     ended: BTreeSet<NodeId>,
+    /// Brokers that were unfenced when this controller became active, and have given no sign since.
+    unheard: BTreeSet<NodeId>,
     /// Time of the last heartbeat before each broker's latest crash.
     crashed: BTreeMap<NodeId, Millis>,
     /// Leader epoch of each partition that waits for absent replicas, and the begin of the wait.
@@ -42,7 +44,29 @@ pub(crate) struct Recovery {
 impl Recovery {
     /// Returns the state of a new controller. Unfenced brokers count as seen now.
     pub(crate) fn new(image: &Image, now: Millis) -> Self {
-        Self { seen: image.alive_brokers().map(|broker| (broker.id, now)).collect(), ..Self::default() }
+        let unheard: BTreeSet<NodeId> = image.alive_brokers().map(|broker| broker.id).collect();
+        Self { seen: unheard.iter().map(|id| (*id, now)).collect(), unheard, ..Self::default() }
+    }
+
+    /// True if the broker has been silent since this controller became active.
+    pub(crate) fn is_unheard(&self, node: NodeId) -> bool {
+        self.unheard.contains(&node)
+    }
+
+    /// Returns the replicas of a partition with a leader that seem to have crashed together.
+    ///
+    /// That is the in-sync set, if all members are unheard and one has returned from a crash. The partition's
+    /// record keeps the set, because the next controller cannot tell when that member crashed.
+    pub(crate) fn crashed_in_sync(&self, partition: &Partition, min_isr: usize) -> Option<Vec<NodeId>> {
+        let Partition { isr, last_known_elr, .. } = partition;
+        if !partition.has_leader() || !isr.iter().all(|node| self.is_unheard(*node)) {
+            return None;
+        }
+        if last_known_elr.len() > 1 {
+            return Some(last_known_elr.clone());
+        }
+        let has_crashed = isr.iter().any(|node| self.crashed.contains_key(node));
+        (has_crashed && isr.len() >= min_isr.max(2)).then(|| isr.clone())
     }
 
     /// Notes that a broker has registered after a crash.
@@ -52,6 +76,7 @@ impl Recovery {
 
     /// Notes whether a broker shuts down, or its machine has closed its connections.
     pub(crate) fn note_end(&mut self, node: NodeId, has_ended: bool) {
+        self.unheard.remove(&node);
         match has_ended {
             true => self.ended.insert(node),
             false => self.ended.remove(&node),
@@ -106,6 +131,12 @@ impl DecisionBuilder<'_, '_> {
         if has_reports || (is_first && !broker.fenced && field.is_none()) {
             self.soft.timers.set(Timer::Recover, self.ctx.now);
         }
+    }
+
+    /// Removes the record of a common crash from the partitions in which this running broker is in sync.
+    pub(crate) fn refute_common_crash(&mut self, node: NodeId) {
+        let is_recorded = |it: &Partition| it.last_known_elr.len() > 1 && it.is_in_sync(node);
+        self.change_partitions(&Affected::which(&is_recorded));
     }
 
     /// Elects leaders in all partitions that need not wait any longer for reports.

@@ -26,6 +26,9 @@ impl DecisionBuilder<'_, '_> {
             return response;
         }
         let broker = self.image().broker(id).cloned().expect("the broker epoch was checked");
+        // After a longer gap, the broker may have been paused. Reports about it are then out of date.
+        let recently = self.ctx.now.plus(-self.state.settings.broker_session_timeout_ms * 2 / 3);
+        let is_steady = self.soft.heartbeat_after(id, broker.epoch, recently);
         self.soft.heartbeat_received(
             id,
             broker.epoch,
@@ -33,10 +36,12 @@ impl DecisionBuilder<'_, '_> {
             self.ctx.now,
             self.state,
         );
+        let was_unheard = self.soft.recovery.is_unheard(id);
         self.note_reports(&broker, request);
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
         let next = self.next_state(&broker, request, response.is_caught_up);
         match next {
+            Next::Same if was_unheard => self.refute_common_crash(id),
             Next::Same => {}
             Next::Fenced => self.fence(&broker),
             Next::Unfenced => self.unfence(&broker, &request.offline_log_dirs),
@@ -59,6 +64,7 @@ impl DecisionBuilder<'_, '_> {
         {
             self.change_registration(&broker, |change| change.cordoned_log_dirs = Some(cordoned.clone()));
         }
+        self.note_reach(request, is_steady, &mut response);
         response
     }
 
