@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from harness import settings
 from harness.checks import replicas
 from harness.checks.chaos import make_topic
 from harness.checks.transcript import QUORUM
@@ -14,10 +13,7 @@ from harness.waiting import until
 
 CONTROLLERS, BROKERS = {1, 2, 3}, {4, 5}
 #: The leader stays if a voter stalls for some seconds.
-#: Ottla's voters also give a leader up after half the election timeout.
 STEADY = {"controller.quorum.fetch.timeout.ms": "7000"}
-if settings.TARGET == "ottla":
-    STEADY["controller.quorum.election.timeout.ms"] = "14000"
 
 
 def test_paused_voter_lags_and_catches_up(new_cluster):

@@ -102,6 +102,12 @@ impl Quorum for FakeQuorum {
         self.observers.lock().push((replica, directory, offset));
     }
 
+    fn observer_asked(&self, _: NodeId, _: Millis) {}
+
+    fn directory_id(&self) -> Uuid {
+        Uuid::nil()
+    }
+
     fn view(&self) -> QuorumView {
         self.view.lock().clone()
     }

@@ -17,12 +17,15 @@ use ottla_raft::{
     Codec, Disk, InitialVoters, MetadataLog as _, Options, Parts, Running, SegmentLog, VoterEndpoint,
 };
 use ottla_storage::LogConfig;
-use ottla_types::{METADATA_TOPIC, TopicPartition};
+use ottla_types::{METADATA_TOPIC, TopicPartition, millis};
 use tracing::warn;
 
 use crate::{log_dirs::OpenDirs, node::NodeParts, random::random};
 
 pub(crate) mod initial_voters;
+
+/// Minimum time in milliseconds for which a connection between controllers may make no progress.
+const MIN_CONNECTION_TIMEOUT_MS: i64 = 1000;
 
 /// Opens this node's copy of the metadata log.
 pub(crate) fn open_log(config: &BrokerConfig, dirs: &OpenDirs) -> Result<SegmentLog> {
@@ -72,13 +75,16 @@ pub(crate) fn start(
         node_id: config.node_id,
         directory_id,
         endpoints: endpoints.clone(),
+        timeout: millis(fetch_timeout_ms(config).max(MIN_CONNECTION_TIMEOUT_MS)),
         metrics: metrics.quorum_channel.clone(),
         security: security.controllers.clone(),
+        network: node.network.clone(),
     };
     let sender = Sender::new(identity.clone(), config.quorum.bootstrap_servers.clone());
     let options = Options {
         endpoints,
         election_ms: election_ms(config),
+        fetch_timeout_ms: fetch_timeout_ms(config),
         max_bytes_between_snapshots: config.quorum.max_record_bytes_between_snapshots.unsigned_abs(),
         max_snapshot_interval_ms: config.quorum.max_snapshot_interval_ms,
         retention_bytes: config.quorum.max_retention_bytes,
@@ -130,10 +136,14 @@ pub(crate) fn voter_endpoints(config: &BrokerConfig) -> Vec<VoterEndpoint> {
     endpoints::of_controller(config, &Ports::new()).into_iter().map(endpoint).collect()
 }
 
-/// Returns the time in milliseconds after which a voter without a message from the leader starts an election.
-/// This is half of `controller.quorum.election.timeout.ms`, but at most `controller.quorum.fetch.timeout.ms`.
-/// If the leader's process ends, the voters notice that at once, independent of these settings.
+/// Returns the time in milliseconds after which a voter that knows no leader starts an election. This is half
+/// of `controller.quorum.election.timeout.ms`, because raft adds a random delay.
 fn election_ms(config: &BrokerConfig) -> i64 {
-    let election = i64::from(config.quorum.election_timeout_ms) / 2;
-    election.min(config.quorum.fetch_timeout_ms.into()).max(80)
+    (i64::from(config.quorum.election_timeout_ms) / 2).max(80)
+}
+
+/// Returns the longest silence of the leader before an election, in milliseconds. If the leader's process
+/// ends, the voters notice that at once.
+fn fetch_timeout_ms(config: &BrokerConfig) -> i64 {
+    config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms).into()
 }

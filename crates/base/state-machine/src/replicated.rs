@@ -49,6 +49,9 @@ pub trait Machine {
     /// the log.
     fn apply(state: &mut Self::State, record: &Self::Record);
 
+    /// Notes that the leader stood still for `ms` before `now`. It could receive no commands in that time.
+    fn paused(_state: &Self::State, _soft: &mut Self::SoftState, _now: Millis, _ms: i64) {}
+
     /// Returns when [`due`](Self::due) must be called next.
     fn deadline(soft: &Self::SoftState) -> Option<Millis>;
 
@@ -190,6 +193,13 @@ impl<M: Machine> Replicated<M> {
     /// Returns when [`due`](Self::due) must be called next. `None` if this member does not lead.
     pub fn deadline(&self) -> Option<Millis> {
         self.leader.as_ref()?.core.deadline()
+    }
+
+    /// Tells a leading machine that this member stood still for `ms` before `now`.
+    pub fn paused(&mut self, now: Millis, ms: i64) {
+        if let Some(leader) = &mut self.leader {
+            M::paused(&leader.core.state, &mut leader.core.soft, now, ms);
+        }
     }
 
     /// Returns the commands whose time has come. The driver drafts each one.

@@ -13,7 +13,7 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_metadata::{BrokerRegistration, ResourceType};
+use ottla_metadata::{BrokerRegistration, Partition, ResourceType};
 use ottla_types::{ErrorCode, Millis, NodeId};
 
 pub use refusal::registration_refusal;
@@ -21,11 +21,11 @@ pub use registration::check_features;
 pub use soft::SoftState;
 pub(crate) use soft::Timer;
 
-use crate::{DecisionBuilder, directories::CORDONED_DIRS, partitions::Affected, releases::levels};
+use crate::{DecisionBuilder, Evidence, directories::CORDONED_DIRS, partitions::Affected, releases::levels};
 
 /// Maximum partitions that one decision takes from a broker whose session timed out. The rest follows in
 /// further decisions. Kafka has the same limit for the records in one batch.
-const MAX_CHANGES_PER_DECISION: usize = 10_000;
+pub(crate) const MAX_CHANGES_PER_DECISION: usize = 10_000;
 
 impl DecisionBuilder<'_, '_> {
     /// Checks that a request comes from the broker's current registration.
@@ -85,20 +85,35 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Fences a broker whose connections closed, unless a heartbeat came after that.
-    pub(crate) fn broker_lost(&mut self, id: NodeId, epoch: i64, since: Millis) {
-        if self.check_broker_epoch(id, epoch).is_ok() && !self.soft.heartbeat_after(id, epoch, since) {
+    /// Fences a broker whose process seems to have ended, unless a heartbeat came after `since`.
+    pub(crate) fn broker_lost(&mut self, id: NodeId, epoch: i64, since: Millis, evidence: Evidence) {
+        if self.check_broker_epoch(id, epoch).is_err() || self.soft.heartbeat_after(id, epoch, since) {
+            return;
+        }
+        match evidence {
+            Evidence::UncleanRestart => self.soft.recovery.note_crash(id),
+            Evidence::CleanRestart | Evidence::RefusedConnection => self.soft.recovery.note_end(id, true),
+        }
+        if evidence == Evidence::RefusedConnection && self.is_last_in_sync(id) {
+            // A wrong guess would take these partitions offline, or cause unclean elections.
+            let has_others = |partition: &Partition| partition.is_in_sync(id) && partition.isr.len() > 1;
+            self.change_partitions(&Affected { without: Some(id), ..Affected::which(&has_others) });
+        } else {
             self.soft.timers.cancel(&Timer::SessionTimeout(id));
-            self.soft.recovery.note_end(id, true);
             self.fence_stale(id);
         }
+    }
+
+    /// True if the broker leads a partition that has no other in-sync replica.
+    fn is_last_in_sync(&self, id: NodeId) -> bool {
+        let mut partitions = self.image().topics.iter().flat_map(|topic| topic.partitions.iter());
+        partitions.any(|partition| partition.leader == id && partition.isr == [id])
     }
 
     /// Removes a broker from leadership and in-sync sets of at most `limit` partitions. Returns true if some
     /// are left.
     fn remove_from_partitions(&mut self, id: NodeId, limit: usize) -> bool {
-        let within =
-            |partition: &ottla_metadata::Partition| partition.is_in_sync(id) || partition.leader == id;
+        let within = |partition: &Partition| partition.is_in_sync(id) || partition.leader == id;
         self.change_partitions(&Affected { without: Some(id), limit, ..Affected::which(&within) })
     }
 

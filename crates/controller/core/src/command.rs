@@ -24,6 +24,17 @@ use ottla_types::{Millis, NodeId};
 
 use crate::{Asker, Controller};
 
+/// The sign that a broker's process has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Evidence {
+    /// Its port refuses connections. This is a guess, because a firewall can do the same.
+    RefusedConnection,
+    /// Another process has its log dirs, which it had closed cleanly.
+    CleanRestart,
+    /// Another process has its log dirs after a crash.
+    UncleanRestart,
+}
+
 /// A command. Each command that carries a request gets the [`Answer`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
@@ -31,8 +42,8 @@ pub enum Command {
     Activate,
     /// Fences a broker whose session timed out. Sent by the controller itself.
     FenceStale(NodeId),
-    /// Fences a broker at once, without waiting for its session timeout. The sender saw all heartbeat
-    /// connections of the broker close, and a new connection was refused.
+    /// Fences a broker at once, without waiting for its session timeout. After a mere guess, a broker
+    /// keeps the partitions whose last in-sync replica it is, and stays unfenced for them.
     ///
     /// Ignored if the broker sent a heartbeat after `since` or registered again. Has no answer.
     BrokerLost {
@@ -42,6 +53,8 @@ pub enum Command {
         epoch: i64,
         /// Time at which the last connection closed, by the clock that decisions use.
         since: Millis,
+        /// The sign that the sender saw.
+        evidence: Evidence,
     },
     /// Gives leadership back to preferred replicas. Sent by the controller itself, periodically.
     Balance,

@@ -19,6 +19,7 @@
 //! | `alter_partition` | in-sync sets that leaders report |
 //! | `elections` | elections that operators request, and periodic ones |
 //! | `recovery` | elections of the most complete log, if no replica is known to have all records |
+//! | `reach` | leaders that their followers cannot reach |
 //! | `reassign` | replicas that move between brokers |
 //! | `directories` | log dirs of replicas |
 //! | `acls` | access control lists |
@@ -47,6 +48,7 @@ mod partitions;
 mod placement;
 mod producer_ids;
 mod quotas;
+mod reach;
 mod reassign;
 mod recovery;
 mod releases;
@@ -66,7 +68,7 @@ use partitions::ChangedPartitions;
 
 pub use audit::Asker;
 pub use brokers::{SoftState, check_features, registration_refusal};
-pub use command::{Answer, ByClient, Command, FeatureUpdate, Metered, Requested};
+pub use command::{Answer, ByClient, Command, Evidence, FeatureUpdate, Metered, Requested};
 pub use configs::{apply_config_operation, check_config_operations, named_twice};
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;
@@ -100,8 +102,7 @@ impl State {
     /// Sets the position up to which the log is applied. Records of a snapshot have no offsets, so the caller
     /// sets the position after the last one.
     pub fn place(&mut self, next: Offset, epoch: LeaderEpoch) {
-        self.image.position.offset = next - 1;
-        self.image.position.epoch = epoch;
+        self.image.end_snapshot(next, epoch);
     }
 
     /// Returns the records that rebuild this state from [`State::emptied`].
@@ -181,6 +182,10 @@ impl Machine for Controller {
         state.image.apply(record);
     }
 
+    fn paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
+        soft.extend_sessions(state, now, ms);
+    }
+
     fn deadline(soft: &SoftState) -> Option<Millis> {
         soft.deadline()
     }
@@ -236,8 +241,8 @@ impl DecisionBuilder<'_, '_> {
                 self.fence_stale(broker);
                 return None;
             }
-            Command::BrokerLost { id, epoch, since } => {
-                self.broker_lost(id, epoch, since);
+            Command::BrokerLost { id, epoch, since, evidence } => {
+                self.broker_lost(id, epoch, since, evidence);
                 return None;
             }
             Command::Balance => {

@@ -11,7 +11,7 @@
 //! new leader lacked the old one, librdkafka would ignore the new leader for a second.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -55,6 +55,8 @@ struct Known {
     missing: HashMap<Start, Instant>,
     /// Brokers that were fenced after a loss or a stop, with the time when this broker learned of it.
     gone: HashMap<Start, Instant>,
+    /// Missing brokers whose processes have ended.
+    ended: HashSet<Start>,
 }
 
 impl Losses {
@@ -81,10 +83,27 @@ impl Losses {
     /// Notes that the broker has answered, or that the controller has decided about it.
     pub fn found(&self, id: NodeId, epoch: i64) {
         let mut known = self.known.lock();
+        known.ended.remove(&(id, epoch));
         if known.missing.remove(&(id, epoch)).is_some() {
             self.any_missing.store(!known.missing.is_empty(), Ordering::Release);
             self.found.notify_waiters();
         }
+    }
+
+    /// Notes whether the process of a missing broker has ended: it has closed its connection in order, and
+    /// its port refuses since. A firewall can refuse connections, too, but it resets the open ones.
+    pub(crate) fn set_ended(&self, start: Start, has_ended: bool) {
+        let ended = &mut self.known.lock().ended;
+        if has_ended {
+            ended.insert(start);
+        } else {
+            ended.remove(&start);
+        }
+    }
+
+    /// True if the process of the broker with this epoch has ended, and the controller has not fenced it.
+    pub(crate) fn has_ended(&self, id: NodeId, epoch: i64) -> bool {
+        self.known.lock().ended.contains(&(id, epoch))
     }
 
     /// True if the broker with this epoch is missing.
@@ -175,16 +194,24 @@ impl Losses {
     }
 }
 
-/// True if the controller has neither fenced nor replaced this run of a broker.
+/// True if the controller has not yet fenced, replaced or spared this run of a broker.
 fn undecided(image: &Image, (id, epoch): Start) -> bool {
-    image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced)
+    image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced) && !is_spared(image, id)
+}
+
+/// True if the broker is the only member of all its in-sync sets. It keeps these until its session ends.
+fn is_spared(image: &Image, id: NodeId) -> bool {
+    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+    let mut own = partitions.filter(|partition| partition.is_in_sync(id)).peekable();
+    own.peek().is_some() && own.all(|partition| partition.isr.len() == 1)
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use ottla_metadata::Image;
+    use ottla_codec::persisted::metadata::{PartitionRecord, TopicRecord};
+    use ottla_metadata::{Fact, Image};
     use tokio::time::{advance, timeout};
 
     use super::*;
@@ -229,6 +256,24 @@ mod tests {
         cell.publish(image(&[(1, 10, false), (2, 20, true)]));
         timeout(Duration::from_millis(1), decision).await.expect("decided");
         assert!(losses.decision(&mut |id| id == 2).is_none());
+    }
+
+    #[test]
+    fn stops_waiting_when_only_last_replicas_are_left() {
+        let is_undecided = |in_sync_sets: &[&[NodeId]]| {
+            let mut image = Image::clone(&image(&[(1, 10, false), (2, 20, false)]));
+            let topic_id = uuid::Uuid::from_u128(500);
+            image
+                .apply(&Fact::at_level(TopicRecord { name: "t".into(), topic_id, ..Default::default() }, 25));
+            for (partition_id, isr) in (0..).zip(in_sync_sets) {
+                let record =
+                    PartitionRecord { partition_id, topic_id, isr: isr.to_vec(), ..Default::default() };
+                image.apply(&Fact::at_level(record, 25));
+            }
+            undecided(&image, (2, 20))
+        };
+        assert!(is_undecided(&[&[2], &[2, 1]]));
+        assert!(!is_undecided(&[&[2], &[1]]));
     }
 
     #[tokio::test(start_paused = true)]

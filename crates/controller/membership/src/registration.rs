@@ -14,7 +14,7 @@ use ottla_codec::{
 use ottla_config::BrokerConfig;
 use ottla_controller_core::supported_features;
 use ottla_metadata::{Endpoint, ImageCell, directory, feature};
-use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, encode_reports};
+use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, STANDING_TAG, SessionGrant, encode_reports};
 use ottla_service::{Task, halt};
 use ottla_storage::LogDir;
 use ottla_types::{Backoff, ErrorCode, NodeId, WarnOnce, warn_once};
@@ -58,6 +58,7 @@ pub struct Registration {
 }
 
 /// Sends a request to register this broker. Retries until `initial.broker.registration.timeout.ms` is over.
+/// On a controller, that time begins when an active controller answers: the quorum may need this node's vote.
 ///
 /// # Errors
 /// The controllers refuse this broker, or the time is over.
@@ -68,7 +69,8 @@ pub fn register(
 ) -> BoxFuture<'_, Result<Registration>> {
     Box::pin(async move {
         let timeout = config.initial_broker_registration_timeout_ms.max(0).unsigned_abs();
-        let deadline = Instant::now() + Duration::from_millis(timeout.into());
+        let timeout = Duration::from_millis(timeout.into());
+        let mut deadline = Instant::now() + timeout;
         let node_id = config.node_id;
         let mut backoff = BACKOFF;
         let warnings = WarnOnce::default();
@@ -89,7 +91,11 @@ pub fn register(
                 bail!(why);
             }
             warn_once!(warnings, "[BrokerLifecycleManager id={node_id}] {why}. Retrying");
-            if Instant::now() >= deadline {
+            if config.is_controller
+                && matches!(code, ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT)
+            {
+                deadline = Instant::now() + timeout;
+            } else if Instant::now() >= deadline {
                 bail!("{why}. initial.broker.registration.timeout.ms is over");
             }
             sleep(backoff.next_wait()).await;
@@ -241,7 +247,8 @@ impl Registration {
                 .with_listeners(advertised(listeners))
                 .with_log_dirs(replicas.online_dir_ids());
             let mut backoff = BACKOFF;
-            loop {
+            // A replaced process must not register again: it would take the id from its successor.
+            while image.get().broker(id).is_none_or(|known| known.epoch <= self.epoch) {
                 let code = match controller.send(request.clone()).await {
                     Ok(answer) => ErrorCode(answer.error_code),
                     Err(code) => code,
@@ -276,9 +283,18 @@ impl Registration {
         drop(image);
         // The field is sent even without reports, so that the controller knows that it can wait for them.
         request.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&replicas.log_reports()));
+        let standing = replicas.standing();
+        request.unknown_tagged_fields.insert(STANDING_TAG, standing.rules.lock().report().encode());
+        let sent = standing.now();
         match controller.send(request).await {
             Ok(answer) => match ErrorCode(answer.error_code) {
-                ErrorCode::NONE => Ok(answer),
+                ErrorCode::NONE if answer.is_fenced => Ok(answer),
+                ErrorCode::NONE => {
+                    let grant = answer.unknown_tagged_fields.get(&STANDING_TAG);
+                    let grant = grant.and_then(|field| SessionGrant::decode(field));
+                    standing.rules.lock().renew(sent, standing.now(), grant);
+                    Ok(answer)
+                }
                 code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => bail!(
                     "The controller no longer knows this process as broker {}: another one was started with this \
                      node.id, or the broker was unregistered ({code})",
@@ -306,6 +322,7 @@ impl Registration {
                 () = dirs.failed() => {}
                 () = self.links.replicas.new_log_report() => {}
                 () = self.links.replicas.cordon_changed() => {}
+                () = self.links.replicas.standing().report_changed.notified() => {}
             }
             if let Some(why) = dirs.fatal(Instant::now()) {
                 return why;

@@ -13,16 +13,18 @@ use ottla_state_machine::{Ctx, Decision, Machine, Replicated, Token};
 use ottla_types::{ApiError, LeaderEpoch, Millis, NodeId, Offset};
 use raft::{
     Config, RawNode, StateRole,
-    eraftpb::{ConfState, Message},
+    eraftpb::{ConfState, Message, MessageType},
 };
 
 use crate::{
     Codec, Disk, Membership, MetadataLog, Options, RaftError, Status, SubmitError, VoterEndpoint,
     disk::Files, ids::node_of, logger::logger, membership::member_raft_id, recover, store::RaftStore,
+    stranded::Stranded,
 };
 
 mod decide;
 mod guard;
+mod handover;
 mod leadership;
 mod ready;
 mod rejoin;
@@ -88,8 +90,13 @@ pub struct Core<M: Machine> {
     contacts: HashMap<u64, view::Contact>,
     /// `Some` while this member must not count as a voter.
     rejoining: Option<rejoin::Rejoining>,
-    /// Questions and reports for members that rejoin. The next round sends them.
-    rejoin_messages: Vec<Message>,
+    /// Messages that do not come from raft-rs. The next round sends them.
+    own_messages: Vec<Message>,
+    stranded: Stranded,
+    /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
+    next_handover: Millis,
+    /// Directories of the voters that were replaced lately, newest first.
+    replaced: VecDeque<uuid::Uuid>,
     /// True once this member is about to stop. It must not lead any more.
     leaving: bool,
     noted_leader: (Option<NodeId>, LeaderEpoch),
@@ -121,9 +128,10 @@ impl<M: Machine> Core<M> {
         let id = options.node_id;
         let directory = options.directory_id;
         let raft_id = found.store.raft_id().unwrap_or_else(|| member_raft_id(conf, id, directory, None));
+        let timers = time::Timers::new(&options, ctx);
         let config = Config {
             id: raft_id,
-            election_tick: time::ELECTION_TICKS,
+            election_tick: timers.leader_ticks,
             heartbeat_tick: time::HEARTBEAT_TICKS,
             applied: found.applied,
             max_size_per_msg: 1 << 20,
@@ -151,14 +159,17 @@ impl<M: Machine> Core<M> {
             applied: (found.applied, applied_term),
             last_epoch: replayed.epoch,
             last_timestamp: replayed.timestamp,
-            timers: time::Timers::new(options.election_ms, ctx),
+            stranded: Stranded::new(timers.fetch_timeout_ms),
+            timers,
             snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
             sync_due: None,
             ends: VecDeque::new(),
             compaction_points: found.compaction_points,
             contacts: HashMap::new(),
             rejoining,
-            rejoin_messages: Vec::new(),
+            own_messages: Vec::new(),
+            next_handover: Millis(0),
+            replaced: VecDeque::new(),
             leaving: false,
             noted_leader: (None, 0),
             last_refusal: None,
@@ -240,6 +251,15 @@ impl<M: Machine> Core<M> {
         }
         let Some(message) = self.screen(message, ctx) else { return };
         let from = message.from;
+        let raft = &self.raw.raft;
+        match message.msg_type() {
+            MessageType::MsgUnreachable => return self.record_search(&message),
+            // The leader has resigned or restarted, so its followers need not wait for it.
+            MessageType::MsgRequestPreVote if from == raft.leader_id && message.term > raft.term => {
+                self.forget_leader();
+            }
+            _ => {}
+        }
         if let Err(error) = self.raw.step(message) {
             tracing::debug!("raft-rs rejected a message: {error}");
             return;
@@ -313,15 +333,21 @@ impl<M: Machine> Core<M> {
             self.advance_voter_change(ctx)?;
             self.send_answers(out);
             if self.raw.has_ready() {
+                let leader = Some(self.raw.raft.leader_id).filter(|id| self.conf().voters.contains(id));
                 self.ready(ctx.now, out)?;
+                // A leader that has removed itself resigns, so its followers need not wait for it.
+                if !self.leads() && leader.is_some_and(|id| !self.conf().voters.contains(&id)) {
+                    self.replace_leader(ctx);
+                }
             } else if !self.campaign_alone()? {
                 break;
             }
         }
         self.update_rejoining()?;
-        let messages = std::mem::take(&mut self.rejoin_messages);
+        let messages = std::mem::take(&mut self.own_messages);
         self.transmit(messages, out);
         self.note_leader();
+        self.set_alarm(ctx.now);
         self.sync_if_due(ctx.now)?;
         self.maintain_logs(ctx)
     }

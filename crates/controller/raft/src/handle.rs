@@ -1,7 +1,7 @@
 //! Interface of the driver's thread to the rest of the process.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc,
         mpsc::{SyncSender, TrySendError},
@@ -15,12 +15,15 @@ use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
-use crate::{PeerConnections, PeerInfo, QuorumView, ReplicaView, Status, SubmitError, VoterChange, raft_id};
+use crate::{
+    PeerConnections, PeerInfo, QuorumView, ReplicaView, Status, SubmitError, VoterChange, claims::Claims,
+    node_of, raft_id, stranded::MAX_OBSERVERS,
+};
 
 /// Time in milliseconds after which a silent observer is no longer listed.
 const OBSERVER_EXPIRY_MS: i64 = 300_000;
-/// Maximum number of observers to remember. Further ones are not listed.
-const MAX_OBSERVERS: usize = 10_000;
+/// Time in milliseconds in which the driver learns of only one request of each observer.
+const OBSERVER_NOTICE_MS: i64 = 250;
 
 /// Reason for refusing all messages of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +43,9 @@ pub(crate) enum Event<M: Machine> {
     Step(Box<Message>),
     Seen(PeerInfo, Option<u64>),
     Lost(NodeId),
+    /// A second process claims this raft id.
+    Contested(u64),
+    ObserverAsked(NodeId),
     Unreachable(u64),
     SnapshotSent(u64, bool),
     Snapshot,
@@ -53,6 +59,11 @@ pub(crate) struct HandleState {
     observers: Mutex<HashMap<(NodeId, Uuid), Observer>>,
     /// Connection over which each peer was heard last.
     connections: Mutex<PeerConnections<PeerInfo>>,
+    /// Voters whose connection has closed after their last message.
+    hung_up: Mutex<HashSet<NodeId>>,
+    claims: Mutex<Claims>,
+    /// Observers whose requests the driver has learned of since this time.
+    noticed: Mutex<(Millis, HashSet<NodeId>)>,
 }
 
 impl HandleState {
@@ -76,6 +87,7 @@ pub struct Handle<M: Machine> {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) shared: Arc<HandleState>,
     pub(crate) raft_id: u64,
+    pub(crate) directory_id: Uuid,
 }
 
 impl<M: Machine> Clone for Handle<M> {
@@ -85,6 +97,7 @@ impl<M: Machine> Clone for Handle<M> {
             status: self.status.clone(),
             shared: self.shared.clone(),
             raft_id: self.raft_id,
+            directory_id: self.directory_id,
         }
     }
 }
@@ -165,20 +178,22 @@ impl<M: Machine> Handle<M> {
         let plain = raft_id(sender.id, Uuid::nil());
         // A node with `controller.quorum.voters` has the plain raft id, whatever its directory is.
         let is_plain = sender_raft_id.or_else(|| Some(messages.first()?.from)) == Some(plain);
-        let voter = if is_plain { None } else { self.other_voter(&sender) };
-        let mut connections = self.shared.connections.lock();
-        let rival = connections.get(sender.id).is_some_and(|other| other.directory_id != sender.directory_id);
-        if rival && (is_plain || self.status.borrow().kraft_version == 0) {
+        let recorded = self.other_voter(&sender);
+        let is_static = is_plain || (sender_raft_id.is_none() && self.status.borrow().kraft_version == 0);
+        if is_static && !self.shared.claims.lock().admit(sender.id, sender.directory_id, recorded) {
+            self.notify(Event::Contested(plain));
             return Err(RejectedSender::DuplicateNodeId);
         }
         // The voter with this node id has another directory. This connection says nothing about that voter.
-        let known = match voter {
-            None => connections.heard(connection, sender.id, sender.clone()),
-            Some(_) => None,
+        let known = match recorded {
+            Some(_) if !is_plain => None,
+            _ => {
+                self.shared.hung_up.lock().remove(&sender.id);
+                self.shared.connections.lock().heard(connection, sender.id, sender.clone())
+            }
         };
-        drop(connections);
         let own = raft_id(sender.id, sender.directory_id);
-        let names = [if voter.is_some() { own } else { plain }, own];
+        let names = [if is_static { plain } else { own }, own];
         let mut messages = messages.into_iter().filter(|message| names.contains(&message.from)).peekable();
         // A node that is no member yet sends no messages, so every announcement is passed on.
         if known.as_ref() != Some(&sender) || messages.peek().is_none() {
@@ -203,22 +218,31 @@ impl<M: Machine> Handle<M> {
     /// Reports that a connection was closed. If the leader's last message came over this connection, its
     /// process has probably ended.
     pub fn connection_closed(&self, connection: u64) {
-        let gone = self.shared.connections.lock().closed(connection);
-        if let Some((node, _)) = gone {
-            self.node_lost(node);
+        let Some((node, _)) = self.shared.connections.lock().closed(connection) else { return };
+        self.shared.claims.lock().fell_silent(node);
+        if self.shared.view.lock().voters.iter().any(|voter| voter.id == node) {
+            self.shared.hung_up.lock().insert(node);
         }
+        self.notify(Event::Lost(node));
     }
 
-    /// Reports that a node's process ended or that the node is unreachable. If the node was the leader, the
-    /// voters elect another leader at once.
-    pub fn node_lost(&self, node: NodeId) {
-        if self.status.borrow().leader == Some(node) {
-            self.notify(Event::Lost(node));
+    /// True if the node is a voter, and the connection of its last message is closed.
+    pub fn has_hung_up(&self, node: NodeId) -> bool {
+        self.shared.hung_up.lock().contains(&node)
+    }
+
+    /// Reports that the process with this directory has answered at a member's address. `to` is its raft id.
+    pub fn answered(&self, to: u64, directory_id: Uuid) {
+        if let Some(node) = static_voter(to) {
+            self.shared.claims.lock().answered(node, directory_id);
         }
     }
 
     /// Reports that messages to a member were not delivered. `to` is its raft id.
     pub fn unreachable(&self, to: u64) {
+        if let Some(node) = static_voter(to) {
+            self.shared.claims.lock().fell_silent(node);
+        }
         self.notify(Event::Unreachable(to));
     }
 
@@ -247,6 +271,23 @@ impl<M: Machine> Handle<M> {
     /// Returns this member's raft id.
     pub fn raft_id(&self) -> u64 {
         self.raft_id
+    }
+
+    /// Returns the id of this member's metadata directory.
+    pub fn directory_id(&self) -> Uuid {
+        self.directory_id
+    }
+
+    /// Reports that an observer has asked for the metadata log at `now`, on the monotonic clock.
+    pub fn observer_asked(&self, id: NodeId, now: Millis) {
+        let (since, noticed) = &mut *self.shared.noticed.lock();
+        if now.since(*since) >= OBSERVER_NOTICE_MS {
+            *since = now;
+            noticed.clear();
+        }
+        if id >= 0 && noticed.len() < MAX_OBSERVERS && noticed.insert(id) {
+            self.notify(Event::ObserverAsked(id));
+        }
     }
 
     /// Records that an observer fetched the metadata log from `offset` at `now`, wall clock.
@@ -311,6 +352,11 @@ impl<M: Machine> Handle<M> {
     }
 }
 
+/// Returns the node id of a member whose raft id names no directory.
+fn static_voter(member: u64) -> Option<NodeId> {
+    node_of(member).filter(|node| raft_id(*node, Uuid::nil()) == member)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::{Receiver, sync_channel};
@@ -325,7 +371,7 @@ mod tests {
         let (events, queue) = sync_channel(100);
         let status = Status { leader: Some(LEADER), ..Status::default() };
         let (_, status) = watch::channel(status);
-        (Handle { events, status, shared: Arc::default(), raft_id: 1 }, queue)
+        (Handle { events, status, shared: Arc::default(), raft_id: 1, directory_id: Uuid::nil() }, queue)
     }
 
     fn seen(directory: u128) -> PeerInfo {

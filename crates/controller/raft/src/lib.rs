@@ -20,6 +20,7 @@
 mod audit;
 mod bootstrap;
 pub mod checkpoint;
+mod claims;
 mod codec;
 mod control;
 mod core;
@@ -41,6 +42,7 @@ mod reports;
 mod segment_log;
 mod status;
 mod store;
+mod stranded;
 mod wire;
 
 pub use audit::AUDIT_LOGGER;

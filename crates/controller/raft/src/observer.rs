@@ -171,11 +171,6 @@ impl Observer {
         }
     }
 
-    /// True if the configuration names this address.
-    pub fn is_configured(&self, address: &Address) -> bool {
-        self.bootstrap.contains(address) || self.voters.values().any(|voter| voter == address)
-    }
-
     /// Returns the next request.
     pub fn next_request(&self) -> NextRequest {
         self.next_request

@@ -16,9 +16,12 @@ pub struct Options {
     pub endpoints: Vec<VoterEndpoint>,
     /// Initial voters. Ignored if raft has run on this disk before.
     pub initial_voters: InitialVoters,
-    /// Election timeout in milliseconds. A voter that gets no message from the leader for this time starts an
-    /// election. Each voter adds a random delay, which is shorter than the timeout.
+    /// Election timeout in milliseconds. A voter that knows no leader for this time starts an election. Each
+    /// voter adds a random delay, which is shorter than the timeout.
     pub election_ms: i64,
+    /// `controller.quorum.fetch.timeout.ms`: the longest silence of the leader before a voter starts an
+    /// election, the random delay included. At least two election timeouts apply.
+    pub fetch_timeout_ms: i64,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub max_bytes_between_snapshots: u64,
     /// `metadata.log.max.snapshot.interval.ms`; 0 for no limit.
@@ -33,7 +36,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns Kafka's defaults for snapshots, and an election timeout of 500 ms.
+    /// Returns Kafka's defaults, and an election timeout of 500 ms.
     pub fn new(node_id: NodeId, directory_id: Uuid, initial_voters: InitialVoters) -> Self {
         Self {
             node_id,
@@ -41,6 +44,7 @@ impl Options {
             endpoints: Vec::new(),
             initial_voters,
             election_ms: 500,
+            fetch_timeout_ms: 2000,
             max_bytes_between_snapshots: 20 << 20,
             max_snapshot_interval_ms: 60 * 60 * 1000,
             retention_bytes: 100 << 20,

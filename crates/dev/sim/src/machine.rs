@@ -78,6 +78,10 @@ impl Machine for Faulty {
         Controller::apply(state, record);
     }
 
+    fn paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
+        Controller::paused(state, soft, now, ms);
+    }
+
     fn deadline(soft: &SoftState) -> Option<Millis> {
         Controller::deadline(soft)
     }

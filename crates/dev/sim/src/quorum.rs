@@ -4,7 +4,7 @@ mod observers;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_controller_core::{Answer, Command, Settings, State, bootstrap_features};
+use ottla_controller_core::{Answer, Command, Evidence, Settings, State, bootstrap_features};
 use ottla_metadata::{Fact, records};
 use ottla_raft::{
     Change, Codec, Core, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog, Options, Output, Pair,
@@ -124,7 +124,7 @@ impl Keys for Unsynced {
 }
 
 /// `broker.session.timeout.ms`.
-const SESSION_MS: i64 = 900;
+pub(crate) const SESSION_MS: i64 = 900;
 /// Time between two announcements of a controller to the others.
 const ANNOUNCE_MS: i64 = 300;
 /// Time after which a snapshot without confirmation counts as lost.
@@ -225,6 +225,7 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
     options.endpoints = if dynamic { voter(node).endpoints } else { Vec::new() };
     options.max_bytes_between_snapshots = 5_000;
     options.max_entries = 60;
+    options.fetch_timeout_ms = 1_200;
     options
 }
 
@@ -327,7 +328,8 @@ impl Controller {
             }
             Message::BrokerGone => {
                 if let Some(epoch) = self.heard.remove(&from) {
-                    let lost = Command::BrokerLost { id: from, epoch, since: env.now };
+                    let evidence = Evidence::RefusedConnection;
+                    let lost = Command::BrokerLost { id: from, epoch, since: env.now, evidence };
                     let token = Token(env.id());
                     env.with_ctx(|ctx| self.core.command(token, lost, ctx));
                 }

@@ -14,7 +14,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-use ottla_controller_core::{Command, registration_refusal};
+use ottla_controller_core::{Command, Evidence, registration_refusal};
 use ottla_membership::controller::OwnRequest;
 use ottla_metadata::ImageCell;
 use ottla_security_core::acl::Operation;
@@ -58,8 +58,11 @@ impl Handler for BrokerRegistration {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if let Some(epoch) = self.stopped_epoch(&request) {
+            let is_clean = request.previous_broker_epoch == epoch;
+            let evidence = if is_clean { Evidence::CleanRestart } else { Evidence::UncleanRestart };
+            let lost = Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now, evidence };
             // The controller executes this command before the registration, so its result is not needed.
-            drop(self.quorum.submit(Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now }));
+            drop(self.quorum.submit(lost));
         }
         let image = self.image.clone();
         let from = ctx.peer.ip();

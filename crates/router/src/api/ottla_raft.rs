@@ -3,6 +3,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
+use ottla_membership::quorum::transport::DIRECTORY_TAG;
 use ottla_raft::{PeerInfo, RejectedSender, VoterEndpoint};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId, WarnOnce, warn_once};
@@ -80,7 +81,10 @@ impl Handler for OttlaRaft {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let mut code = self.check(&request, ctx);
+        let mut response = OttlaRaftResponse::default();
         if code == ErrorCode::NONE {
+            let own = self.quorum.directory_id();
+            response.unknown_tagged_fields.insert(DIRECTORY_TAG, own.as_bytes().to_vec().into());
             let endpoints = request.endpoints.iter().take(ENDPOINTS).map(|at| VoterEndpoint {
                 name: at.name.as_str().into(),
                 host: at.host.as_str().into(),
@@ -111,7 +115,7 @@ impl Handler for OttlaRaft {
                 code = ErrorCode::INVALID_VOTER_KEY;
             }
         }
-        Reply::Now(OttlaRaftResponse { error_code: code.0, ..OttlaRaftResponse::default() })
+        Reply::Now(OttlaRaftResponse { error_code: code.0, ..response })
     }
 }
 

@@ -27,19 +27,19 @@ keys! { QUORUM: Broker;
     needless "controller.quorum.append.linger.ms": Int = "25", AtLeast(0), Medium, ReadOnly;
         "Time that the leader of the quorum collects writes before it flushes them. Ottla does not wait, and flushes all pending writes together."
     done "controller.quorum.auto.join.enable": Boolean = "false", Any, Low, ReadOnly;
-        "Allows a controller to add itself to the voters of a dynamic quorum, and to replace its older incarnation (KIP-1186)."
+        "Allows a controller to add itself to the voters of a dynamic quorum (KIP-1186)."
     done "controller.quorum.bootstrap.servers": List = "", Any, High, ReadOnly;
         "Addresses of controllers of a dynamic quorum, host:port (KIP-853)."
     needless "controller.quorum.election.backoff.max.ms": Int = "1000", AtLeast(0), High, ReadOnly;
         "Longest random wait after a failed election. Ottla derives the wait from controller.quorum.election.timeout.ms."
     done "controller.quorum.election.timeout.ms": Int = "1000", AtLeast(0), High, ReadOnly;
-        "Time without a leader after which a voter starts an election."
+        "Longest time after which a voter that knows no leader starts the next election."
     done "controller.quorum.fetch.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;
         "Maximum bytes of the metadata log per Fetch response."
     done "controller.quorum.fetch.snapshot.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;
         "Maximum bytes of a metadata snapshot per FetchSnapshot response."
     done "controller.quorum.fetch.timeout.ms": Int = "2000", AtLeast(0), High, ReadOnly;
-        "Time without contact to the leader after which a voter starts an election."
+        "Longest time without a message from the leader before a voter starts an election. At least controller.quorum.election.timeout.ms applies."
     done "controller.quorum.request.timeout.ms": Int = "2000", AtLeast(0), Medium, ReadOnly;
         "Timeout of the request by which a controller adds itself to the voters."
     done "controller.quorum.retry.backoff.ms": Int = "20", AtLeast(0), Low, ReadOnly;
@@ -53,7 +53,7 @@ keys! { QUORUM: Broker;
     needless "controller.socket.timeout.ms": Int = "30000", Any, Medium, ReadOnly;
         "Socket timeout between controller and brokers. Ottla's brokers fetch the metadata, so controllers do not send it."
     done "initial.broker.registration.timeout.ms": Int = "60000", Any, Medium, ReadOnly;
-        "Time after which the process ends if it cannot register with the controller."
+        "Time after which the process ends if it cannot register with the controller. A node that is a controller itself keeps waiting while no controller is active."
     needless "internal.metadata.delete.delay.millis": Long = "60000", Any, Low, ReadOnly, internal;
         "Delay before deleted files of the metadata log are removed. Ottla does not have this aid for Kafka's tests."
     needless "internal.metadata.log.segment.bytes": Int = null, Any, Low, ReadOnly, internal;

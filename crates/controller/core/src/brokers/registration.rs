@@ -73,7 +73,7 @@ impl DecisionBuilder<'_, '_> {
         let same = existing.as_ref().filter(|old| old.incarnation_id == request.incarnation_id).cloned();
         if let Some(old) = &existing
             && same.is_none()
-            && self.soft.has_session(id, old.epoch)
+            && self.may_be_running(old, request)
             && !old.in_controlled_shutdown
         {
             return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
@@ -98,6 +98,18 @@ impl DecisionBuilder<'_, '_> {
         self.add(record);
         self.soft.registered(id, epoch, self.ctx.now, self.state);
         Ok(epoch)
+    }
+
+    /// True if the registered process may still run beside the one that sends `request`.
+    ///
+    /// A new controller has no heartbeats yet. It believes in a restart only if the request has one of the
+    /// old log dirs, or is for its own node. Otherwise each election would let a replaced process take the id
+    /// back.
+    fn may_be_running(&self, old: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
+        let is_restart = old.id == self.state.settings.node_id
+            || old.log_dirs.is_empty()
+            || old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
+        self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart)
     }
 
     /// Checks that each log dir has its own id, and that no other broker has the same id.

@@ -7,7 +7,7 @@ use ottla_security_core::quotas::Mutations;
 use ottla_state_machine::{AuditLine, TimerQueue};
 use ottla_types::{Millis, NodeId, Offset};
 
-use crate::{Command, State, recovery::Recovery};
+use crate::{Command, State, reach::Reach, recovery::Recovery};
 
 /// State of one broker's session.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +46,8 @@ pub struct SoftState {
     pub(crate) timers: TimerQueue<Timer>,
     /// Reports of brokers about their logs without a leader.
     pub(crate) recovery: Recovery,
+    /// Reports of brokers about the brokers that they cannot reach.
+    pub(crate) reach: Reach,
     /// Budgets of clients for new and deleted partitions (KIP-599).
     pub(crate) mutations: Mutations,
     /// Ids of delegation tokens by their index keys. `None` before the first search.
@@ -62,6 +64,7 @@ impl SoftState {
             sessions: BTreeMap::new(),
             timers: TimerQueue::default(),
             recovery: Recovery::new(&state.image, now),
+            reach: Reach::default(),
             mutations: Mutations::default(),
             tokens: None,
             audit: Vec::new(),
@@ -149,6 +152,16 @@ impl SoftState {
         self.renew(id, now, state);
     }
 
+    /// Extends all sessions by a pause of `ms`, in which this controller could receive no heartbeats.
+    pub(crate) fn extend_sessions(&mut self, state: &State, now: Millis, ms: i64) {
+        let latest = now.plus(state.settings.broker_session_timeout_ms);
+        for timer in state.image.alive_brokers().map(|broker| Timer::SessionTimeout(broker.id)) {
+            if let Some(end) = self.timers.get(&timer) {
+                self.timers.set(timer, end.plus(ms).min(latest));
+            }
+        }
+    }
+
     fn renew(&mut self, id: NodeId, now: Millis, state: &State) {
         self.timers.set(Timer::SessionTimeout(id), now.plus(state.settings.broker_session_timeout_ms));
     }
@@ -173,6 +186,7 @@ impl SoftState {
     pub(crate) fn forget(&mut self, id: NodeId) {
         self.timers.cancel(&Timer::SessionTimeout(id));
         self.sessions.remove(&id);
+        self.reach.forget(id);
         self.recovery.forget(id);
     }
 }

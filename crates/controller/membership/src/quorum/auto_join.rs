@@ -1,22 +1,21 @@
 //! `controller.quorum.auto.join.enable` (KIP-1186): a controller that is no voter asks the quorum's leader to
 //! add it to the voters.
 //!
-//! If the disk was replaced, the voter with this node id has the directory id of the old disk. The controller
-//! first asks the leader to remove that voter.
+//! If the disk was replaced, the voter with this node id has the directory id of the old disk. The leader
+//! replaces that voter once it is silent. A request to remove it could also remove this node's successor.
 
 use std::time::Duration;
 
 use ottla_codec::{
-    messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener},
+    messages::{AddRaftVoterRequest, add_raft_voter_request::Listener},
     text::wire,
 };
 use ottla_controller_core::Controller;
-use ottla_net::peer::{Peer, PeerError};
+use ottla_net::peer::{Peer, PeerError, PeerId};
 use ottla_raft::{Handle, QuorumView};
 use ottla_service::Task;
 use ottla_types::{ErrorCode, NodeId};
 use tracing::{debug, info};
-use uuid::Uuid;
 
 use super::transport::Identity;
 
@@ -40,27 +39,11 @@ impl Pace {
     }
 }
 
-/// The next request to the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// Remove the voter with this node's id and the directory id of the old disk.
-    Remove(Uuid),
-    /// Add this node to the voters.
-    Add,
-}
-
-/// Returns the next step. `None` if this node is a voter already or leads, if the voters are static, or if
-/// there is no leader.
-fn step(quorum: &QuorumView, node_id: NodeId, directory_id: Uuid) -> Option<Step> {
-    let elsewhere = quorum.leader.is_some_and(|leader| leader != node_id);
-    if quorum.kraft_version == 0 || !elsewhere {
-        return None;
-    }
-    match quorum.voters.iter().find(|voter| voter.id == node_id) {
-        Some(voter) if voter.directory_id == directory_id => None,
-        Some(old) => Some(Step::Remove(old.directory_id)),
-        None => Some(Step::Add),
-    }
+/// True if another node leads, the voters can change, and none of them has this node id.
+fn may_join(quorum: &QuorumView, node_id: NodeId) -> bool {
+    quorum.kraft_version > 0
+        && quorum.leader.is_some_and(|leader| leader != node_id)
+        && quorum.voters.iter().all(|voter| voter.id != node_id)
 }
 
 /// Starts to ask the leader to make this node a voter whenever it is not one. Ends with the quorum's driver.
@@ -77,67 +60,43 @@ async fn join(identity: Identity, quorum: Handle<Controller>, pace: Pace) {
             return;
         }
         let view = quorum.quorum();
-        let Some(step) = step(&view, identity.node_id, identity.directory_id) else {
+        if !may_join(&view, identity.node_id) {
             // Close the connection, because this node will probably send no request for a long time.
             connections.retain(|()| false);
             continue;
-        };
-        let leader = view.voters.iter().find(|voter| Some(voter.id) == view.leader);
-        let Some(at) = leader.and_then(|voter| identity.choose(&voter.endpoints)) else { continue };
-        match ask(&connections.at((), &at.host, at.port), &identity, step, pace.timeout_ms).await {
-            Ok((ErrorCode::NONE, _)) => info!("{}", success(step)),
+        }
+        let Some(leader) = view.voters.iter().find(|voter| Some(voter.id) == view.leader) else { continue };
+        let Some(at) = identity.choose(&leader.endpoints) else { continue };
+        let peer = connections.to((), PeerId::Controller(leader.id), &at.host, at.port);
+        match ask(&peer, &identity, pace.timeout_ms).await {
+            Ok((ErrorCode::NONE, _)) => info!("The quorum's leader accepted this controller as a voter"),
             Ok((code, why)) => debug!("The quorum's leader refused to change the voters: {code} {why}"),
             Err(error) => debug!("The quorum's leader did not answer the request to join: {error}"),
         }
     }
 }
 
-fn success(step: Step) -> &'static str {
-    match step {
-        Step::Remove(_) => "The quorum's leader removed this controller's old disk from the voters",
-        Step::Add => "The quorum's leader accepted this controller as a voter",
-    }
-}
-
-async fn ask(
-    peer: &Peer,
-    identity: &Identity,
-    step: Step,
-    timeout_ms: i32,
-) -> Result<(ErrorCode, String), PeerError> {
-    let cluster_id = Some(wire(&identity.cluster_id));
-    let (code, why) = match step {
-        Step::Remove(directory) => {
-            let request = RemoveRaftVoterRequest::default()
-                .with_cluster_id(cluster_id)
-                .with_voter_id(identity.node_id)
-                .with_voter_directory_id(directory);
-            let (_, answer) = peer.ask::<RemoveRaftVoterRequest>(0..=0, |_| request).await?;
-            (answer.error_code, answer.error_message)
-        }
-        Step::Add => {
-            let listener = |at: &ottla_raft::VoterEndpoint| {
-                Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)
-            };
-            let request = AddRaftVoterRequest::default()
-                .with_cluster_id(cluster_id)
-                .with_timeout_ms(timeout_ms)
-                .with_voter_id(identity.node_id)
-                .with_voter_directory_id(identity.directory_id)
-                .with_listeners(identity.endpoints.iter().map(listener).collect())
-                .with_ack_when_committed(false);
-            // Since version 1, the leader may answer before the change is committed.
-            let (_, answer) = peer.ask::<AddRaftVoterRequest>(1..=1, |_| request).await?;
-            (answer.error_code, answer.error_message)
-        }
+async fn ask(peer: &Peer, identity: &Identity, timeout_ms: i32) -> Result<(ErrorCode, String), PeerError> {
+    let listener = |at: &ottla_raft::VoterEndpoint| {
+        Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)
     };
-    Ok((ErrorCode(code), why.map(|why| why.to_string()).unwrap_or_default()))
+    let request = AddRaftVoterRequest::default()
+        .with_cluster_id(Some(wire(&identity.cluster_id)))
+        .with_timeout_ms(timeout_ms)
+        .with_voter_id(identity.node_id)
+        .with_voter_directory_id(identity.directory_id)
+        .with_listeners(identity.endpoints.iter().map(listener).collect())
+        .with_ack_when_committed(false);
+    // Since version 1, the leader may answer before the change is committed.
+    let (_, answer) = peer.ask::<AddRaftVoterRequest>(1..=1, |_| request).await?;
+    Ok((ErrorCode(answer.error_code), answer.error_message.map(|why| why.to_string()).unwrap_or_default()))
 }
 
 #[cfg(test)]
 mod tests {
     use ottla_raft::ReplicaView;
     use ottla_types::Millis;
+    use uuid::Uuid;
 
     use super::*;
 
@@ -155,11 +114,9 @@ mod tests {
     }
 
     #[test]
-    fn removes_the_voter_of_the_old_disk_before_it_joins() {
-        let next = |quorum: &QuorumView| step(quorum, 3, Uuid::from_u128(30));
-        assert_eq!(next(&quorum(1, &[(1, 10), (3, 29)])), Some(Step::Remove(Uuid::from_u128(29))));
-        assert_eq!(next(&quorum(1, &[(1, 10), (2, 20)])), Some(Step::Add));
-        assert_eq!(next(&quorum(1, &[(1, 10), (3, 30)])), None, "this node is a voter");
+    fn joins_only_when_no_voter_has_its_node_id() {
+        assert!(may_join(&quorum(1, &[(1, 10), (2, 20)]), 3));
+        assert!(!may_join(&quorum(1, &[(1, 10), (3, 29)]), 3));
     }
 
     #[test]
@@ -170,10 +127,9 @@ mod tests {
 
     #[test]
     fn asks_nothing_without_a_leader_or_with_static_voters() {
-        let next = |quorum: &QuorumView| step(quorum, 3, Uuid::from_u128(30));
-        assert_eq!(next(&quorum(0, &[(1, 0)])), None);
-        assert_eq!(next(&QuorumView { leader: None, ..quorum(1, &[(1, 10)]) }), None);
-        assert_eq!(next(&QuorumView { leader: Some(3), ..quorum(1, &[(1, 10)]) }), None);
-        assert_eq!(next(&QuorumView::default()), None, "no quorum is known yet");
+        assert!(!may_join(&quorum(0, &[(1, 0)]), 3));
+        assert!(!may_join(&QuorumView { leader: None, ..quorum(1, &[(1, 10)]) }, 3));
+        assert!(!may_join(&QuorumView { leader: Some(3), ..quorum(1, &[(1, 10)]) }, 3));
+        assert!(!may_join(&QuorumView::default(), 3), "no quorum is known yet");
     }
 }

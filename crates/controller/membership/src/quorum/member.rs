@@ -37,6 +37,12 @@ pub trait Quorum: Send + Sync + 'static {
     /// before `offset`.
     fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis);
 
+    /// Records that an observer has asked for the metadata log at `now` (monotonic clock), even in vain.
+    fn observer_asked(&self, replica: NodeId, now: Millis);
+
+    /// Returns the id of this node's metadata directory.
+    fn directory_id(&self) -> Uuid;
+
     /// Changes the voters.
     fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), ApiError>>;
 
@@ -74,6 +80,14 @@ impl Quorum for Handle<Controller> {
 
     fn status(&self) -> watch::Receiver<Status> {
         Self::status(self)
+    }
+
+    fn observer_asked(&self, replica: NodeId, now: Millis) {
+        Self::observer_asked(self, replica, now);
+    }
+
+    fn directory_id(&self) -> Uuid {
+        Self::directory_id(self)
     }
 
     fn view(&self) -> QuorumView {

@@ -63,6 +63,7 @@ impl<M: Machine> Core<M> {
                 ensure(message.term >= self.raw.raft.term, "term is older than this member's")?;
                 ensure(message.from == self.raw.raft.leader_id, "sender is not the leader")
             }
+            MessageType::MsgUnreachable => ensure(message.entries.is_empty(), "report with log entries"),
             _ => Err("message type is not valid between members".into()),
         }
     }

@@ -3,7 +3,7 @@
 use ottla_state_machine::{Ctx, Machine};
 
 use super::Core;
-use crate::{RaftError, SubmitError, control};
+use crate::{RaftError, SubmitError, control, stranded::Stranded};
 
 impl<M: Machine> Core<M> {
     /// Starts work as leader after a won election, and ends it after the leadership was lost.
@@ -44,7 +44,8 @@ impl<M: Machine> Core<M> {
             return Ok(());
         }
         self.opened_term = term;
-        self.reset_contacts(ctx);
+        self.reset_contacts();
+        self.stranded = Stranded::new(self.timers.fetch_timeout_ms);
         if all_applied {
             self.activate(ctx.now);
             self.accept_batch(&batch)?;
@@ -58,6 +59,34 @@ impl<M: Machine> Core<M> {
         let term = self.raw.raft.term;
         tracing::info!("[RaftManager id={id}] Became leader of the metadata quorum in epoch {term}");
         self.machine.lead(now);
+    }
+
+    /// Makes this member a follower that knows no leader.
+    pub(super) fn forget_leader(&mut self) {
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, raft::INVALID_ID);
+    }
+
+    /// Ends the leadership if most voters or most observers cannot reach this member.
+    ///
+    /// raft-rs checks the voters, too, but may take twice as long. A replaced leader would go on answering
+    /// the brokers' heartbeats in that time.
+    pub(super) fn check_reach(&mut self) {
+        if !self.leads() || self.opened_term != self.raw.raft.term {
+            return;
+        }
+        let voters = &self.conf().voters;
+        let limit_ms = self.timers.leader_timeout_ms();
+        let contacts = voters.iter().filter(|id| **id != self.raft_id).filter_map(|id| self.contacts.get(id));
+        let silent = contacts.filter(|contact| self.timers.awake.since(contact.at) > limit_ms).count();
+        if 2 * silent < voters.len() {
+            return self.hand_over_if_stranded();
+        }
+        tracing::info!(
+            "[RaftManager id={}] Resigning as leader: no majority of the voters has answered for {limit_ms} ms",
+            self.options.node_id
+        );
+        self.forget_leader();
     }
 
     /// Stops accepting commands and transfers leadership to another voter, if one is up to date. The core

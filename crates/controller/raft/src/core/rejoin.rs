@@ -127,7 +127,7 @@ impl<M: Machine> Core<M> {
         }
         let mut recipients = rejoining.reports.recipients(voters);
         recipients.extend(Some(self.raw.raft.leader_id).filter(|id| *id != INVALID_ID));
-        self.rejoin_messages.extend(recipients.into_iter().map(|to| Message {
+        self.own_messages.extend(recipients.into_iter().map(|to| Message {
             msg_type: MessageType::MsgReadIndex.into(),
             from: self.raft_id,
             to,
@@ -151,7 +151,7 @@ impl<M: Machine> Core<M> {
             ..Message::default()
         };
         report.mut_snapshot().mut_metadata().set_conf_state(self.conf().clone());
-        self.rejoin_messages.push(report);
+        self.own_messages.push(report);
     }
 
     fn record_report(&mut self, message: &Message) {

@@ -14,6 +14,8 @@ use crate::{Voter, control, node_of};
 /// Number of election timeouts for which a voter must be silent before it is replaced. A second process with
 /// the same node id must not take the vote of a running one.
 const SILENT_TIMEOUTS: i64 = 10;
+/// Maximum number of replaced directories to remember. The oldest one is forgotten.
+const MAX_REPLACED: usize = 64;
 
 impl<M: Machine> Core<M> {
     /// Proposes the next step of a replacement. Returns true if one is due. A failed proposal is repeated in
@@ -29,7 +31,7 @@ impl<M: Machine> Core<M> {
                 let _ = self.propose_member(ConfChangeType::AddNode, old, None);
                 return true;
             }
-            let Some((new, successor)) = self.successor_of(voter, old, ctx) else { continue };
+            let Some((new, successor)) = self.successor_of(voter, old) else { continue };
             let id = voter.id;
             let directory = show_id(successor.directory_id);
             let mut voters = self.quorum.voters.clone();
@@ -44,15 +46,28 @@ impl<M: Machine> Core<M> {
         false
     }
 
+    /// Remembers the voters of `before` that now have another directory. Their processes may still run.
+    pub(super) fn note_replaced(&mut self, before: &[Voter]) {
+        for old in before {
+            if self.quorum.voter(old.id).is_some_and(|new| new.directory_id != old.directory_id) {
+                self.replaced.push_front(old.directory_id);
+            }
+        }
+        self.replaced.truncate(MAX_REPLACED);
+    }
+
     /// Returns the member that replaces a voter, with its raft id. `old` is the voter's raft id.
-    fn successor_of(&self, voter: &Voter, old: u64, ctx: &Ctx<'_>) -> Option<(u64, Voter)> {
-        let patience = SILENT_TIMEOUTS * self.options.election_ms;
-        let is_gone = self.contacts.get(&old).is_none_or(|contact| ctx.now.since(contact.at) > patience);
+    fn successor_of(&self, voter: &Voter, old: u64) -> Option<(u64, Voter)> {
+        let patience = (SILENT_TIMEOUTS * self.options.election_ms).max(self.timers.fetch_timeout_ms);
+        let is_gone =
+            self.contacts.get(&old).is_none_or(|contact| self.timers.awake.since(contact.at) > patience);
         let learners = self.conf().learners.iter().filter(|id| is_gone && node_of(**id) == Some(voter.id));
         learners.chain([&old]).find_map(|new| {
             let peer = self.changes.peer(*new)?;
             let differs = *new != old || peer.directory_id != voter.directory_id;
-            (differs && !peer.endpoints.is_empty() && self.has_caught_up(*new)).then(|| {
+            // At the voter's own address, the operator has put the old disk back.
+            let is_outdated = self.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
+            (differs && !is_outdated && !peer.endpoints.is_empty() && self.has_caught_up(*new)).then(|| {
                 let endpoints = peer.endpoints.clone();
                 (*new, Voter { id: voter.id, directory_id: peer.directory_id, endpoints })
             })

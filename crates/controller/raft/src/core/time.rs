@@ -5,11 +5,11 @@ use ottla_types::{Millis, NodeId};
 use raft::StateRole;
 
 use super::Core;
-use crate::{RaftError, ids::node_of};
+use crate::{Options, RaftError, ids::node_of};
 
-/// Number of ticks without a message from the leader after which a voter starts an election. Raft adds a
-/// smaller random number of ticks.
-pub(super) const ELECTION_TICKS: usize = 8;
+/// Number of ticks after which a voter that knows no leader starts an election. Raft adds a smaller random
+/// number of ticks.
+const ELECTION_TICKS: usize = 8;
 /// Ticks between two heartbeats of a leader.
 pub(super) const HEARTBEAT_TICKS: usize = 2;
 /// Maximum number of missed ticks to make up for. Two are enough for a leader's heartbeat.
@@ -24,6 +24,14 @@ const EARLY_CAMPAIGNS: u8 = 4;
 pub(super) struct Timers {
     tick_ms: i64,
     next_tick: Millis,
+    /// A clock that advances with the ticks. So it leaves out the time in which this thread stood still.
+    pub(super) awake: Millis,
+    /// Latest time of the next round. A later round shows that this thread has stood still.
+    alarm: Option<Millis>,
+    /// Longest silence of the leader before an election, in milliseconds.
+    pub(super) fetch_timeout_ms: i64,
+    /// Number of ticks for which a follower stays with a silent leader, before its random delay.
+    pub(super) leader_ticks: usize,
     election_timeout: usize,
     /// Term and role for which `election_timeout` was drawn.
     drawn_for: Option<(u64, StateRole)>,
@@ -31,94 +39,127 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    pub(super) fn new(election_ms: i64, ctx: &Ctx<'_>) -> Self {
-        let ticks = i64::try_from(ELECTION_TICKS).expect("a few ticks");
+    pub(super) fn new(options: &Options, ctx: &Ctx<'_>) -> Self {
+        let tick_ms = (options.election_ms / i64::try_from(ELECTION_TICKS).expect("a few ticks")).max(1);
+        let fetch_timeout_ms = options.fetch_timeout_ms.max(2 * options.election_ms);
+        let leader_ticks = usize::try_from((fetch_timeout_ms - options.election_ms) / tick_ms).unwrap_or(0);
         Self {
-            tick_ms: (election_ms / ticks).max(1),
+            tick_ms,
             next_tick: ctx.now,
+            awake: Millis(0),
+            alarm: Some(ctx.now),
+            fetch_timeout_ms,
+            leader_ticks: leader_ticks.max(ELECTION_TICKS),
             election_timeout: 0,
             drawn_for: None,
             early_campaign: None,
         }
+    }
+
+    /// Returns the time in milliseconds for which followers stay with a silent leader.
+    pub(super) fn leader_timeout_ms(&self) -> i64 {
+        self.tick_ms * i64::try_from(self.leader_ticks).expect("the ticks come from a time")
     }
 }
 
 impl<M: Machine> Core<M> {
     /// Returns the time at which [`process`](Self::process) has work even if no event comes.
     pub fn deadline(&self) -> Option<Millis> {
-        let tick = (!self.is_quiet()).then_some(self.timers.next_tick);
         let early_campaign = self.timers.early_campaign.map(|(at, _)| at);
-        [self.machine.deadline(), tick, early_campaign, self.snapshot_due(), self.change_due()]
+        [self.machine.deadline(), self.timers.alarm, early_campaign, self.snapshot_due(), self.change_due()]
             .into_iter()
             .flatten()
             .min()
     }
 
+    /// Plans the next round, for the next tick. A member without ticks wakes once before the machine's
+    /// deadline instead, to notice a pause in time.
+    pub(super) fn set_alarm(&mut self, now: Millis) {
+        let before = |deadline: Millis| {
+            let early = deadline.plus(-self.timers.fetch_timeout_ms);
+            if early > now { early } else { deadline.max(now) }
+        };
+        self.timers.alarm =
+            if self.is_quiet() { self.machine.deadline().map(before) } else { Some(self.timers.next_tick) };
+    }
+
     /// Advances raft's clock to the current time.
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) {
+        self.notice_pause(ctx.now);
         if self.is_quiet() {
             self.timers.next_tick = ctx.now;
             return;
         }
         let Timers { tick_ms, .. } = self.timers;
-        let late = ctx.now.since(self.timers.next_tick);
-        let max_pause = 2 * tick_ms * i64::try_from(ELECTION_TICKS).expect("a few ticks");
-        if late > max_pause {
-            // This process was suspended. The other members may have a new leader by now. Making up for all
-            // missed ticks would start an election, although the leader is alive.
-            self.timers.next_tick = ctx.now;
-            if self.leads() && !self.is_sole_voter() {
-                tracing::info!(
-                    "[RaftManager id={}] Resigning as leader: this process was suspended for {late} ms",
-                    self.options.node_id
-                );
-                let term = self.raw.raft.term;
-                self.raw.raft.become_follower(term, raft::INVALID_ID);
-            }
-        }
         // While this thread did not run, it could not read messages either. Counting that time as silence of
         // the leader would make every voter campaign after a pause of the whole machine.
         let lost = ctx.now.since(self.timers.next_tick) - MAX_CATCH_UP_TICKS * tick_ms;
         self.timers.next_tick = self.timers.next_tick.plus(lost.max(0));
         while ctx.now >= self.timers.next_tick {
+            self.timers.next_tick = self.timers.next_tick.plus(tick_ms);
+            self.timers.awake = self.timers.awake.plus(tick_ms);
             if self.is_rejoining() {
                 // A tick of raft-rs could start an election.
                 self.raw.raft.election_elapsed += 1;
                 self.ask_for_reports(ctx.now);
             } else if !self.leaving || self.leads() {
-                self.raw.tick();
-                self.reseed_jitter(ctx);
+                self.tick_raft(ctx);
             }
-            self.timers.next_tick = self.timers.next_tick.plus(tick_ms);
         }
         self.forget_silent_leader();
         self.campaign_early(ctx);
         self.reseed_jitter(ctx);
     }
 
+    fn tick_raft(&mut self, ctx: &mut Ctx<'_>) {
+        self.check_reach();
+        self.reseed_jitter(ctx);
+        let raft = &mut self.raw.raft;
+        if raft.leader_id == raft::INVALID_ID {
+            // raft-rs has only one timeout. Without a leader, only its last ticks apply.
+            raft.election_elapsed = raft.election_elapsed.max(self.timers.leader_ticks - ELECTION_TICKS);
+        }
+        self.raw.tick();
+    }
+
+    /// Tells the machine if this thread has stood still. After a long pause, a leader resigns, because the
+    /// other voters may have replaced it.
+    fn notice_pause(&mut self, now: Millis) {
+        let late = self.timers.alarm.take().map_or(0, |alarm| now.since(alarm));
+        if late > self.options.election_ms {
+            self.machine.paused(now, late);
+        }
+        if late > self.timers.fetch_timeout_ms && self.leads() && !self.is_sole_voter() {
+            tracing::info!(
+                "[RaftManager id={}] Resigning as leader: this process was suspended for {late} ms",
+                self.options.node_id
+            );
+            self.forget_leader();
+        }
+    }
+
     fn may_campaign(&self) -> bool {
         self.raw.raft.promotable() && !self.is_rejoining()
     }
 
-    /// Forgets a leader that has been silent for two election timeouts. Only for members without a vote,
+    /// Forgets a leader that has been silent for the fetch timeout. Only for members without a vote,
     /// which hold no elections.
     ///
     /// The next leader may not know the address of such a member. The member announces itself only while it
     /// knows no leader.
     fn forget_silent_leader(&mut self) {
         let may_campaign = self.may_campaign();
-        let raft = &mut self.raw.raft;
-        let silent = raft.election_elapsed > 2 * ELECTION_TICKS;
+        let raft = &self.raw.raft;
+        let silent = raft.election_elapsed > self.timers.leader_ticks + ELECTION_TICKS;
         if may_campaign || raft.leader_id == raft::INVALID_ID || !silent {
             return;
         }
         tracing::info!(
-            "[RaftManager id={}] The leader, node {}, has been silent for two election timeouts",
+            "[RaftManager id={}] The leader, node {}, has been silent for controller.quorum.fetch.timeout.ms",
             self.options.node_id,
             node_of(raft.leader_id).unwrap_or(-1)
         );
-        let term = raft.term;
-        raft.become_follower(term, raft::INVALID_ID);
+        self.forget_leader();
     }
 
     /// Replaces the random election timeout of raft-rs by one from the caller's random numbers. Draws a new
@@ -129,13 +170,13 @@ impl<M: Machine> Core<M> {
         let standing = (self.raw.raft.term, self.raw.raft.state);
         if self.timers.drawn_for != Some(standing) {
             let jitter = usize::try_from((ctx.rng)() % ELECTION_TICKS as u64).expect("a few ticks");
-            self.timers.election_timeout = ELECTION_TICKS + jitter;
+            self.timers.election_timeout = self.timers.leader_ticks + jitter;
             self.timers.drawn_for = Some(standing);
         }
         self.raw.raft.set_randomized_election_timeout(self.timers.election_timeout);
     }
 
-    /// Reports that a node's process ended or is unreachable. If the node was the leader, this member forgets
+    /// Reports that a node's process has probably ended. If the node was the leader, this member forgets
     /// its leader. A voter also starts a pre-vote soon. Voters that still hear the leader refuse this
     /// pre-vote.
     pub fn node_lost(&mut self, node: NodeId, ctx: &mut Ctx<'_>) {
@@ -146,8 +187,12 @@ impl<M: Machine> Core<M> {
             "[RaftManager id={}] The connection to the leader, node {node}, was lost",
             self.options.node_id
         );
-        let term = self.raw.raft.term;
-        self.raw.raft.become_follower(term, raft::INVALID_ID);
+        self.replace_leader(ctx);
+    }
+
+    /// Forgets the leader. A voter also starts a pre-vote soon.
+    pub(super) fn replace_leader(&mut self, ctx: &mut Ctx<'_>) {
+        self.forget_leader();
         if !self.may_campaign() {
             return;
         }

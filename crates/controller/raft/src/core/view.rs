@@ -10,7 +10,7 @@ use crate::{VoterEndpoint, ids::node_of};
 /// Last contact with a member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contact {
-    /// Time of the last message, on the monotonic clock.
+    /// Time of the last message, on the clock [`Timers::awake`](super::time::Timers::awake).
     pub(super) at: Millis,
     wall: Option<Millis>,
     caught_up: Option<Millis>,
@@ -126,10 +126,10 @@ impl<M: Machine> Core<M> {
     }
 
     /// Resets the contact times of all members when this member becomes leader.
-    pub(super) fn reset_contacts(&mut self, ctx: &Ctx<'_>) {
+    pub(super) fn reset_contacts(&mut self) {
         self.contacts.clear();
         let conf = self.raw.store().conf_state();
-        let contact = Contact { at: ctx.now, wall: None, caught_up: None };
+        let contact = Contact { at: self.timers.awake, wall: None, caught_up: None };
         self.contacts.extend(conf.voters.iter().chain(&conf.learners).map(|raft_id| (*raft_id, contact)));
     }
 
@@ -140,9 +140,12 @@ impl<M: Machine> Core<M> {
         }
         let Some(progress) = self.raw.raft.prs().get(from) else { return };
         let caught_up = progress.matched >= self.raw.raft.raft_log.last_index();
-        let contact =
-            self.contacts.entry(from).or_insert(Contact { at: ctx.now, wall: None, caught_up: None });
-        contact.at = ctx.now;
+        let contact = self.contacts.entry(from).or_insert(Contact {
+            at: self.timers.awake,
+            wall: None,
+            caught_up: None,
+        });
+        contact.at = self.timers.awake;
         contact.wall = Some(ctx.wall);
         if caught_up {
             contact.caught_up = Some(ctx.wall);

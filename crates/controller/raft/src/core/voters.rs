@@ -403,8 +403,7 @@ impl<M: Machine> Core<M> {
         if let Some(next) = self.successor() {
             self.raw.raft.send_timeout_now(next);
         }
-        let term = self.raw.raft.term;
-        self.raw.raft.become_follower(term, raft::INVALID_ID);
+        self.forget_leader();
     }
 
     /// Maintains the members without a request: replaces voters that have a new disk, records changed
@@ -419,7 +418,9 @@ impl<M: Machine> Core<M> {
             return;
         }
         let gone = self.conf().learners.iter().copied().find(|raft_id| {
-            self.contacts.get(raft_id).is_some_and(|contact| ctx.now.since(contact.at) > LEARNER_EXPIRY_MS)
+            self.contacts
+                .get(raft_id)
+                .is_some_and(|contact| self.timers.awake.since(contact.at) > LEARNER_EXPIRY_MS)
         });
         if let Some(raft_id) = gone {
             self.contacts.remove(&raft_id);

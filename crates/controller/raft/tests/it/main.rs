@@ -5,6 +5,7 @@ mod audit;
 mod damaged_snapshots;
 mod flipped_bits;
 mod members;
+mod network;
 mod on_disk;
 mod quorum;
 mod rejoin;

@@ -29,6 +29,7 @@ pub(super) struct Waiting {
 impl Controller {
     pub(super) fn fetch_log(&mut self, env: &Env<'_>, (to, id): (Addr, u64), request: Box<FetchRequest>) {
         let deadline = env.now.plus(request.max_wait_ms.into());
+        self.core.observer_asked(to);
         self.waiting.retain(|waiting| waiting.to != to);
         self.waiting.push(Waiting { to, id, request, deadline });
     }

@@ -115,6 +115,7 @@ impl Handler for Fetch {
         let Some(partition) = metadata_partition(&request) else {
             return Reply::Now(FetchReply::refused(ErrorCode::INVALID_REQUEST));
         };
+        served.leader.quorum.observer_asked(replica_of(&request), ctx.now);
         let wanted = Wanted {
             from: partition.fetch_offset,
             last_epoch: partition.last_fetched_epoch,
@@ -145,7 +146,7 @@ impl Handler for Fetch {
 impl Fetch {
     /// Records the progress of an observer that may read from its offset.
     fn observed(&self, request: &FetchRequest, partition: &FetchPartition, reply: &FetchReply) {
-        let replica = request.replica_state.replica_id.0.max(request.replica_id.0);
+        let replica = replica_of(request);
         if replica >= 0
             && reply.topics.iter().flat_map(|topic| &topic.partitions).all(PartitionReply::is_plain)
         {
@@ -154,6 +155,11 @@ impl Fetch {
             self.served.leader.quorum.observer_fetched(replica, directory, partition.fetch_offset, now);
         }
     }
+}
+
+/// Returns the node id of the observer; negative for a client.
+fn replica_of(request: &FetchRequest) -> i32 {
+    request.replica_state.replica_id.0.max(request.replica_id.0)
 }
 
 impl Served {

@@ -4,7 +4,7 @@ use std::error::Error;
 
 use goldenscript::{ArgumentConsumer, Command as Line};
 use ottla_codec::{StrBytes, messages::*};
-use ottla_controller_core::{Command, State, supported_features};
+use ottla_controller_core::{Command, Evidence, State, supported_features};
 use ottla_security_core::{Principal, token};
 use ottla_types::Millis;
 use uuid::Uuid;
@@ -53,7 +53,12 @@ pub(crate) fn parse_command(
             let id = key(args, "id", 1)?;
             let epoch = state.image.broker(id).map_or(-1, |broker| broker.epoch);
             let since = Millis(now.0 - key(args, "ago", 0i64)?);
-            Command::BrokerLost { id, epoch: key(args, "epoch", epoch)?, since }
+            let evidence = match args.next_pos() {
+                Some("refused") => Evidence::RefusedConnection,
+                Some("crashed") => Evidence::UncleanRestart,
+                _ => Evidence::CleanRestart,
+            };
+            Command::BrokerLost { id, epoch: key(args, "epoch", epoch)?, since, evidence }
         }
         "balance" => Command::Balance,
         "elect" => elect(args)?,

@@ -1,0 +1,228 @@
+"""Controllers keep their leader, accept successors and fence no healthy broker when the network fails (ADR 0047)."""
+
+import time
+
+import pytest
+
+from harness.clients import writes
+from harness.disks.machines import CAUGHT_UP
+from harness.nodes import view
+from harness.nodes.cluster import Cluster, Node
+from harness.waiting import until
+
+pytestmark = [
+    pytest.mark.root("each node has its own network namespace"),
+    pytest.mark.only("ottla", reason="the rules of Ottla's own quorum"),
+]
+
+TOPIC = "numbers"
+SHORT_SESSIONS = {"broker.heartbeat.interval.ms": "300", "broker.session.timeout.ms": "4000"}
+#: No session ends during a test.
+ENDLESS_SESSIONS = {"broker.session.timeout.ms": "3600000"}
+#: No election is caused by silence.
+PATIENT = {"controller.quorum.fetch.timeout.ms": "30000"}
+
+
+def quorum(cluster: Cluster) -> view.Quorum:
+    def ask() -> view.Quorum | None:
+        return next(filter(None, (view.quorum_of(node) for node in cluster.controllers if node.alive())), None)
+
+    return until("an active controller", ask)
+
+
+def active(cluster: Cluster) -> Node:
+    return cluster.nodes[quorum(cluster).leader]
+
+
+def standbys(cluster: Cluster) -> list[Node]:
+    leader = active(cluster)
+    return [node for node in cluster.controllers if node is not leader]
+
+
+def with_topic(cluster: Cluster) -> Cluster:
+    """Starts the cluster, and lets each broker lead a partition."""
+    ids = [node.number for node in cluster.start().brokers]
+    writes.create(cluster, TOPIC, [ids[first:] + ids[:first] for first in range(len(ids))])
+    return cluster
+
+
+def current_partitions(cluster: Cluster) -> dict[int, view.Partition]:
+    """Returns the partitions once a broker has all decisions so far."""
+    broker, mark = cluster.brokers[0], str(time.time_ns())
+    view.configure(broker, view.TOPIC_CONFIGS, TOPIC, {"retention.bytes": mark})
+    until("the mark", lambda: view.config_by(broker, view.TOPIC_CONFIGS, TOPIC, "retention.bytes") == mark)
+    return view.partitions(cluster, TOPIC)
+
+
+def test_forms_quorum_when_controllers_advertise_no_address(new_cluster):
+    cluster = new_cluster("3", hosts="ipv4")
+    for node in cluster.controllers:
+        node.overrides["advertised.listeners"] = f"PLAINTEXT://{node.host}:{node.port}"
+        node.configure()
+    with_topic(cluster)
+    until("a write", lambda: writes.working_leader(cluster, TOPIC, 0))
+
+
+# ---- successors
+
+
+@pytest.mark.parametrize("kind", ["static", pytest.param("dynamic", marks=pytest.mark.long)])
+def test_successor_votes_when_the_old_machine_vanishes(new_cluster, kind):
+    cluster = with_topic(new_cluster("3", hosts="ipv4", quorum=kind, overrides=SHORT_SESSIONS))
+    old = standbys(cluster)[0]
+    before = quorum(cluster).directories
+    old.vanish()
+    new = cluster.successor(old)
+    new.start()
+    until("its vote", lambda: CAUGHT_UP in new.log and (kind == "static" or quorum(cluster).directories != before))
+    view.until_whole(cluster, TOPIC, 3)
+    current_partitions(cluster)
+    lost = active(cluster)
+    lost.kill()
+    assert active(cluster) is not lost
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["static", "dynamic"])
+def test_successor_stays_when_the_replaced_process_wakes(new_cluster, kind):
+    joins = {"controller.quorum.auto.join.enable": str(kind == "dynamic").lower()}
+    cluster = with_topic(new_cluster("3", hosts="ipv4", quorum=kind, overrides=SHORT_SESSIONS | joins))
+    old = standbys(cluster)[0]
+    before = quorum(cluster).directories
+    old.pause()
+    new = cluster.successor(old)
+    new.start()
+    until("its vote", lambda: CAUGHT_UP in new.log and (kind == "static" or quorum(cluster).directories != before))
+    directories = quorum(cluster).directories
+
+    # The old process has the cluster to itself, and the other voters forget what they knew.
+    new.terminate()
+    old.resume()
+    others = [node for node in cluster.controllers if node is not new]
+    for node in others:
+        node.kill()
+    for node in others:
+        node.begin()
+    quorum(cluster)
+    time.sleep(6)
+    new.start()
+    view.until_whole(cluster, TOPIC, 3)
+    others[0].kill()
+    until("a write", lambda: writes.working_leader(cluster, TOPIC, others[0].number - 1))
+    assert quorum(cluster).directories == directories
+
+
+# ---- refused connections
+
+
+@pytest.mark.parametrize("is_new_rule", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_fences_no_broker_when_its_port_rejects_controllers(new_cluster, is_new_rule):
+    cluster = new_cluster("3+2", hosts="ipv4")
+    if is_new_rule:
+        with_topic(cluster)
+    for controller in cluster.controllers:
+        for broker in cluster.brokers:
+            cluster.network.reject(controller.number, broker.number, broker.port)
+    if not is_new_rule:
+        with_topic(cluster)
+    before = current_partitions(cluster)
+    active(cluster).terminate()
+    time.sleep(5)
+    for broker in cluster.brokers:
+        cluster.network.reset(broker.number)
+    assert current_partitions(cluster) == before
+    assert not any("is gone" in node.log for node in cluster.controllers)
+
+
+def test_moves_all_but_last_replicas_when_active_node_dies(new_cluster):
+    cluster = with_topic(new_cluster("3", hosts="ipv4", overrides=ENDLESS_SESSIONS))
+    lost = active(cluster)
+    writes.create(cluster, "alone", [[lost.number]])
+    lost.kill()
+    for partition in range(3):
+        until("a write", lambda partition=partition: writes.working_leader(cluster, TOPIC, partition))
+    assert view.partitions(cluster, "alone")[0].leader == lost.number
+    lost.start()
+    until("a write to the only replica", lambda: writes.accepts(lost, "alone", 0))
+
+
+# ---- pauses and cuts
+
+
+def test_keeps_leader_when_pause_is_below_fetch_timeout(new_cluster):
+    cluster = new_cluster("3", hosts="ipv4", overrides=PATIENT).start()
+    before = quorum(cluster)
+    leader = cluster.nodes[before.leader]
+    leader.pause()
+    time.sleep(3)
+    leader.resume()
+    writes.create(cluster, TOPIC, [[1, 2, 3]])
+    assert quorum(cluster).epoch == before.epoch
+
+
+@pytest.mark.long
+def test_fences_no_broker_when_the_only_controller_wakes(new_cluster):
+    cluster = with_topic(new_cluster("1+3", hosts="ipv4", overrides=SHORT_SESSIONS))
+    before = current_partitions(cluster)
+    cluster.controllers[0].pause()
+    time.sleep(6)
+    cluster.controllers[0].resume()
+    time.sleep(5)
+    assert current_partitions(cluster) == before
+
+
+@pytest.mark.long
+def test_waits_for_the_quorum_when_a_voter_starts_cut_off(new_cluster):
+    cluster = with_topic(new_cluster("3", hosts="ipv4"))
+    node = standbys(cluster)[0]
+    node.terminate()
+    node.overrides["initial.broker.registration.timeout.ms"] = "1000"
+    node.configure()
+    cluster.network.isolate(node.number)
+    earlier = len(node.log)
+    node.begin()
+    until("its warning", lambda: not node.alive() or "No controller has been active" in node.log[earlier:])
+    assert node.alive()
+    cluster.network.heal()
+    view.until_whole(cluster, TOPIC, 3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["cut", "reject"])
+def test_hands_over_once_when_most_brokers_are_cut_off(new_cluster, fault):
+    cluster = with_topic(new_cluster("3+3", hosts="ipv4"))
+    partitions, before = current_partitions(cluster), quorum(cluster)
+    for broker in cluster.brokers[:2]:
+        getattr(cluster.network, fault)(broker.number, before.leader)
+    time.sleep(20)
+    assert quorum(cluster).epoch == before.epoch + 1
+    assert current_partitions(cluster) == partitions
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["drop", "reject"])
+def test_keeps_leader_when_one_follower_cannot_reach_it(new_cluster, fault):
+    cluster = new_cluster("3+1", hosts="ipv4").start()
+    before, follower = quorum(cluster), standbys(cluster)[0]
+    getattr(cluster.network, fault)(follower.number, before.leader, follower.controller_port)
+    time.sleep(8)
+    assert quorum(cluster).epoch == before.epoch
+    assert "The connection to the leader" not in follower.log
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_voter_catches_up_when_its_link_is_slow(new_cluster, is_needed):
+    cluster = with_topic(new_cluster("3+1", hosts="ipv4"))
+    slow, other = standbys(cluster)
+    slow.terminate()
+    for partition in range(70):
+        replicas = ",".join(f"{partition}:{broker}" for broker in range(10000, 13300))
+        config = {"leader.replication.throttled.replicas": replicas}
+        view.configure(cluster.brokers[0], view.TOPIC_CONFIGS, TOPIC, config)
+    end = quorum(cluster).high_watermark
+    cluster.network.limit(slow.number, 2000)
+    if is_needed:
+        other.kill()
+    slow.begin()
+    until("the voter to catch up", lambda: quorum(cluster).voters[slow.number] >= end)

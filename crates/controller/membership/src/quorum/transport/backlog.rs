@@ -1,0 +1,91 @@
+//! The entries and snapshots that are on their way to one member. On a slow link, these take seconds.
+
+use std::collections::HashMap;
+
+use ottla_raft::{Message, MessageType};
+
+/// Maximum number of bytes that a heartbeat or vote waits behind. Beyond it, such a message overtakes.
+const MAX_BYTES_AHEAD: usize = 32 << 10;
+
+/// One of the two connections to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Lane {
+    /// The usual connection. It keeps entries and snapshots in order.
+    Main,
+    /// The connection for other messages during a long transfer, which would otherwise cause an election.
+    Bypass,
+}
+
+/// Identifies the payload of a message: its type, its term and the index before its entries.
+pub(super) type Payload = (i32, u64, u64);
+
+/// Returns the payload of a message; `None` if the message has neither entries nor a snapshot.
+pub(super) fn payload(message: &Message) -> Option<Payload> {
+    let has_payload = !message.entries.is_empty() || is_snapshot(message);
+    has_payload.then_some((message.msg_type, message.term, message.index))
+}
+
+pub(super) fn is_snapshot(message: &Message) -> bool {
+    message.msg_type == MessageType::MsgSnapshot as i32
+}
+
+/// Sizes of the payloads that are queued or being sent, in bytes.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(HashMap<Payload, usize>);
+
+impl Backlog {
+    /// Returns the connection for a message. `None` if its payload is on its way already: raft repeats
+    /// unconfirmed entries after each heartbeat, and these copies would fill a slow link.
+    pub(super) fn admit(&mut self, message: &Message) -> Option<Lane> {
+        let Some(payload) = payload(message) else {
+            let keeps_order = message.msg_type == MessageType::MsgAppend as i32;
+            let overtakes = !keeps_order && self.0.values().sum::<usize>() > MAX_BYTES_AHEAD;
+            return Some(if overtakes { Lane::Bypass } else { Lane::Main });
+        };
+        let entries: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
+        let snapshot = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len());
+        self.0.insert(payload, entries + snapshot).is_none().then_some(Lane::Main)
+    }
+
+    /// Records that a payload was delivered or dropped.
+    pub(super) fn remove(&mut self, payload: Payload) {
+        self.0.remove(&payload);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(kind: MessageType) -> Message {
+        Message { msg_type: kind.into(), ..Message::default() }
+    }
+
+    fn append(index: u64, bytes: usize) -> Message {
+        let mut append = Message { index, ..message(MessageType::MsgAppend) };
+        append.entries.resize_with(1, Default::default);
+        append.entries[0].data = vec![0; bytes];
+        append
+    }
+
+    #[test]
+    fn lets_heartbeats_overtake_only_a_long_transfer() {
+        let mut backlog = Backlog::default();
+        let heartbeat = message(MessageType::MsgHeartbeat);
+        assert_eq!(backlog.admit(&append(1, MAX_BYTES_AHEAD)), Some(Lane::Main));
+        assert_eq!(backlog.admit(&heartbeat), Some(Lane::Main));
+        assert_eq!(backlog.admit(&append(2, 1)), Some(Lane::Main));
+        assert_eq!(backlog.admit(&heartbeat), Some(Lane::Bypass));
+        assert_eq!(backlog.admit(&message(MessageType::MsgAppend)), Some(Lane::Main));
+    }
+
+    #[test]
+    fn drops_entries_when_they_are_on_their_way() {
+        let mut backlog = Backlog::default();
+        let entries = append(1, 10);
+        assert_eq!(backlog.admit(&entries), Some(Lane::Main));
+        assert_eq!(backlog.admit(&entries), None);
+        backlog.remove(payload(&entries).expect("has entries"));
+        assert_eq!(backlog.admit(&entries), Some(Lane::Main));
+    }
+}

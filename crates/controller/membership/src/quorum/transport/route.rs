@@ -1,0 +1,158 @@
+//! The queues to one member of the quorum, and the tasks that empty them.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
+use ottla_net::peer::PeerError;
+use ottla_raft::{Handle, Message, encode_message, node_of};
+use ottla_service::Task;
+use ottla_types::{ErrorCode, WarnOnce, warn_once};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tracing::debug;
+use uuid::Uuid;
+
+use super::{
+    DIRECTORY_TAG, Inner,
+    backlog::{Backlog, Lane, is_snapshot, payload},
+    explain,
+};
+
+/// Maximum number of messages that wait for a connection. Further ones are dropped.
+const QUEUE: usize = 512;
+/// Size of the messages in one request, in bytes, after which no further message is added.
+const REQUEST_BYTES: usize = 1 << 20;
+/// Wait after a refusal. The next answer would be the same for a while.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// A message, or `None` for a request that only asks which process answers.
+type Item = Option<Message>;
+
+/// The queues to one member. Their tasks end when the route is dropped and the queues are empty.
+pub(super) struct Route {
+    member: Arc<Member>,
+    queues: HashMap<Lane, mpsc::Sender<Item>>,
+}
+
+/// State that a route shares with its tasks.
+struct Member {
+    raft_id: u64,
+    backlog: Mutex<Backlog>,
+    warnings: WarnOnce,
+}
+
+impl Route {
+    pub(super) fn new(raft_id: u64) -> Self {
+        let member = Member { raft_id, backlog: Mutex::default(), warnings: WarnOnce::default() };
+        Self { member: Arc::new(member), queues: HashMap::new() }
+    }
+
+    /// Queues a message or drops it.
+    pub(super) fn send(&mut self, sender: &Arc<Inner>, message: Message) {
+        let Some(lane) = self.member.backlog.lock().admit(&message) else { return };
+        if let Err(refused) = self.queue(sender, lane).try_send(Some(message)) {
+            self.member.finish(sender, refused.into_inner().as_slice(), false);
+        }
+    }
+
+    /// Queues a request without messages, unless the queue is full.
+    pub(super) fn probe(&mut self, sender: &Arc<Inner>) {
+        let _ = self.queue(sender, Lane::Main).try_send(None);
+    }
+
+    fn queue(&mut self, sender: &Arc<Inner>, lane: Lane) -> &mpsc::Sender<Item> {
+        self.queues.entry(lane).or_insert_with(|| {
+            let (queue, waiting) = mpsc::channel(QUEUE);
+            let sending = self.member.clone().send_queued(Arc::downgrade(sender), lane, waiting);
+            Task::start_on(&sender.runtime, "raft-sender", sending).detach();
+            queue
+        })
+    }
+}
+
+impl Member {
+    async fn send_queued(self: Arc<Self>, sender: Weak<Inner>, lane: Lane, mut queue: mpsc::Receiver<Item>) {
+        let node = node_of(self.raft_id).unwrap_or(-1);
+        while let Some(first) = queue.recv().await {
+            let Some(sender) = sender.upgrade() else { return };
+            let (mut messages, encoded) = gather(first, &mut queue);
+            let answer = self.ask(&sender, lane, encoded).await.map(|answer| ErrorCode(answer.error_code));
+            let delivered = matches!(answer, Ok(ErrorCode::NONE));
+            match answer {
+                Ok(ErrorCode::NONE) => _ = self.warnings.ends(),
+                Ok(code) => {
+                    let why = explain(code);
+                    warn_once!(
+                        self.warnings,
+                        "Controller {node} refused messages of the metadata quorum: {why}"
+                    );
+                    tokio::time::sleep(REFUSAL_PAUSE).await;
+                }
+                Err(error) => debug!("Controller {node} cannot be reached: {error}"),
+            }
+            if !delivered {
+                // The messages that waited meanwhile are outdated.
+                messages.extend(std::iter::from_fn(|| queue.try_recv().ok()).flatten());
+            }
+            self.finish(&sender, &messages, delivered);
+        }
+    }
+
+    /// Sends one request, and tells the quorum which process has answered.
+    async fn ask(
+        &self,
+        sender: &Inner,
+        lane: Lane,
+        messages: Vec<Bytes>,
+    ) -> Result<OttlaRaftResponse, PeerError> {
+        let peer = sender.peer(self.raft_id, lane).ok_or(PeerError::Disconnected)?;
+        // `quorum` is set right after the driver has started, so the raft id is 0 for a moment at most.
+        let own = sender.quorum.get().map_or(0, Handle::raft_id);
+        let request = sender.identity.request(own, node_of(self.raft_id).unwrap_or(-1), messages);
+        let (_, answer) = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await?;
+        if answer.error_code != 0 {
+            peer.refused();
+        }
+        if let Some(quorum) = sender.quorum.get()
+            && let Some(field) = answer.unknown_tagged_fields.get(&DIRECTORY_TAG)
+            && let Ok(directory) = Uuid::from_slice(field)
+        {
+            quorum.answered(self.raft_id, directory);
+        }
+        Ok(answer)
+    }
+
+    /// Reports the fate of messages that are no longer on their way.
+    fn finish(&self, sender: &Inner, messages: &[Message], delivered: bool) {
+        messages.iter().filter_map(payload).for_each(|payload| self.backlog.lock().remove(payload));
+        let Some(quorum) = sender.quorum.get() else { return };
+        if messages.iter().any(is_snapshot) {
+            quorum.snapshot_sent(self.raft_id, delivered);
+        }
+        if !delivered {
+            quorum.unreachable(self.raft_id);
+        }
+    }
+}
+
+/// Returns the messages for the next request, and their encodings.
+fn gather(first: Item, queue: &mut mpsc::Receiver<Item>) -> (Vec<Message>, Vec<Bytes>) {
+    let mut messages = Vec::new();
+    let mut encoded = Vec::new();
+    let mut bytes = 0;
+    for message in first.into_iter().chain(std::iter::from_fn(|| queue.try_recv().ok()).flatten()) {
+        let encoding = encode_message(&message);
+        bytes += encoding.len();
+        encoded.push(encoding);
+        messages.push(message);
+        if bytes >= REQUEST_BYTES {
+            break;
+        }
+    }
+    (messages, encoded)
+}

@@ -1,0 +1,120 @@
+//! Decides which process is a static voter, if several claim its node id (ADR 0047).
+//!
+//! Such processes share one raft id, so together they could vote twice. Their directory ids tell them apart.
+//! The process that answers at the voter's address is the voter.
+
+use std::collections::{HashMap, VecDeque};
+
+use ottla_types::NodeId;
+use uuid::Uuid;
+
+use crate::reports::MAX_MEMBERS;
+
+/// Maximum number of replaced directories to remember for each node. The oldest one is forgotten.
+const MAX_REPLACED: usize = 16;
+
+/// The accepted directory of each node.
+#[derive(Debug, Default)]
+pub(crate) struct Claims(HashMap<NodeId, Holder>);
+
+#[derive(Debug, Default)]
+struct Holder {
+    directory: Uuid,
+    /// True if a request has failed or a connection has closed since the last message of this process.
+    is_silent: bool,
+    replaced: VecDeque<Uuid>,
+}
+
+impl Holder {
+    fn accept(&mut self, directory: Uuid) {
+        self.is_silent = false;
+        if directory != self.directory {
+            self.replaced.truncate(MAX_REPLACED - 1);
+            self.replaced.push_front(std::mem::replace(&mut self.directory, directory));
+        }
+    }
+}
+
+impl Claims {
+    /// Returns true if a message from this directory counts as the node's. `recorded` is the node's directory
+    /// in the metadata log, if that is another one.
+    ///
+    /// A new directory may succeed a silent one. A replaced directory must answer at the node's address.
+    pub(crate) fn admit(&mut self, node: NodeId, directory: Uuid, recorded: Option<Uuid>) -> bool {
+        let Some(holder) = self.holder(node, recorded.unwrap_or(directory)) else { return false };
+        let succeeds = holder.is_silent && !holder.replaced.contains(&directory);
+        if directory == holder.directory || succeeds {
+            holder.accept(directory);
+        }
+        directory == holder.directory
+    }
+
+    /// Records that the process with this directory has answered at the node's address.
+    pub(crate) fn answered(&mut self, node: NodeId, directory: Uuid) {
+        if let Some(holder) = self.holder(node, directory) {
+            holder.accept(directory);
+        }
+    }
+
+    /// Records that the node has not answered a request, or has closed its connection.
+    pub(crate) fn fell_silent(&mut self, node: NodeId) {
+        if let Some(holder) = self.0.get_mut(&node) {
+            holder.is_silent = true;
+        }
+    }
+
+    /// Returns the node's state, which begins with `directory`. `None` if there are too many nodes.
+    fn holder(&mut self, node: NodeId, directory: Uuid) -> Option<&mut Holder> {
+        if self.0.len() >= MAX_MEMBERS {
+            self.0.retain(|id, holder| *id == node || !holder.is_silent);
+        }
+        let has_room = self.0.len() < MAX_MEMBERS || self.0.contains_key(&node);
+        has_room.then(|| self.0.entry(node).or_insert_with(|| Holder { directory, ..Holder::default() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: Uuid = Uuid::from_u128(7);
+    const NEW: Uuid = Uuid::from_u128(8);
+
+    #[test]
+    fn refuses_a_second_process_while_the_first_one_sends() {
+        let mut claims = Claims::default();
+        assert!(claims.admit(1, OLD, None));
+        assert!(!claims.admit(1, NEW, None));
+        claims.fell_silent(1);
+        assert!(claims.admit(1, OLD, None));
+        assert!(!claims.admit(1, NEW, None));
+    }
+
+    #[test]
+    fn refuses_the_replaced_process_when_its_successor_is_silent() {
+        let mut claims = Claims::default();
+        assert!(claims.admit(1, OLD, None));
+        claims.fell_silent(1);
+        assert!(claims.admit(1, NEW, None));
+        claims.fell_silent(1);
+        assert!(!claims.admit(1, OLD, None));
+        claims.answered(1, OLD);
+        assert!(claims.admit(1, OLD, None), "the operator has put the old disk back");
+    }
+
+    #[test]
+    fn follows_the_address_when_the_replaced_process_came_first() {
+        let mut claims = Claims::default();
+        assert!(claims.admit(1, OLD, None));
+        claims.answered(1, NEW);
+        assert!(!claims.admit(1, OLD, None));
+        assert!(claims.admit(1, NEW, None));
+    }
+
+    #[test]
+    fn begins_with_the_directory_in_the_log() {
+        let mut claims = Claims::default();
+        assert!(!claims.admit(1, OLD, Some(NEW)));
+        assert!(claims.admit(1, NEW, None));
+    }
+}

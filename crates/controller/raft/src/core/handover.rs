@@ -1,0 +1,69 @@
+//! Hands the leadership over when most observers reach a follower, but not the leader (ADR 0047).
+//!
+//! A follower reports an observer's request in a message of the type `MsgUnreachable`. Its index is the
+//! observer's node id. These messages never reach raft-rs.
+
+use ottla_state_machine::Machine;
+use ottla_types::NodeId;
+use raft::{
+    INVALID_ID,
+    eraftpb::{Message, MessageType},
+};
+
+use super::Core;
+use crate::node_of;
+
+/// Minimum time in milliseconds between two handovers by one member. Until then, the member keeps leading.
+const HANDOVER_INTERVAL_MS: i64 = 60_000;
+
+impl<M: Machine> Core<M> {
+    /// Reports that an observer has asked this member for the metadata log, with or without success.
+    pub fn observer_asked(&mut self, observer: NodeId) {
+        let raft = &self.raw.raft;
+        if self.leads() {
+            self.stranded.asked_leader(observer, self.timers.awake);
+        } else if raft.leader_id != INVALID_ID {
+            self.own_messages.push(Message {
+                msg_type: MessageType::MsgUnreachable.into(),
+                from: self.raft_id,
+                to: raft.leader_id,
+                term: raft.term,
+                index: observer.unsigned_abs().into(),
+                ..Message::default()
+            });
+        }
+    }
+
+    /// Records a follower's report about an observer.
+    pub(super) fn record_search(&mut self, report: &Message) {
+        if self.leads()
+            && report.term == self.raw.raft.term
+            && self.conf().voters.contains(&report.from)
+            && let Ok(observer) = NodeId::try_from(report.index)
+        {
+            self.stranded.asked_follower(observer, report.from, self.timers.awake);
+        }
+    }
+
+    /// Lets a follower campaign at once if most observers are stranded. Only for the leader.
+    pub(super) fn hand_over_if_stranded(&mut self) {
+        let now = self.timers.awake;
+        let raft = &self.raw.raft;
+        let has_all = |id: &u64| {
+            raft.prs().get(*id).is_some_and(|it| it.recent_active && it.matched == raft.raft_log.last_index())
+        };
+        let voters = self.raw.store().conf_state().voters.iter().copied();
+        let Some((to, observers)) = self.stranded.better_leader(voters.filter(has_all), now) else { return };
+        if now < self.next_handover {
+            return;
+        }
+        self.next_handover = now.plus(HANDOVER_INTERVAL_MS);
+        tracing::warn!(
+            "Handing over the leadership of the metadata quorum to node {}: brokers {observers:?} reach other \
+             controllers, but not this one. Check the network between them and this node",
+            node_of(to).unwrap_or(-1)
+        );
+        self.raw.raft.send_timeout_now(to);
+        self.forget_leader();
+    }
+}

@@ -1,0 +1,131 @@
+//! Finds observers that are *stranded*: they reach a follower, but not the leader (ADR 0047).
+//!
+//! An observer without an answer from the leader asks the other controllers. So a stranded observer shows
+//! that it is alive, and a dead one does not.
+
+use std::collections::BTreeMap;
+
+use ottla_types::{Millis, NodeId};
+
+/// Maximum number of observers to remember. Further ones are ignored.
+pub(crate) const MAX_OBSERVERS: usize = 10_000;
+/// Number of fetch timeouts after which a request no longer counts. An observer asks the controllers in turn.
+const MEMORY_TIMEOUTS: i64 = 6;
+
+/// A leader's knowledge about the observers' requests in its term.
+#[derive(Debug)]
+pub(crate) struct Stranded {
+    /// `controller.quorum.fetch.timeout.ms`.
+    timeout_ms: i64,
+    observers: BTreeMap<NodeId, Requests>,
+}
+
+/// Times of one observer's requests.
+#[derive(Debug, Default)]
+struct Requests {
+    /// The last request to the leader.
+    to_leader: Option<Millis>,
+    /// The first request to a follower after that.
+    searches_since: Option<Millis>,
+    /// The last request to each follower, by raft id.
+    to_followers: BTreeMap<u64, Millis>,
+}
+
+impl Stranded {
+    pub(crate) fn new(timeout_ms: i64) -> Self {
+        Self { timeout_ms, observers: BTreeMap::new() }
+    }
+
+    /// Records a request of an observer to the leader.
+    pub(crate) fn asked_leader(&mut self, observer: NodeId, now: Millis) {
+        if let Some(requests) = self.requests(observer) {
+            *requests = Requests { to_leader: Some(now), ..Requests::default() };
+        }
+    }
+
+    /// Records a request of an observer to the follower with this raft id.
+    pub(crate) fn asked_follower(&mut self, observer: NodeId, follower: u64, now: Millis) {
+        let margin_ms = self.timeout_ms / 2;
+        let Some(requests) = self.requests(observer) else { return };
+        // The observer's next request, to the leader, may overtake the follower's report.
+        if requests.to_leader.is_none_or(|at| now.since(at) > margin_ms) {
+            requests.searches_since.get_or_insert(now);
+            requests.to_followers.insert(follower, now);
+        }
+    }
+
+    fn requests(&mut self, observer: NodeId) -> Option<&mut Requests> {
+        let has_room = self.observers.len() < MAX_OBSERVERS || self.observers.contains_key(&observer);
+        has_room.then(|| self.observers.entry(observer).or_default())
+    }
+
+    /// Returns the one of `followers` that should lead, and the stranded observers, if these are the
+    /// majority.
+    ///
+    /// An observer that never reached this leader counts only if it reaches that follower. So the leadership
+    /// does not circle among voters that are equally hard to reach.
+    pub(crate) fn better_leader(
+        &mut self,
+        followers: impl Iterator<Item = u64>,
+        now: Millis,
+    ) -> Option<(u64, Vec<NodeId>)> {
+        let timeout_ms = self.timeout_ms;
+        let is_recent = |at: Millis| now.since(at) < MEMORY_TIMEOUTS * timeout_ms;
+        self.observers.retain(|_, requests| {
+            requests.to_followers.retain(|_, at| is_recent(*at));
+            !requests.to_followers.is_empty() || requests.to_leader.is_some_and(is_recent)
+        });
+        let stranded = self.observers.iter().filter(|(_, requests)| {
+            requests.searches_since.is_some_and(|since| now.since(since) >= timeout_ms)
+        });
+        let reach = |id: &u64| stranded.clone().filter(|(_, it)| it.to_followers.contains_key(id)).count();
+        let best = followers.max_by_key(reach).filter(|id| reach(id) > 0)?;
+        let helped = stranded.filter(|(_, it)| it.to_leader.is_some() || it.to_followers.contains_key(&best));
+        let helped: Vec<NodeId> = helped.map(|(id, _)| *id).collect();
+        (2 * helped.len() > self.observers.len()).then_some((best, helped))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Observers 1 to 3 have asked the leader at time 0.
+    fn connected() -> Stranded {
+        let mut stranded = Stranded::new(2000);
+        (1..=3).for_each(|id| stranded.asked_leader(id, Millis(0)));
+        stranded
+    }
+
+    fn better(stranded: &mut Stranded, now: i64) -> Option<(u64, Vec<NodeId>)> {
+        stranded.better_leader([20, 30].into_iter(), Millis(now))
+    }
+
+    #[test]
+    fn names_a_follower_when_most_observers_are_stranded() {
+        let mut stranded = connected();
+        stranded.asked_follower(1, 20, Millis(2000));
+        stranded.asked_follower(2, 20, Millis(3000));
+        assert_eq!(better(&mut stranded, 4999), None);
+        assert_eq!(better(&mut stranded, 5000), Some((20, vec![1, 2])));
+        stranded.asked_leader(2, Millis(5000));
+        assert_eq!(better(&mut stranded, 5000), None);
+    }
+
+    #[test]
+    fn keeps_the_leader_when_observers_are_dead() {
+        let mut stranded = connected();
+        (1..=3).for_each(|id| stranded.asked_follower(id, 20, Millis(100)));
+        assert_eq!(better(&mut stranded, 8000), None);
+    }
+
+    #[test]
+    fn hands_over_once_when_each_observer_reaches_another_voter() {
+        for (mut stranded, hands_over) in [(connected(), true), (Stranded::new(2000), false)] {
+            stranded.asked_follower(1, 20, Millis(2000));
+            stranded.asked_follower(2, 30, Millis(2000));
+            stranded.asked_leader(3, Millis(2000));
+            assert_eq!(better(&mut stranded, 4000).is_some(), hands_over);
+        }
+    }
+}
