@@ -41,7 +41,7 @@ def of_quorum(cluster: Cluster) -> Iterator[str]:
 
 
 def of_partitions(client: Client) -> Iterator[str]:
-    """All brokers must agree that all replicas are in sync, and the balancer must have spread replicas and leaders."""
+    """All brokers must agree that all replicas are in sync."""
     brokers = client.cluster.brokers
     views = {node.number: client.partitions(node) for node in brokers}
     if silent := [number for number, seen in views.items() if not seen]:
@@ -53,8 +53,15 @@ def of_partitions(client: Client) -> Iterator[str]:
             yield f"{name} has leader {state['LeaderId']}, and {state['IsrNodes']} of {state['ReplicaNodes']} in sync"
         elif any(seen.get(name) != state for seen in others):
             yield f"the brokers disagree about {name}"
-    replicas = Counter(number for state in first.values() for number in state["ReplicaNodes"])
-    leaders = Counter(state["LeaderId"] for state in first.values())
+
+
+def of_balance(client: Client) -> Iterator[str]:
+    """The balancer must have spread replicas and leaders evenly, and its moves must have ended."""
+    yield from of_partitions(client)
+    brokers = client.cluster.brokers
+    states = (client.partitions(brokers[0]) or {}).values()
+    replicas = Counter(number for state in states for number in state["ReplicaNodes"])
+    leaders = Counter(state["LeaderId"] for state in states)
     for what, counts in {"replicas": replicas, "leaders": leaders}.items():
         shares = [counts[node.number] for node in brokers]
         if max(shares) - min(shares) > 1:

@@ -17,7 +17,6 @@ PROPERTIES = {
     "log.retention.check.interval.ms": "2000",
     "offsets.retention.check.interval.ms": "2000",
     "producer.id.expiration.check.interval.ms": "2000",
-    "transaction.remove.expired.transaction.cleanup.interval.ms": "2000",
     "ottla.balance.enable": "true",
     "ottla.balance.interval.ms": "1000",
     # All nodes share their disk with other programs.

@@ -103,6 +103,8 @@ class Site:
 
     def play(self, fault: Fault, seconds: float, outlast: bool = True) -> Round:
         """Lets a fault last that long. With `outlast`, the fault also goes on until each partition works."""
+        # The previous victim leads nothing, and the balancer rests for up to 10 s after a fault.
+        chaos.elect_preferred(self.cluster)
         self._occupy_balancer()
         before = until("an active controller", lambda: health.quorum(self.cluster))
         scene = self._scene(before.leader)
@@ -184,6 +186,7 @@ class Site:
                 self.found.append(Anomaly("panicked", None, f"see {node.log_file}"))
         if any(one.kind == "stuck" for one in self.found):
             return self.found + self._work.failures
+        self._wait("stuck", "at the end", lambda: health.of_balance(self.client))
         self.found += self._work.finish(self.patience)
         history = self._load.finish()
         log = (self.cluster, chaos.TOPIC, self._load.plan.partitions)

@@ -29,6 +29,7 @@ TIMEOUT = 4
 PAUSE = 1.0
 #: UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH and STALE_MEMBER_EPOCH. A member joins again after these errors.
 _REJOIN = (25, 110, 113)
+_PRODUCER_FENCED = 90
 _CONSUMER = {"SubscribedTopicNames": [JOBS], "TopicPartitions": []}
 _STREAMS = {
     "Topology": topology(reading(JOBS)),
@@ -181,7 +182,10 @@ def _end(producer: Producer, commit: bool, implicit: bool) -> None:
     coordinator = (TRANSACTION, producer.transactional_id)
     answer = producer.client.insist(coordinator, "EndTxn", 5 if implicit else 3, producer.ids | {"Committed": commit})
     if not implicit:
-        answer = producer.client.insist(
-            coordinator, "InitProducerId", 4, producer.ids | {"TransactionTimeoutMs": 900_000}
-        )
-    producer.adopt(answer)
+        body = producer.ids | {"TransactionTimeoutMs": 900_000}
+        answer = producer.client.insist(coordinator, "InitProducerId", 4, body, (_PRODUCER_FENCED,))
+    # Kafka's log format lacks the previous epoch, so a new coordinator refuses a repeated InitProducerId.
+    if answer["ErrorCode"]:
+        producer.initialize()
+    else:
+        producer.adopt(answer)
