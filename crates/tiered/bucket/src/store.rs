@@ -23,14 +23,17 @@ use crate::{
     upload::{CLOUD_PART_BYTES, DIRECTORY_PART_BYTES},
 };
 
-/// Maximum number of parts in memory until the caller sets a limit. Further uploads wait.
-const DEFAULT_PARTS: usize = 8;
+/// Maximum bytes of parts in memory until the caller sets a limit. Further uploads wait.
+const DEFAULT_BYTES: usize = 8 * CLOUD_PART_BYTES;
 
 /// Maximum number of large writes at the start. Timeouts lower it, and successes raise it.
 const FIRST_WRITES: usize = 32;
 
 /// Maximum time without progress. A longer setting could overflow a deadline, and is cut to this.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Maximum length of a file's name in bytes. Writes with a longer one fail.
+const MAX_FILE_NAME_BYTES: usize = 255;
 
 /// The part of a bucket that its uploads share.
 pub(crate) struct Store {
@@ -43,7 +46,7 @@ pub(crate) struct Store {
     /// Values of options that no error may show.
     secrets: Vec<String>,
     pub(crate) is_read_only: AtomicBool,
-    /// Limits the parts in memory.
+    /// Limits the bytes that uploads have in memory.
     pub(crate) memory: Gate,
     /// Limits the large writes that share the network.
     pub(crate) link: Gate,
@@ -71,7 +74,7 @@ impl Store {
             timeout,
             secrets,
             is_read_only: AtomicBool::new(false),
-            memory: Gate::new(DEFAULT_PARTS),
+            memory: Gate::new(DEFAULT_BYTES),
             link: Gate::new(FIRST_WRITES),
             repeated_writes: AtomicU64::new(0),
             test_name,
@@ -148,7 +151,15 @@ impl Store {
         directory::check_root(Arc::clone(root)).await
     }
 
+    /// True if no file can have this prefix. A topic with a long name must not fail a restore or an election.
+    fn is_too_long(&self, prefix: &str) -> bool {
+        self.root.is_some() && prefix.split('/').any(|part| part.len() > MAX_FILE_NAME_BYTES)
+    }
+
     pub(crate) async fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, Cause> {
+        if self.is_too_long(prefix) {
+            return Ok(Vec::new());
+        }
         let mut objects = self.client.list(self.directory_of(prefix).await?, after)?;
         let mut listed = Vec::new();
         while let Some(object) = self.in_time(objects.try_next()).await? {
@@ -160,6 +171,9 @@ impl Store {
     }
 
     pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+        if self.is_too_long(prefix) {
+            return Ok(Vec::new());
+        }
         let mut names = self.in_time(self.client.directories(self.directory_of(prefix).await?)).await?;
         names.retain(|name| name.starts_with(prefix));
         names.sort_unstable();
