@@ -1,5 +1,6 @@
 """`ottla storage restore`: all disks are lost, and the store is left."""
 
+import json
 import shutil
 import subprocess
 import time
@@ -64,7 +65,8 @@ def test_restores_records_and_offsets_twice(node, store):
     summary = restore(node, "--offsets", "newest")
     assert "2 groups, 3 offsets" in summary and "which start empty: plain" in summary, summary
     after = contents(store)
-    assert after.pop(store / "ottla-owner" / "claim-2") and after == before
+    own = store / "ottla-backup" / json.loads(after.pop(store / "ottla-owner" / "claim-2"))["incarnation"]
+    assert {path: data for path, data in after.items() if path.parent != own} == before
     assert f"cluster.id={node.cluster_id}" in (node.data / "meta.properties").read_text()
     node.start()
     assert tiering.consume(node, "orders") == records(range(15, 20), range(25, 30))

@@ -1,5 +1,6 @@
 """After a restore, consumers may repeat input. They never skip input whose output is lost."""
 
+import shutil
 import time
 
 import pytest
@@ -7,6 +8,7 @@ from confluent_kafka import TopicPartition
 
 from harness import settings, tiering
 from harness.clients import rdkafka
+from harness.nodes import view
 from harness.nodes.broker import Broker
 from harness.restores import BACKUPS, lose, metric, refusal, restore, until_backed_up, with_metrics
 from harness.waiting import until
@@ -18,6 +20,7 @@ from harness.wire.share import ShareGroup, ack, delivered
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
 
 DELAY = "ottla.remote.copy.max.delay.ms"
+GRACE = "ottla.remote.delete.grace.ms"
 #: With this config, a topic copies no further segment. So its new records are lost with the disks.
 STALLED = {"local.retention.bytes": None, "remote.log.copy.disable": "true"}
 
@@ -85,6 +88,24 @@ def test_repeats_input_when_its_output_is_lost(node):
     assert "group app reads 25 offsets again" in summary and "output-0 is furthest behind" in summary, summary
     process(node.start(), 40)
     assert [value for _, value in tiering.consume(node, "output")] == [tiering.value(at) for at in range(40)]
+
+
+@pytest.mark.long
+def test_keeps_positions_when_restored_cluster_is_lost(node):
+    """The restored cluster has uncopied records before its first backup."""
+    commit(node, "app", 17)
+    stall_output(node)
+    lose(node)
+    restore(node)
+    for interval in ("-1", "100"):
+        node.properties["ottla.remote.backup.interval.ms"] = interval
+        node.write_config()
+        tiering.fill(node.start(), "output", 5)
+        commit(node, "app", 30)
+        node.terminate()
+    lose(node.start())
+    restore(node)
+    assert committed(node.start(), "app") == 17
 
 
 @pytest.mark.long
@@ -220,3 +241,57 @@ def test_counts_default_delay_from_the_first_record(new_broker, store):
     tiering.until_offset(node.start(), "quiet", tiering.LAST_TIERED, 9)
     tiering.let_tasks_run(node, "quiet")
     assert tiering.segments(store, "young") == tiering.segments(store, "lagging") == []
+
+
+@pytest.fixture
+def between_rounds(new_broker, store) -> Broker:
+    """A running broker whose next round of the backup is an hour away. The store has the offsets 0 to 29 of `input`."""
+    hourly = {"ottla.remote.backup.interval.ms": "3600000"}
+    node = new_broker(tiering.properties(store) | BACKUPS | hourly | with_metrics()).start()
+    tiering.create(node, "output")
+    tiering.offloaded(node, "input")
+    until("the first round", lambda: metric(node, "ottla_backup_timestamp_seconds"))
+    return node
+
+
+def restore_at_once(node: Broker) -> None:
+    node.kill()
+    shutil.rmtree(node.data)
+    restore(node)
+    node.start()
+
+
+@pytest.mark.parametrize("in_transaction", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_restores_group_when_it_is_newer_than_the_round(between_rounds, in_transaction):
+    node = between_rounds
+    commit(node, "app", 0, "output")
+    process(node, 5) if in_transaction else commit(node, "app", 5)
+    restore_at_once(node)
+    assert committed(node, "app") == 0
+
+
+@pytest.mark.long
+def test_restores_share_group_when_newer_than_the_round(between_rounds):
+    node = between_rounds
+    workers = share_group(node, "earliest")
+    with workers.client.connection, workers.consumer("input") as session:
+        assert session.take(35) == delivered(0, 34)
+    until("the group in the backup", lambda: "1 groups" in restore(node, "--dry-run"))
+    restore_at_once(node)
+    workers = share_group(node, "latest")
+    with workers.client.connection, workers.consumer("input") as session:
+        assert session.take(30) == delivered(0, 29)
+
+
+@pytest.mark.long
+def test_keeps_restored_position_until_the_grace_is_over(node):
+    commit(node, "app", 3)
+    lose(node)
+    node.properties[GRACE] = "3600000"
+    node.write_config()
+    assert "first waits 3600 s" in restore(node)
+    tiering.configure(node.start(), "input", {"retention.ms": "1"})
+    tiering.let_tasks_run(node, "input")
+    assert (committed(node, "app"), tiering.offset(node, "input", tiering.EARLIEST)) == (3, 0)
+    view.configure(node, view.BROKER_CONFIGS, "", {GRACE: "1"})
+    tiering.until_offset(node, "input", tiering.EARLIEST, 40)

@@ -62,7 +62,7 @@ fn restore(
     let read = || read_plan(&runtime, &bucket, args, config, clock.wall());
     let mut plan = match bucket.is_read_only() {
         true => read()?,
-        false => ownership::take(&runtime, &bucket, args.from, incarnation, &read)?,
+        false => ownership::take(&runtime, &bucket, args, incarnation, &read)?,
     };
     if args.drill {
         plan.set_cluster_id(drill_id(random_id(rng)));
@@ -86,6 +86,9 @@ fn restore(
     if args.dry_run {
         return Ok(format!("{summary}This was a dry run: nothing was written.\n"));
     }
+    if !args.drill {
+        runtime.block_on(plan.store_positions(&bucket, &target))?;
+    }
     let claim = Claim::new(&paths, &ids)?;
     let download = |dirs: &[LogDir]| {
         with_bar("Downloading compacted topics", |progress| {
@@ -94,7 +97,9 @@ fn restore(
     };
     write(&plan, &target, &quorum, &claim.stages(), &ids, clock, &download)?;
     claim.finish()?;
-    Ok(format!("{summary}Node {} is restored. Start it, then add the other nodes.\n", config.node_id))
+    let kind = if args.drill { " as a drill, which never writes to the bucket" } else { "" };
+    let next = if target.others.is_empty() { "" } else { ", then add the other nodes" };
+    Ok(format!("{summary}Node {} is restored{kind}. Start it{next}.\n", config.node_id))
 }
 
 /// Returns the id of the metadata directory, and a quorum in which this node is the only voter.

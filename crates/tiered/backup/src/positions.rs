@@ -11,6 +11,7 @@
 mod choose;
 mod collect;
 mod ends;
+mod first;
 mod history;
 mod read;
 mod records;

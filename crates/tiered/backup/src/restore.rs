@@ -1,4 +1,4 @@
-//! Makes the first node of a new cluster from a bucket. Only reads the bucket.
+//! Makes the first node of a new cluster from a bucket.
 //!
 //! [`Plan::read`] finds all that can be restored. The caller then writes the plan's logs and its metadata.
 //! The node looks like one after a clean shutdown, so it leads all partitions without an unclean election.
@@ -64,6 +64,7 @@ pub struct Plan {
     positions: Positions,
     /// Damaged segments after the ends of their partitions.
     given_up: Vec<RemoteSegment>,
+    last_unowned_copy: Option<Millis>,
     /// Names of the topics that only their descriptions have brought back.
     added: Vec<String>,
     /// Defaults of the lost cluster that are now set on topics, each as `key=value`.
@@ -112,6 +113,7 @@ impl Plan {
             logs: Logs::default(),
             positions: Positions::default(),
             given_up: Vec::new(),
+            last_unowned_copy: None,
             added: Vec::new(),
             kept: BTreeSet::new(),
             left_out: Vec::new(),
@@ -122,6 +124,12 @@ impl Plan {
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.backup.cluster_id
+    }
+
+    /// Returns the store's time of the last copy that names no owner, as those of Kafka.
+    #[must_use]
+    pub fn last_unowned_copy(&self) -> Option<Millis> {
+        self.last_unowned_copy
     }
 
     /// Gives the new cluster another id, for a drill.

@@ -1,9 +1,10 @@
 //! Fits the positions of consumers to the restored logs.
 
+use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_types::{Millis, Offset};
 
-use super::{Options, Plan, partitions_of};
+use super::{Options, Plan, Target, partitions_of};
 use crate::{
     object::one_backup,
     positions::{Restored, RestoredLogs, Stored},
@@ -26,6 +27,29 @@ impl Plan {
             self.logs.cut(*id, *end);
         }
         Ok(())
+    }
+
+    /// Begins the new cluster's backup with the restored positions. A restore ignores that backup until a
+    /// broker adds the metadata.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the bucket fails.
+    pub fn store_positions<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        target: &'a Target,
+    ) -> LocalBoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let dir = one_backup(bucket.prefix(), target.incarnation);
+            let logs = self.restored_logs(target.now);
+            for (name, entries) in
+                self.positions.first_objects(self.image(), &logs, target.node, target.now)?
+            {
+                let object = name.encode(&entries)?;
+                bucket.put(&format!("{dir}{name}"), object).await.map_err(|error| error.to_string())?;
+            }
+            Ok(())
+        })
     }
 
     fn restored_logs(&self, now: Millis) -> RestoredLogs {

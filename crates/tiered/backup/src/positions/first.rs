@@ -1,0 +1,44 @@
+//! The first positions in the history of a restored cluster.
+//!
+//! The cluster may be lost again before its new records reach the bucket. Without these objects, no position
+//! would be covered then, and all groups would go back to the log starts.
+
+use bytes::Bytes;
+use ottla_metadata::Image;
+use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, partition_for_key};
+
+use super::{
+    Positions, RestoredLogs,
+    ends::{Ends, encode_offsets},
+    snapshot::{self, Snapshot},
+};
+use crate::object::{Name, Part};
+
+impl Positions {
+    /// Returns the names and entries of objects with these positions, and with the ends that cover them.
+    pub(crate) fn first_objects(
+        &self,
+        image: &Image,
+        logs: &RestoredLogs,
+        node: NodeId,
+        at: Millis,
+    ) -> Result<Vec<(Name, Vec<Bytes>)>, String> {
+        let name = |part| Name { part, epoch: 0, at };
+        let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
+        let mut shards = vec![Snapshot::new(); count as usize];
+        for (id, group) in &self.groups {
+            shards[partition_for_key(id, count) as usize].insert(id.clone(), group.clone());
+        }
+        let mut objects = vec![(name(Part::Sources(node)), vec![encode_offsets(&self.source_ends)])];
+        for (groups, shard) in shards.iter().zip(0..) {
+            objects.push((name(Part::Offsets(shard)), snapshot::encode(groups, image)?));
+        }
+        let ends = Ends {
+            after: objects.iter().map(|(name, _)| (name.part, *name)).collect(),
+            led: logs.iter().map(|(id, log)| (*id, log.whole_until)).collect(),
+            ..Ends::default()
+        };
+        objects.push((name(Part::Ends(node)), ends.encode()));
+        Ok(objects)
+    }
+}
