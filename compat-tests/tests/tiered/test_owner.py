@@ -184,6 +184,20 @@ def test_deletes_nothing_while_a_cloned_disk_runs(live, make, store):
 
 
 @pytest.mark.long
+def test_copies_nothing_when_a_clone_has_just_started(live, make, store):
+    live.terminate()
+    clone = make()
+    shutil.copytree(live.data, clone.data)
+    # The clone has some seconds before it can see the original's next heartbeat.
+    live.properties["remote.log.manager.task.interval.ms"] = "3000"
+    live.write_config()
+    until_backed_up(live.start())
+    tiering.fill(clone.start(), "orders", 20)
+    until_warning(clone, "clones of this broker's disk")
+    assert tiering.segments(store, "orders") == [0, 10, 20]
+
+
+@pytest.mark.long
 def test_keeps_records_when_an_old_retention_comes_back(make, store):
     broker = make()
     raise_retention(broker, store, "orders")

@@ -74,6 +74,7 @@ impl Image {
                 let kind = ResourceType(record.resource_type);
                 let resource = ConfigResource { kind, name: text(&record.resource_name) };
                 Arc::make_mut(&mut self.configs).set(resource, &record.name, record.value.as_deref());
+                self.configs_offset = self.position.offset;
             }
             MetadataRecord::FeatureLevel(record) => {
                 Arc::make_mut(&mut self.features).set(&record.name, record.feature_level);
@@ -109,6 +110,7 @@ impl Image {
     fn remove_topic(&mut self, id: TopicId) {
         let Some(topic) = self.topics.remove(id) else { return };
         Arc::make_mut(&mut self.configs).remove(&ConfigResource::topic(Arc::clone(&topic.name)));
+        self.configs_offset = self.position.offset;
         let epochs = topic.partitions.iter().map(|it| it.leader_epoch.max(it.partition_epoch));
         self.removed_topics.add(id, epochs.fold(0, i32::max));
     }

@@ -44,6 +44,8 @@ pub struct Image {
     pub removed_topics: RemovedTopics,
     /// Dynamic configuration.
     pub configs: Arc<Configs>,
+    /// Offset after which no record has changed the configs.
+    pub configs_offset: Offset,
     /// First producer id that is not allocated yet.
     pub next_producer_id: i64,
     /// Id and epoch of the broker that got the last block of producer ids.
@@ -58,6 +60,13 @@ impl Image {
     /// Returns an empty image.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets the position after the records of a snapshot, which have no offsets. The log continues at `next`.
+    pub fn end_snapshot(&mut self, next: Offset, epoch: LeaderEpoch) {
+        self.position.offset = next - 1;
+        self.position.epoch = epoch;
+        self.configs_offset = next - 1;
     }
 
     /// Finds a topic by name.

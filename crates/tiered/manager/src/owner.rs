@@ -57,6 +57,7 @@ struct Round {
     verdict: Verdict,
     /// The store's time of this process's last heartbeat.
     store_now: Option<Millis>,
+    restored_at: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -94,20 +95,21 @@ impl Owner {
     }
 
     /// Returns the generation in which this cluster owns the bucket, from a read that begins after this call.
+    /// After a start, it waits until a clone is ruled out.
     ///
     /// # Errors
     /// The reason with the remedy: the store fails, or this cluster is not the owner.
     pub fn confirm(&self) -> BoxFuture<'_, Result<Generation, String>> {
-        Box::pin(async { Ok(self.next_verdict(|_| true).await?.generation) })
+        Box::pin(async { Ok(self.next_verdict().await?.generation) })
     }
 
-    /// Confirms that this broker may delete objects. After a start, it waits until a clone is ruled out.
+    /// Confirms that this broker may delete objects.
     ///
     /// # Errors
     /// As [`confirm`](Self::confirm). Also while a clone runs, and after the metadata went back.
     pub fn confirm_deletions(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
-            let ownership = self.next_verdict(|one| one.has_hold || one.clones != Clones::Unknown).await?;
+            let ownership = self.next_verdict().await?;
             ownership.hold().map_or(Ok(()), |reason| Err(reason.to_owned()))
         })
     }
@@ -117,6 +119,11 @@ impl Owner {
     #[must_use]
     pub fn store_now(&self) -> Option<Millis> {
         self.last.borrow().store_now
+    }
+
+    /// Returns the store's time of the restore that has made the owner. It is known after a confirmation.
+    pub(crate) fn restored_at(&self) -> Option<Millis> {
+        self.last.borrow().restored_at
     }
 
     /// Returns this cluster's generation, if the last round has confirmed it. Makes no request.
@@ -161,8 +168,8 @@ impl Owner {
         Some(Identity { cluster_id: self.cluster_id.to_string(), incarnation })
     }
 
-    /// Waits for a new round that fails, or whose ownership `is_settled`.
-    async fn next_verdict(&self, is_settled: fn(Ownership) -> bool) -> Result<Ownership, String> {
+    /// Waits for a new round that fails, or that knows whether this process is a clone.
+    async fn next_verdict(&self) -> Result<Ownership, String> {
         if self.is_drill() {
             return Err("this cluster is a restore drill, which never changes the bucket".to_owned());
         }
@@ -177,7 +184,7 @@ impl Owner {
                 match round.verdict {
                     _ if round.number <= begun => {}
                     Verdict::Failed(reason) | Verdict::Refused(reason) => return Err(reason),
-                    Verdict::Owns(ownership) if is_settled(ownership) => return Ok(ownership),
+                    Verdict::Owns(ownership) if ownership.clones != Clones::Unknown => return Ok(ownership),
                     Verdict::Owns(_) | Verdict::Waits | Verdict::Begins => {}
                 }
             }

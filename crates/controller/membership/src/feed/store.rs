@@ -319,8 +319,7 @@ impl Applied {
         for batch in batches {
             applied.replay(batch, id.epoch).map_err(anyhow::Error::msg)?;
         }
-        applied.image.position.offset = id.end_offset - 1;
-        applied.image.position.epoch = id.epoch;
+        applied.image.end_snapshot(id.end_offset, id.epoch);
         applied.next = id.end_offset;
         Ok(applied)
     }

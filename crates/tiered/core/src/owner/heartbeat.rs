@@ -58,14 +58,12 @@ impl Heartbeat {
 
     /// True if the metadata has lost changes of configs since an `earlier` heartbeat of this broker. An old
     /// retention could then delete records. A power cut that loses only other records is harmless here.
-    pub fn went_back_from(&self, earlier: &Self) -> bool {
-        let is_older = if self.process == earlier.process {
-            self.metadata_offset < earlier.metadata_offset
-        } else {
-            // A new process registers after all records that the previous one has applied.
-            self.broker_epoch <= earlier.metadata_offset
-        };
-        is_older && self.configs != earlier.configs
+    ///
+    /// No record after `configs_offset` has changed the present configs.
+    pub fn went_back_from(&self, earlier: &Self, configs_offset: Offset) -> bool {
+        // A new process registers after all records that the previous one has applied.
+        let reuses_offsets = self.process != earlier.process && self.broker_epoch <= earlier.metadata_offset;
+        self.configs != earlier.configs && (reuses_offsets || configs_offset <= earlier.metadata_offset)
     }
 }
 

@@ -79,11 +79,15 @@ fn gives_drill_a_valid_cluster_id() {
 fn sees_old_metadata_only_when_configs_are_lost() {
     let earlier = Heartbeat { process: 1, metadata_offset: 50, configs: 1, ..Heartbeat::default() };
     let new = Heartbeat { process: 2, broker_epoch: 50, metadata_offset: 60, configs: 2, ..earlier };
-    assert!(new.went_back_from(&earlier));
-    assert!(!Heartbeat { broker_epoch: 51, ..new }.went_back_from(&earlier));
-    assert!(!Heartbeat { configs: 1, ..new }.went_back_from(&earlier));
-    assert!(!Heartbeat { process: 1, ..new }.went_back_from(&earlier));
-    assert!(Heartbeat { process: 1, metadata_offset: 49, ..new }.went_back_from(&earlier));
+    assert!(new.went_back_from(&earlier, 55));
+    assert!(!Heartbeat { broker_epoch: 51, ..new }.went_back_from(&earlier, 55));
+    assert!(!Heartbeat { configs: 1, ..new }.went_back_from(&earlier, 55));
+    assert!(!Heartbeat { process: 1, ..new }.went_back_from(&earlier, 55));
+    assert!(Heartbeat { process: 1, metadata_offset: 49, ..new }.went_back_from(&earlier, 49));
+    assert!(
+        Heartbeat { broker_epoch: 51, ..new }.went_back_from(&earlier, 50),
+        "the log has outgrown the lost one"
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_bucket::BucketError;
-use ottla_metadata::Configs;
+use ottla_metadata::{Configs, Image};
 use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
     names::ObjectNames,
@@ -72,7 +72,12 @@ pub(crate) async fn run(shared: &JobContext) {
         let verdict =
             Box::pin(rounds.round()).await.unwrap_or_else(|error| Verdict::Failed(error.to_string()));
         rounds.report(&verdict);
-        owner.last.send_replace(Round { number, verdict: verdict.clone(), store_now: rounds.store_now });
+        owner.last.send_replace(Round {
+            number,
+            verdict: verdict.clone(),
+            store_now: rounds.store_now,
+            restored_at: rounds.directory.restored_at(),
+        });
         sleep(PAUSE).await;
         tokio::select! {
             () = owner.wants_round.notified() => {}
@@ -126,8 +131,16 @@ impl Rounds<'_> {
         if !metadata.is_read(identity.incarnation) {
             return Ok(Some(Verdict::Waits));
         }
+        let samples = self.sample_manifests();
+        if samples.is_empty() && self.has_lost_records() {
+            return Ok(Some(Verdict::Refused(
+                "the bucket has no owner, and this broker has lost records. Check ottla.remote.storage.url and \
+                 its mount. If they are right, run ottla remote claim"
+                    .to_owned(),
+            )));
+        }
         let mut missing = None;
-        for name in self.sample_manifests() {
+        for name in samples {
             missing = bucket.head(&name).await?.is_none().then_some(name);
             if missing.is_none() {
                 break;
@@ -143,6 +156,15 @@ impl Rounds<'_> {
         bucket.create(&Object::Claim(1).name(bucket.prefix()), claim.encode()).await?;
         self.directory.refresh(bucket).await?;
         Ok(None)
+    }
+
+    /// True if a replica has lost records that may be in a bucket. The catalog may be lost with them.
+    fn has_lost_records(&self) -> bool {
+        let mut has_loss = false;
+        self.shared.replicas.each(|replica| {
+            has_loss |= replica.view().has_loss && (replica.tiering().is_some() || replica.is_backed_up());
+        });
+        has_loss
     }
 
     fn sample_manifests(&self) -> Vec<String> {
@@ -165,10 +187,11 @@ impl Rounds<'_> {
         self.written = None;
         let object = Object::Heartbeat(generation, replicas.node());
         let found = Heartbeat::decode(&directory::read(bucket, object).await?);
-        self.advance();
+        let image = self.shared.image.get();
+        self.advance(&image);
         // A running clone has its own metadata log, whose offsets say nothing about this one.
         let earlier = found.filter(|found| watch.is_none() || found.process == self.heartbeat.process);
-        if earlier.is_some_and(|earlier| self.heartbeat.went_back_from(&earlier)) {
+        if earlier.is_some_and(|earlier| self.heartbeat.went_back_from(&earlier, image.configs_offset)) {
             // The hold comes first, because the next write destroys the evidence.
             bucket.put(&Object::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
         }
@@ -182,8 +205,7 @@ impl Rounds<'_> {
     }
 
     /// Makes the next heartbeat. Each image of this process has the process's own registration.
-    fn advance(&mut self) {
-        let image = self.shared.image.get();
+    fn advance(&mut self, image: &Image) {
         if !Arc::ptr_eq(&image.configs, &self.configs) {
             self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
             self.configs = Arc::clone(&image.configs);
