@@ -176,6 +176,23 @@ def test_refuses_undelete_when_unclear_or_too_late(node, store):
 
 
 @pytest.mark.long
+def test_keeps_all_or_nothing_when_purge_races_undelete(node, store):
+    node.start()
+    for number in range(8):
+        topic = tiering.offloaded(node, f"orders{number}")
+        delete(node, topic)
+        options = ["--topic", topic, "-c", str(node.config), "--bootstrap-server", node.bootstrap]
+        commands = sorted([["purge", "--yes"], ["undelete"]], reverse=number % 2 == 0)
+        running = {one[0]: subprocess.Popen([*node.binary, "remote", *one, *options]) for one in commands}
+        codes = {name: process.wait(settings.PATIENCE) for name, process in running.items()}
+        if codes["undelete"] == 0:
+            tiering.let_tasks_run(node, topic)
+            tiering.check(node, topic, 0, 30)
+        else:
+            tiering.until_segments(store, topic, [])
+
+
+@pytest.mark.long
 def test_refuses_undelete_when_user_may_only_create(node):
     node.properties |= acls.PROPERTIES
     node.write_config()
@@ -218,4 +235,37 @@ def test_kafka_reads_topic_when_it_was_brought_back(new_cluster, store):
     node.terminate()
     node.become("kafka", version(KAFKA_OLD)).start()
     tiering.fetch_records(node, "orders", 0)
+    tiering.check(node, "orders", 0, 35)
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_refuses_undelete_when_a_broker_runs_kafka(new_cluster, store):
+    cluster = new_cluster("1", release=RELEASE, overrides=tiering.aiven_properties(store) | ONE_HOUR).start()
+    node = cluster.nodes[1]
+    delete(node, tiering.offloaded(node, "orders"))
+    cluster.add(2, "broker", "kafka", version(KAFKA_OLD))
+    cluster.start()
+    cluster.nodes[2].terminate()
+    assert "Broker 2 runs Kafka" in remote(node, "undelete", "--topic", "orders", code=1)
+    with Connection(node) as connection:
+        assert connection.ask("UnregisterBroker", 0, {"BrokerId": 2})["ErrorCode"] == 0
+    undelete(node, "orders", 30)
+
+
+@pytest.mark.long
+def test_keeps_records_when_the_consent_is_outdated(node, tmp_path):
+    tiering.offloaded(node.start(), "first")
+    tiering.fill(node, tiering.create(node, "orders", SWITCHED_OFF), 35)
+    node.terminate()
+    shutil.copytree(tmp_path / "metadata", tmp_path / "copy")
+    tiering.configure(node.start(), "orders", {"remote.storage.enable": "true"})
+    tiering.until_remote(node, "orders", 30)
+    tiering.let_tasks_run(node, "orders")
+    node.terminate()
+    shutil.rmtree(tmp_path / "metadata")
+    (tmp_path / "copy").rename(tmp_path / "metadata")
+
+    node.start()
+    until("the refused deletion", lambda: "stay in the bucket for now: the cluster's metadata went back" in node.log)
     tiering.check(node, "orders", 0, 35)

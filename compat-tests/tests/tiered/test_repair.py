@@ -172,13 +172,16 @@ def test_serves_nothing_when_last_segment_is_damaged(start, store, suffix):
 
 
 @pytest.mark.long
-def test_leads_without_store_when_restart_is_clean(start, store):
+def test_leads_without_store_when_topic_is_new_or_allows_it(start, store):
     broker = start()
     tiering.offloaded(broker, "orders")
     tiering.create(broker, "empty")
     broker.terminate()
     with outage(store):
         tiering.create(broker.start(), "new")
+        until("the remedy", lambda: rot.lines(broker, "WARN", "serves no client", "unclean.leader.election.enable"))
+        for topic in ("orders", "empty"):
+            tiering.configure(broker, topic, {"unclean.leader.election.enable": "true"})
         assert [tiering.fill(broker, topic, 5) for topic in ("orders", "empty", "new")] == [40, 5, 5]
 
 
@@ -247,3 +250,16 @@ def test_deletes_objects_when_no_log_uses_them(start, store):
     tiering.configure(broker, topic, {"local.retention.bytes": "1"})
     tiering.until_remote(broker, topic, 20)
     tiering.check(broker, topic, 0, 25)
+
+
+@pytest.mark.long
+def test_copies_again_when_the_copy_takes_several_timeouts(start, store):
+    """The quota makes the second copy wait for about ten seconds."""
+    quota = {"remote.log.manager.copy.max.bytes.per.second": "1"}
+    broker = start(SCRUBS | quota | {"ottla.remote.request.timeout.ms": "1500"})
+    topic = tiering.create(broker, "orders", {"local.retention.bytes": "-1"})
+    tiering.fill(broker, topic, 15)
+    tiering.until_offset(broker, topic, LAST_TIERED, 9)
+    object_of(store, topic, 0, ".log").unlink()
+    until_metric(broker, "repaired_segments_total", 1)
+    assert "deleted during its copy" not in broker.log

@@ -171,12 +171,10 @@ def test_keeps_the_backup_when_the_only_replica_is_lost(node):
     add(node, rdkafka.create_topic(node.bootstrap, "state", config=COMPACT), 10)
     node.terminate()
     shutil.rmtree(node.data / "state-0")
-    node.start()
-    tiering.configure(node, "state", {"unclean.leader.election.enable": "true"})
-    until("a warning", lambda: "its backup is left as it is" in node.log)
-    restores.lose(node)
+    add(node.start(), "state", 5)
+    lose(node)
     restore(node)
-    tiering.check(node.start(), "state", 0, 10)
+    tiering.check(node.start(), "state", 0, 15)
 
 
 @pytest.mark.long
@@ -239,6 +237,28 @@ def test_streams_counts_on_when_all_disks_were_lost(node, tmp_path):
 @pytest.mark.long
 @pytest.mark.heavy
 @pytest.mark.timeout(600)
+def test_streams_skips_nothing_when_disks_are_lost_midway(node, tmp_path):
+    words = WordCount(node, "words", tmp_path)
+    for topic in (words.text, words.counts):
+        tiering.configure(node, topic, {"remote.storage.enable": "true"})
+    with words.instance():
+        until("copied output", lambda: words.feed(4) or (tiering.offset(node, words.counts, LAST_TIERED) or 0) > 500)
+        node.kill()
+    shutil.rmtree(node.data)
+
+    restore(node)
+    node.start()
+    words.feed(10)
+    lines = sum(tiering.offset(node, words.text, LATEST, partition) for partition in range(2))
+    with words.instance(name="new"):
+        words.until_counted(lines)
+    last = dict(count.split() for count in words.written())
+    assert last.keys() == words.WORDS.keys() and sum(map(int, last.values())) >= lines * words.WORDS.total()
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.timeout(600)
 def test_connect_writes_lost_lines_when_all_disks_were_lost(node, tmp_path):
     topic = rdkafka.create_topic(node.bootstrap, "lines", config={"remote.storage.enable": "true"})
     source = FileSource(node, topic, tmp_path)
@@ -262,3 +282,29 @@ def test_connect_writes_lost_lines_when_all_disks_were_lost(node, tmp_path):
     found = source.written()
     assert list(dict.fromkeys(found))[:1000] == source.lines[:1000]
     assert found.count(source.lines[0]) == 1
+
+
+def test_restores_topic_when_it_is_newer_than_the_backup(node, store, tmp_path):
+    add(node, rdkafka.create_topic(node.bootstrap, "old", config=COMPACT), 5)
+    restores.until_backed_up(node)
+    node.terminate()
+    shutil.copytree(store / "ottla-backup", tmp_path / "earlier")
+    add(node.start(), rdkafka.create_topic(node.bootstrap, "new", config=COMPACT), 5)
+    lose(node)
+    shutil.rmtree(store / "ottla-backup")
+    shutil.move(tmp_path / "earlier", store / "ottla-backup")
+    assert "backup lacks: new" in restore(node)
+    tiering.until_served(node.start(), "new")
+    tiering.check(node, "new", 0, 5)
+
+
+@pytest.mark.long
+def test_deletes_backup_when_the_log_start_has_passed_it(node, store):
+    for topic, count in [("kept", 15), ("passed", 10)]:
+        add(node, rdkafka.create_topic(node.bootstrap, topic, config=COMPACT), count)
+        tiering.configure(node, topic, {"cleanup.policy": "delete"})
+        tiering.delete_records(node, topic, 10)
+    until("the deletion", lambda: "no longer compacted" in node.log)
+    until_compacted_backed_up(node)
+    chunks = list(store.glob("ottla-logs/*/0/*"))
+    assert len({path.parent for path in chunks}) == 1 and any(path.name.endswith(".15.0.whole") for path in chunks)

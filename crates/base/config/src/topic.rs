@@ -134,6 +134,8 @@ fields! {
         takes_dead_letters: bool = "errors.deadletterqueue.group.enable";
         /// `None` unless the broker's switch is on, and `remote.storage.enable` is true.
         tiering: Option<TopicTiering> = { from.tiering() };
+        /// True if the topic prefers a leader that may lack records to no leader.
+        unclean_election: bool = "unclean.leader.election.enable";
     }
 }
 

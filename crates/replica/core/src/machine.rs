@@ -203,6 +203,7 @@ impl Partition {
             Event::PrepareToLead { leader_epoch } => self.prepare_to_lead(leader_epoch, out),
             Event::Hold { leader_epoch } => self.hold(leader_epoch, out),
             Event::BehindRemote(head) => self.behind_remote(head, out),
+            Event::Refilled { log_start } => self.refilled(log_start, out),
             Event::Lead(term) => self.lead(now, term, out),
             Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
             Event::RulesChanged(rules) => {

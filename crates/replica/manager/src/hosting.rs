@@ -5,6 +5,7 @@ mod alter_dir;
 mod create;
 mod lead;
 mod many;
+mod remove;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -16,7 +17,7 @@ use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta};
 use ottla_metrics::Counter;
 use ottla_replica_core::{BrokerRegistration, Brokers, Event, Rules, recovery::Epochs};
 use ottla_storage::Log;
-use ottla_types::{ErrorCode, NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
     DiskState, Held, HostedTopic, Replica,
@@ -41,6 +42,8 @@ struct Changes {
     unclean: Vec<TopicPartition>,
     /// Elected replicas that may be behind the bucket.
     held: Vec<Held>,
+    /// New partitions of existing topics.
+    added: HashSet<TopicPartitionId>,
 }
 
 /// Applies images, one at a time.
@@ -51,8 +54,8 @@ pub(crate) struct Hosting {
     logs: Logs,
     /// Partitions without a replica because file descriptors ran out, or a disk hangs. Upkeep tries again.
     refused: HashSet<TopicPartition>,
-    /// Removed replicas whose disks hang, with the error for waiting acknowledgements.
-    unremoved: Vec<(Arc<Replica>, ErrorCode)>,
+    /// Removed replicas whose disks hang.
+    unremoved: Vec<(Arc<Replica>, remove::Removal)>,
     /// Numbers of the dirs that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
     preferred: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
@@ -145,7 +148,8 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { following, proposing, leaderless, unclean, held } = std::mem::take(&mut self.changes);
+        let Changes { following, proposing, leaderless, unclean, held, .. } =
+            std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
                 "Partitions that this broker leads after an unclean election: {}, such as {first}. No available \
@@ -192,7 +196,7 @@ impl Hosting {
         // Requests are served only now, because former leaders know their successors.
         dir.activity.set_state(DiskState::Answers);
         for (replica, why) in std::mem::take(&mut self.unremoved) {
-            self.delete(&replica, why);
+            self.remove(&replica, why);
         }
         for replica in replicas {
             assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
@@ -212,65 +216,6 @@ impl Hosting {
         self.remove_replicas(delta);
         let created = delta.created.iter().map(|topic| (None, topic));
         self.host(created.chain(delta.changed.iter().map(|(before, topic)| (Some(before), topic))));
-    }
-
-    /// Removes the replicas that this broker no longer holds.
-    fn remove_replicas(&mut self, delta: &TopicsDelta) {
-        let registry = Arc::clone(&self.parts.registry);
-        let mut remaining = Vec::new();
-        let mut removed = Vec::new();
-        let deleted = delta.deleted.iter().map(|topic| (topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, false));
-        let changed = delta.changed.iter().map(|(_, topic)| (topic, ErrorCode::NOT_LEADER_OR_FOLLOWER, true));
-        for (topic, why, exists) in deleted.chain(changed) {
-            let Some(hosted) = registry.topic_by_id(topic.id) else { continue };
-            let stays = |replica: &Arc<Replica>| {
-                let assigned = topic.partition(replica.name.partition);
-                exists && assigned.is_some_and(|assigned| assigned.is_replica(registry.node))
-            };
-            if hosted.replicas().all(stays) {
-                continue;
-            }
-            removed
-                .extend(hosted.replicas().filter(|replica| !stays(replica)).map(|gone| (gone.clone(), why)));
-            let partitions = hosted.partitions.iter().map(|held| held.clone().filter(stays)).collect();
-            remaining.push(HostedTopic {
-                name: Arc::clone(&hosted.name),
-                id: hosted.id,
-                traffic: Arc::clone(&hosted.traffic),
-                partitions,
-            });
-        }
-        if removed.is_empty() {
-            return;
-        }
-        // The registry changes first. Requests that wait for a removed replica look it up again, and must not
-        // find it.
-        registry.replace(remaining);
-        for (replica, why) in &removed {
-            self.remove(replica, *why);
-        }
-    }
-
-    /// Ends a replica and deletes its log. Waiting acknowledgements fail with `why`.
-    fn remove(&mut self, replica: &Arc<Replica>, why: ErrorCode) {
-        self.changes.following.push((Arc::clone(replica), Following::NONE));
-        self.delete(replica, why);
-    }
-
-    fn delete(&mut self, replica: &Arc<Replica>, why: ErrorCode) {
-        let copy_hangs =
-            || replica.with(|owned| owned.future.as_ref().is_some_and(|future| future.dir.hangs()));
-        if replica.is_stuck() || copy_hangs() {
-            return self.unremoved.push((Arc::clone(replica), why));
-        }
-        if let Some(future) = replica.with(|owned| owned.future.take())
-            && let Some(log) = future.take()
-        {
-            future.dir.remove(log);
-        }
-        if let Some(log) = replica.retire(why) {
-            replica.place().dir.remove(log);
-        }
     }
 
     /// Creates and changes the replicas of topics. Each topic comes with its previous state, if it existed
@@ -326,6 +271,9 @@ impl Hosting {
             } else {
                 None
             };
+            if before.is_some_and(|before| number >= before.partition_count()) {
+                self.changes.added.insert(TopicPartitionId { topic: topic.id, partition: number });
+            }
             let before = before.and_then(|topic| topic.partition(number));
             if let Some(replica) = replica.as_ref().filter(|replica| !replica.is_stuck())
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
@@ -412,11 +360,12 @@ impl Hosting {
             }
             let settings = topic_settings(&registry.config(), &topic.name, values);
             for replica in topic.replicas().filter(|replica| !replica.is_stuck()) {
+                let was_tiered = replica.tiering().is_some();
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));
                 replica.on(Event::RulesChanged(self.rules(&settings)));
-                replica.drop_remote_if_switched_off();
+                replica.drop_remote_if_switched_off(was_tiered);
             }
         }
     }

@@ -17,5 +17,5 @@ pub mod restore;
 mod writer;
 
 pub use counts::BackupCounts;
-pub use logs::{CompactedCounts, CompactedParts, start_compacted};
+pub use logs::{CompactedCounts, CompactedParts, Refills, start_compacted};
 pub use writer::{BackupParts, start};

@@ -9,7 +9,8 @@
 //! | `series` | pure: finds the series in a listing, and those that can be deleted |
 //! | `plan` | pure: decides whether a leader continues a series, or begins a new one |
 //! | `task`, `leader`, `source` | run the rounds, back up one partition, and read its log |
-//! | `restore` | chooses intact chunks, and writes them into a new log |
+//! | `unused` | deletes the backups of topics that are no longer compacted |
+//! | `restore` | chooses intact chunks, and writes them into a new log, or into a held replica |
 
 mod chunk;
 mod counts;
@@ -21,6 +22,7 @@ mod source;
 mod task;
 #[cfg(test)]
 mod tests;
+mod unused;
 
 use ottla_config::TopicConfig;
 use ottla_types::is_protected_topic;
@@ -28,6 +30,7 @@ use ottla_types::is_protected_topic;
 pub(crate) use self::restore::Logs;
 pub use self::{
     counts::CompactedCounts,
+    restore::Refills,
     task::{CompactedParts, start_compacted},
 };
 

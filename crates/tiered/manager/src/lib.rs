@@ -14,7 +14,7 @@
 //! | `expiry` | moves the log start, and deletes remote segments |
 //! | `sweep` | looks after the objects of topics that are deleted, missing, or not tiered any more |
 //! | `notices` | reads and writes the evidence of deleted topics |
-//! | `descriptions` | keeps a description of each tiered topic in the bucket |
+//! | `descriptions` | keeps a description of each tiered or compacted topic in the bucket |
 //! | `scan` | finds the segments of a partition in the bucket, without the catalog |
 //! | `repair` | compares logs and the catalog with the bucket, and repairs them |
 //! | `reader` | reads remote records |
@@ -41,6 +41,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
 use ottla_config::StoreConfig;
 use ottla_membership::controller::ActiveController;
@@ -49,12 +50,15 @@ use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
 use ottla_service::Task;
 use ottla_tiered_core::owner::is_drill;
-use ottla_types::Clock;
+use ottla_types::{Clock, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
-pub use self::counts::{Amount, Counts, Progress, TopicCounts};
+pub use self::{
+    counts::{Amount, Counts, Progress, TopicCounts},
+    repair::compacted::{CompactedBackups, Refill},
+};
 use self::{
     metadata::MetadataLog, offload::Offloads, owner::Owner, probe::Probe, quota::Quota, reader::Reader,
     shared::JobContext,
@@ -74,6 +78,8 @@ pub struct TieringParts {
     pub listener: String,
     /// Settings for connections to that listener.
     pub peers: PeerOptions,
+    /// The backups from which replicas of compacted topics get lost records.
+    pub backups: Box<dyn CompactedBackups>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
     /// Source of segment ids and of jitter.
@@ -92,7 +98,8 @@ impl Tiering {
     /// # Errors
     /// If the settings of the store are invalid.
     pub fn start(store: &StoreConfig, parts: TieringParts) -> Result<Arc<Self>, BucketError> {
-        let TieringParts { cluster_id, replicas, image, controller, listener, peers, clock, random } = parts;
+        let TieringParts { cluster_id, replicas, image, controller, listener, peers, backups, clock, random } =
+            parts;
         let bucket = Bucket::open(store)?;
         let bucket = Arc::new(if is_drill(&cluster_id) { bucket.read_only() } else { bucket });
         let owner = Arc::new(Owner::new(bucket.clone(), cluster_id, image.clone()));
@@ -132,7 +139,7 @@ impl Tiering {
         });
         let tasks = vec![
             Task::start("tiered-copies", driver::run(shared.clone(), reader)),
-            Task::start("tiered-held", repair::held::run(shared.clone())),
+            Task::start("tiered-held", repair::held::run(shared.clone(), backups)),
             Task::start("tiered-metadata", run_beside_driver(shared.clone())),
             Task::start("tiered-owner", run_as_owner(shared.clone())),
         ];
@@ -148,6 +155,14 @@ impl Tiering {
     /// Asks for the creation of `__remote_log_metadata`, without which a cluster cannot own the bucket.
     pub fn want_catalog(&self) {
         self.shared.metadata.want_topic();
+    }
+
+    /// Makes sure that the bucket describes a topic. Makes no request if that is known.
+    ///
+    /// # Errors
+    /// The reason with the remedy: the store fails, or this cluster does not own it.
+    pub fn describe(&self, topic: TopicId) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(descriptions::ensure(&self.shared, topic))
     }
 
     /// Returns this broker's knowledge of the bucket's owner.
@@ -193,10 +208,11 @@ impl Drop for Tiering {
 
 /// Follows the metadata topic, creates it, and sweeps, until the broker stops.
 async fn run_beside_driver(shared: Arc<JobContext>) {
+    let new_id = || shared.new_segment_id();
     tokio::select! {
         () = shared.stopped() => {}
         () = shared.metadata.follow(&shared.image) => {}
-        () = shared.metadata.keep_snapshots() => {}
+        () = shared.metadata.keep_snapshots(&new_id) => {}
         () = shared.metadata.create_topic(&shared.controller) => {}
         () = sweep::run(&shared), if !shared.owner.is_drill() => {}
     }

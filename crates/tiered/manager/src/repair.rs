@@ -1,5 +1,6 @@
 //! Compares logs and the catalog with the bucket, and repairs them (docs/adr/0041).
 
+pub(crate) mod compacted;
 pub(crate) mod held;
 mod resume;
 pub(crate) mod scrub;

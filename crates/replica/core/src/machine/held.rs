@@ -3,7 +3,7 @@
 //! Such a replica is held: it follows itself, and serves nothing. A write would reuse the offsets of remote
 //! records, and a read would reset the position of its consumer.
 
-use ottla_types::LeaderEpoch;
+use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition, Role, State};
 use crate::{LeaderTerm, RemoteHead, recovery::LogReport};
@@ -11,14 +11,14 @@ use crate::{LeaderTerm, RemoteHead, recovery::LogReport};
 /// Reason why an elected replica may lack records that the bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The log was closed cleanly, but so was an old copy of the disk. The replica leads if the store fails.
-    Restart,
+    /// The log was closed cleanly, or its partition was just added. Old disks or metadata look the same.
+    Unchecked,
     /// The log or the metadata shows signs of a loss. The replica waits until the store answers.
     Loss,
 }
 
 impl Partition {
-    /// Returns the reason why a tiered replica is held before it leads in `term`. `None` if it leads at once.
+    /// Returns the reason why a replica is held before it leads in `term`. `None` if it leads at once.
     pub fn doubt(&self, term: &LeaderTerm) -> Option<Doubt> {
         if self.leader().is_some_and(|leader| leader.leader_epoch >= term.leader_epoch) {
             return None;
@@ -33,7 +33,7 @@ impl Partition {
         if term.recovering || self.unclean || self.loss.is_some() || has_wrong_epochs || lacks_markers {
             return Some(Doubt::Loss);
         }
-        has_unknown_past.then_some(Doubt::Restart)
+        has_unknown_past.then_some(Doubt::Unchecked)
     }
 
     /// Returns the epoch in which this replica is elected, while it is held.
@@ -72,11 +72,19 @@ impl Partition {
         out.store_history = Some(history);
         out.start_from = Some(head);
     }
+
+    pub(super) fn refilled(&mut self, log_start: Offset, out: &mut Effects) {
+        let Some(leader_epoch) = self.held_in() else { return };
+        let mut history = self.epochs_before(self.log_end, LogReport::MAX_EPOCHS - 1);
+        history.push((leader_epoch, self.log_end));
+        out.store_history = Some(history);
+        self.leader_progress(self.log_end, log_start, out);
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::{ErrorCode, Millis, Offset};
+    use ottla_types::{ErrorCode, Millis};
 
     use super::*;
     use crate::{Brokers, Event, FetchPosition, LeaderEpochs, Rules, View, recovery::Loss};
@@ -118,7 +126,7 @@ mod tests {
     fn doubts_log_when_it_may_be_behind() {
         let log = || opened(&[(2, 0)], 9);
         let loss = Some(Loss { synced: 20, hole: None });
-        assert_eq!(log().doubt(&term(3)), Some(Doubt::Restart));
+        assert_eq!(log().doubt(&term(3)), Some(Doubt::Unchecked));
         assert_eq!(log().doubt(&term(2)), Some(Doubt::Loss), "the metadata is old");
         assert_eq!(log().after_restart(true, None).doubt(&term(3)), Some(Doubt::Loss));
         assert_eq!(log().after_restart(false, loss).doubt(&term(3)), Some(Doubt::Loss));

@@ -47,6 +47,11 @@ pub enum Event {
     },
     /// This held replica is behind the bucket. It gives up its local log, and continues after the head.
     BehindRemote(Box<RemoteHead>),
+    /// This held replica has replaced its log by the committed records of a backup.
+    Refilled {
+        /// The log start, which may be within the first batch.
+        log_start: Offset,
+    },
     /// The settings changed. [`Event::Lead`] has settings of its own.
     RulesChanged(Rules),
     /// Brokers registered, were fenced or unfenced, or began to shut down.

@@ -61,7 +61,7 @@ impl Partition {
     }
 
     /// Returns the last epochs that have records before `end`.
-    fn epochs_before(&self, end: Offset, most: usize) -> Epochs {
+    pub(super) fn epochs_before(&self, end: Offset, most: usize) -> Epochs {
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         with_records[with_records.len().saturating_sub(most)..].to_vec()

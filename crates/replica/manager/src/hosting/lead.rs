@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_config::TopicConfig;
 use ottla_metadata::{LeaderRecoveryState, Partition as Assigned, directory::WITHDRAWN};
-use ottla_replica_core::{Event, LeaderTerm};
+use ottla_replica_core::{Doubt, Event, LeaderTerm};
 
 use super::Hosting;
 use crate::{Held, Replica};
@@ -24,8 +24,10 @@ impl Hosting {
     }
 
     pub(super) fn lead_or_hold(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
-        let remote = replica.tiering().and_then(|_| replica.remote());
-        let Some(doubt) = remote.and_then(|_| replica.with(|owned| owned.partition.doubt(&term))) else {
+        let has_backup =
+            replica.is_backed_up() && self.parts.registry.config().remote.backup_interval_ms >= 0;
+        let remote = if has_backup || replica.tiering().is_some() { replica.remote() } else { None };
+        let Some(doubt) = remote.and_then(|_| self.doubt(replica, &term)) else {
             return self.lead(replica, assigned, term);
         };
         let held = Held { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, doubt };
@@ -33,6 +35,12 @@ impl Hosting {
             replica.on(Event::Hold { leader_epoch: term.leader_epoch });
             self.changes.held.push(held);
         }
+    }
+
+    fn doubt(&self, replica: &Replica, term: &LeaderTerm) -> Option<Doubt> {
+        // Old metadata may have lost an added partition, whose objects are still in the bucket.
+        let is_unchecked = self.changes.added.contains(&replica.id()) || replica.view().is_held;
+        replica.with(|owned| owned.partition.doubt(term)).or(is_unchecked.then_some(Doubt::Unchecked))
     }
 
     /// Lets a held replica lead, unless its election is over or its disk hangs.

@@ -76,22 +76,26 @@ impl Held {
     /// for the disk. False if the hold is over, or the disk fails.
     #[must_use]
     pub fn continue_after(&self, head: RemoteHead) -> bool {
-        let replica = &*self.replica;
         let end = head.local_start;
-        let changed = replica.with_unless(DiskState::Stalls, |owned| {
-            if owned.partition.held_in() != Some(self.leader_epoch) {
-                return None;
-            }
-            let mut effects = Effects::default();
-            owned.partition.on(replica.clock.ticks(), Event::BehindRemote(Box::new(head)), &mut effects);
-            replica.perform(owned, &mut effects);
+        let changed = self.change(|owned, effects| {
+            owned.partition.on(self.replica.clock.ticks(), Event::BehindRemote(Box::new(head)), effects);
+            self.replica.perform(owned, effects);
             let is_replaced = effects.moved && owned.partition.local_start() == end;
-            let is_done = is_replaced && self.abort_open_transactions(owned, &mut effects).is_some();
-            Some((is_done, replica.publish(owned, &effects)))
+            if is_replaced { self.abort_open_transactions(owned, effects) } else { None }
         });
-        let Some((is_done, wakeup)) = changed.flatten() else { return false };
-        replica.wake(wakeup);
-        is_done && replica.sync_log_start()
+        changed.is_some() && self.replica.sync_log_start()
+    }
+
+    /// Changes the log, and publishes the result. `None` if the hold is over, or the change fails.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Owned, &mut Effects) -> Option<()>) -> Option<()> {
+        let (result, wakeup) = self.replica.with_unless(DiskState::Stalls, |owned| {
+            let mut effects = Effects::default();
+            let lasts = owned.partition.held_in() == Some(self.leader_epoch);
+            let result = if lasts { change(owned, &mut effects) } else { None };
+            (result, self.replica.publish(owned, &effects))
+        })?;
+        self.replica.wake(wakeup);
+        result
     }
 
     /// Writes lost markers again. The coordinators have completed these transactions, and send no others.

@@ -80,6 +80,8 @@ impl Leader {
     /// The reason with the remedy.
     pub(super) async fn advance(&mut self, parts: &CompactedParts) -> Result<bool, String> {
         let now = parts.tiering.owner().store_now().ok_or("the store's clock is not known yet")?;
+        // The backup of the metadata may lack the topic.
+        parts.tiering.describe(self.replica.id().topic).await?;
         if self.is_check_due {
             self.check(parts, now).await?;
             self.is_check_due = false;
@@ -98,8 +100,8 @@ impl Leader {
                 self.tip = None;
             }
             Step::Preserve => {
-                return Err("the partition has lost all records, so its backup is left as it is. Get the \
-                            records with `ottla storage restore --drill`, before clients write new ones"
+                return Err("the partition has lost all records, so its backup is left as it is. Restart \
+                            this broker to get them back, before clients write new ones"
                     .into());
             }
         }
@@ -117,6 +119,7 @@ impl Leader {
     async fn write(&mut self, parts: &CompactedParts, log: &LogState, now: Millis) -> Result<bool, String> {
         let last = self.tip.map(|tip| tip.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
+        let _memory = parts.tiering.bucket().reserve(source::memory(log.size)).await;
         let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
             |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
         )?;
@@ -194,6 +197,7 @@ impl Leader {
         }
         self.turn = self.turn.wrapping_add(1);
         let stored = &series.chain[self.turn % series.chain.len()];
+        let _memory = parts.tiering.bucket().reserve(stored.size.min(u32::MAX.into()) as usize).await;
         Ok(download(parts.tiering.bucket(), self.replica.id(), stored).await?.err())
     }
 }

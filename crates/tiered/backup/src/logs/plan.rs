@@ -1,6 +1,7 @@
 //! Decides whether a leader continues the newest series of its partition, or begins a new one.
 
 use ottla_replica_core::Lineage;
+use ottla_replica_manager::HeldLog;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{chunk::Chunk, series::Stored};
@@ -29,6 +30,17 @@ impl LogState {
     pub(super) fn epoch_before(&self, end: Offset) -> LeaderEpoch {
         if end > self.lineage.log_start { self.lineage.epochs.epoch_of(end - 1).unwrap_or(-1) } else { -1 }
     }
+}
+
+/// True if a backup that ends with `last` has records that the log lacks. A later leader wins over a longer
+/// log.
+pub(super) fn is_behind(log: &HeldLog, last: &Chunk) -> bool {
+    let Lineage { log_start, log_end, .. } = log.lineage;
+    let order = match log.lineage.epochs.epoch_of(log_end - 1) {
+        Some(epoch) if last.last_epoch >= 0 => (epoch, log_end).cmp(&(last.last_epoch, last.end)),
+        _ => log_end.cmp(&last.end),
+    };
+    last.is_whole && last.end > log_start && (order.is_lt() || (order.is_eq() && log.is_incomplete))
 }
 
 /// The next step of a leader.

@@ -1,5 +1,6 @@
 //! The compacted partitions that a restore brings back.
 
+mod refill;
 mod verify;
 mod write;
 
@@ -11,6 +12,7 @@ use ottla_metadata::Topic;
 use ottla_tiered_core::owner::History;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
 
+pub use self::refill::Refills;
 pub(super) use self::verify::download;
 use super::{chunk::Chunk, series::Stored};
 

@@ -7,12 +7,12 @@ use std::{
 
 use futures::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
 use ottla_replica_manager::{Replica, ReplicaManager};
-use ottla_service::Task;
+use ottla_service::{Task, run_while};
 use ottla_tiered_manager::Tiering;
 use ottla_types::{Clock, Millis, REMOTE_METADATA_TOPIC, TopicPartitionId, WarnEachMinute, millis};
 use tracing::{debug, warn};
 
-use super::{CompactedCounts, is_backed_up, leader::Leader};
+use super::{CompactedCounts, leader::Leader, unused::Unused};
 
 /// Number of partitions that have a chunk in memory at a time. Others wait.
 const PARALLEL_CHUNKS: usize = 8;
@@ -21,7 +21,7 @@ const RETRY_MS: i64 = 5000;
 /// Time in ms for which the cluster may not own the bucket. Later rounds count as errors.
 const PATIENCE_MS: i64 = 30_000;
 /// Number of chunks that are deleted after one confirmation of the bucket's owner.
-const DELETIONS: usize = 100;
+pub(super) const DELETIONS: usize = 100;
 
 /// The parts of a broker that the backups of compacted topics need.
 pub struct CompactedParts {
@@ -47,7 +47,8 @@ enum Outcome {
     Complete,
     /// The round's time is over, or a leader has changed.
     Unfinished,
-    /// The cluster does not own the bucket, or cannot tell. Tiered storage logs the reason.
+    /// The cluster does not own the bucket, or cannot tell, or this broker has no session. Other parts log
+    /// the reason.
     NotOwner,
     /// A partition has failed, for this reason.
     Failed(String),
@@ -60,11 +61,18 @@ async fn run(parts: CompactedParts) {
     }
     let trouble = WarnEachMinute::default();
     let mut leaders = Leaders::new();
+    let mut unused = Unused::default();
     let mut owned_at = parts.clock.ticks();
     loop {
         let at = parts.clock.wall();
         let mut next = parts.clock.ticks().plus(interval_ms);
-        let outcome = round(&parts, &mut leaders, next).await;
+        let has_session = || parts.replicas.has_session();
+        let outcome = run_while(has_session, Box::pin(round(&parts, &mut leaders, next))).await;
+        let outcome = outcome.unwrap_or_else(|| {
+            // Other brokers may lead by now, so the next round reads the bucket again.
+            leaders.clear();
+            Outcome::NotOwner
+        });
         if !matches!(outcome, Outcome::NotOwner) {
             owned_at = parts.clock.ticks();
         }
@@ -85,7 +93,10 @@ async fn run(parts: CompactedParts) {
                 }
             }
         }
-        if let Err(why) = delete_obsolete(&parts, &mut leaders, next).await {
+        let deletion = Box::pin(async {
+            delete_obsolete(&parts, &mut leaders, next).await.and(unused.sweep(&parts).await)
+        });
+        if let Some(Err(why)) = run_while(has_session, deletion).await {
             debug!("Replaced backups of compacted topics stay for now: {why}");
         }
         tokio::time::sleep(millis(next.since(parts.clock.ticks()).max(1))).await;
@@ -96,7 +107,7 @@ async fn run(parts: CompactedParts) {
 async fn round(parts: &CompactedParts, leaders: &mut Leaders, deadline: Millis) -> Outcome {
     let mut led: Vec<Arc<Replica>> = Vec::new();
     parts.replicas.each(|replica| {
-        if replica.view().is_leader && is_backed_up(&replica.name().topic, &replica.settings()) {
+        if replica.view().is_leader && replica.is_backed_up() {
             led.push(Arc::clone(replica));
         }
     });

@@ -3,11 +3,12 @@
 use ottla_bucket::Listed;
 use ottla_records::BatchBuilder;
 use ottla_replica_core::{LeaderEpochs, Lineage};
+use ottla_replica_manager::HeldLog;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
     chunk::Chunk,
-    plan::{LogState, MAX_AGE_MS, Step, Tip},
+    plan::{LogState, MAX_AGE_MS, Step, Tip, is_behind},
     series::{Series, Stored, obsolete, restorable},
 };
 
@@ -110,6 +111,23 @@ fn continues_series_only_when_log_has_its_history() {
         assert_eq!(tip(FIRST).step(&log, Millis(0)), step, "{log:?}");
     }
     assert_eq!(tip("1.0.3.0.-1.7.7.7.whole").step(&log(7, 7, &[(3, 7)]), Millis(0)), Step::Rest);
+}
+
+#[test]
+fn refills_log_only_when_backup_has_more() {
+    for (log, is_incomplete, expected) in [
+        (log(0, 0, &[]), false, true),
+        (log(0, 9, &[(3, 0)]), false, true),
+        (log(0, 20, &[(2, 0)]), false, true),
+        (log(0, 10, &[(3, 0)]), true, true),
+        (log(0, 10, &[(3, 0), (4, 10)]), false, false),
+        (log(0, 11, &[(3, 0)]), true, false),
+        (log(0, 5, &[(4, 0)]), false, false),
+        (log(10, 20, &[(2, 10)]), false, false),
+    ] {
+        let log = HeldLog { lineage: log.lineage, is_incomplete };
+        assert_eq!(is_behind(&log, &tip(FIRST).last), expected, "{log:?}");
+    }
 }
 
 #[test]

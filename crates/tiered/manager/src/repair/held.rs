@@ -11,26 +11,32 @@ use parking_lot::Mutex;
 use tokio::{
     sync::Semaphore,
     task::JoinSet,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tracing::warn;
 
-use super::resume;
+use super::{
+    compacted::{self, CompactedBackups},
+    resume,
+};
 use crate::shared::JobContext;
 
 /// Number of partitions that are compared with the bucket at a time. Further ones wait.
 const PARALLEL_CHECKS: usize = 32;
-/// Time without any answer of the store after which cleanly closed logs lead unchecked.
-const RESTART_PATIENCE: Duration = Duration::from_secs(2);
+/// Time without any answer of the store after which the log warns, or an unclean election is allowed.
+const STORE_PATIENCE: Duration = Duration::from_secs(2);
 /// Longest wait for the catalog. Afterwards all manifests of the partition are read instead.
 const CATALOG_PATIENCE: Duration = Duration::from_secs(10);
 /// Longest pause in ms after a failed check. The partition is offline, so the usual backoff is cut to it.
 const MAX_PAUSE_MS: i64 = 2000;
 /// Pause before a short listing or a release is tried again.
 const RETRY: Duration = Duration::from_millis(200);
+/// Remedy for a replica without signs of a loss.
+const LEAD_UNCHECKED: &str = "Unless the disks are old copies, you may set unclean.leader.election.enable=true until the partition leads";
 
 struct Checks {
     shared: Arc<JobContext>,
+    backups: Box<dyn CompactedBackups>,
     turns: Semaphore,
     /// Time at which a short listing has last succeeded.
     answered: Mutex<Instant>,
@@ -39,9 +45,10 @@ struct Checks {
 }
 
 /// Runs until the broker stops.
-pub(crate) async fn run(shared: Arc<JobContext>) {
+pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBackups>) {
     let checks = Arc::new(Checks {
         shared: Arc::clone(&shared),
+        backups,
         turns: Semaphore::new(PARALLEL_CHECKS),
         answered: Mutex::new(Instant::now()),
         failing: WarnEachMinute::default(),
@@ -59,7 +66,7 @@ pub(crate) async fn run(shared: Arc<JobContext>) {
         shared.counts.held_partitions.set(tasks.len() as i64);
     }
     // A task may wait for a hung disk.
-    let _ = timeout(RESTART_PATIENCE, tasks.shutdown()).await;
+    let _ = timeout(STORE_PATIENCE, tasks.shutdown()).await;
 }
 
 impl Checks {
@@ -80,35 +87,69 @@ impl Checks {
         }
     }
 
-    /// Waits until the election is over, or the topic is not tiered any more.
+    /// Waits until the election is over, or the topic is neither tiered nor compacted any more.
     async fn needless(&self, held: &Held) {
         let mut images = self.shared.image.watch();
-        while held.lasts() && held.replica.tiering().is_some() {
+        while held.lasts() && (held.replica.tiering().is_some() || held.replica.is_backed_up()) {
             let _ = images.changed().await;
         }
     }
 
     /// Returns when the replica may lead.
     async fn check(&self, held: &Held) {
-        if held.doubt == Doubt::Restart && !self.looks_outdated(held).await {
+        while let Err(reason) = self.recognize_store(held).await {
+            self.warn(held, &reason);
+            sleep(millis(MAX_PAUSE_MS)).await;
+        }
+        let is_compacted = held.replica.is_backed_up();
+        if (is_compacted || held.doubt == Doubt::Unchecked) && !self.looks_outdated(held).await {
             return;
         }
-        let _ = timeout(CATALOG_PATIENCE, self.catalog_read(held)).await;
+        if !is_compacted {
+            let _ = timeout(CATALOG_PATIENCE, self.catalog_read(held)).await;
+        }
         for failures in 1.. {
-            let turn = self.turns.acquire().await;
-            let result = Box::pin(resume::catch_up(&self.shared, held)).await;
-            drop(turn);
+            let result = if is_compacted {
+                Box::pin(compacted::catch_up(&self.shared, &*self.backups, held)).await
+            } else {
+                let _turn = self.turns.acquire().await;
+                Box::pin(resume::catch_up(&self.shared, held)).await
+            };
             match result {
                 Ok(true) => return,
-                Err(reason) if self.failing.warns(self.shared.clock.ticks()) => warn!(
-                    "{} serves no client until its log is compared with the bucket, which may have newer \
-                     records. That has failed, and is tried again: {reason}",
-                    held.replica.name()
-                ),
-                _ => {}
+                Ok(false) => {}
+                Err(reason) => self.warn(held, &reason),
             }
             sleep(millis(self.shared.backoff_ms(failures).min(MAX_PAUSE_MS))).await;
         }
+    }
+
+    fn warn(&self, held: &Held, reason: &str) {
+        if self.failing.warns(self.shared.clock.ticks()) {
+            warn!(
+                "{} serves no client until its log is compared with the bucket, which may have newer records. \
+                 That has failed, and is tried again: {reason}",
+                held.replica.name()
+            );
+        }
+    }
+
+    /// Fails if the replica has lost records, and the store may be the wrong one. An empty listing then
+    /// proves nothing.
+    async fn recognize_store(&self, held: &Held) -> Result<(), String> {
+        let JobContext { bucket, owner, replicas, .. } = &*self.shared;
+        let has_catalog = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
+        if !held.replica.view().has_loss || !has_catalog || owner.generation().is_some() {
+            return Ok(());
+        }
+        let _turn = self.turns.acquire().await;
+        if owner.history().await?.incarnations().is_empty() {
+            return Err(format!(
+                "{bucket} has no claim of this cluster. Check ottla.remote.storage.url and its mount. If they \
+                 are right, run ottla remote claim"
+            ));
+        }
+        Ok(())
     }
 
     async fn catalog_read(&self, held: &Held) {
@@ -120,40 +161,67 @@ impl Checks {
         }
     }
 
-    /// True if the bucket has the log's active segment, or a later one. False if the store does not answer.
+    /// True if one listing shows newer records. False if the replica may lead without an answer.
     async fn looks_outdated(&self, held: &Held) -> bool {
-        let silence = async {
-            let mut deadline = Instant::now() + RESTART_PATIENCE;
-            while Instant::now() < deadline {
-                sleep_until(deadline).await;
-                deadline = *self.answered.lock() + RESTART_PATIENCE;
+        let reason = Mutex::new("the store gives no answer".to_owned());
+        let listing = async {
+            loop {
+                match self.has_newer_objects(held).await {
+                    Ok(has_newer) => return has_newer,
+                    Err(why) => *reason.lock() = why,
+                }
             }
         };
         tokio::select! {
             biased;
-            has_later = self.has_later_segment(held) => return has_later,
-            () = silence => {}
+            has_newer = listing => has_newer,
+            () = self.may_lead_unchecked(held, &reason) => false,
         }
-        if self.unchecked.warns(self.shared.clock.ticks()) {
-            let name = held.replica.name();
-            warn!(
-                "{name} leads with its cleanly closed log, though the bucket does not answer. Check the store"
-            );
-        }
-        false
     }
 
-    async fn has_later_segment(&self, held: &Held) -> bool {
+    /// Returns when the store is silent, and the topic accepts a loss. A known loss always waits.
+    async fn may_lead_unchecked(&self, held: &Held, reason: &Mutex<String>) {
+        let name = held.replica.name();
+        loop {
+            sleep(STORE_PATIENCE).await;
+            if self.answered.lock().elapsed() < STORE_PATIENCE {
+                continue;
+            }
+            let has_loss = held.replica.view().has_loss;
+            if held.replica.settings().unclean_election && !has_loss {
+                break;
+            }
+            let remedy = if has_loss { "Check the store" } else { LEAD_UNCHECKED };
+            self.warn(held, &format!("{}. {remedy}", *reason.lock()));
+        }
+        if self.unchecked.warns(self.shared.clock.ticks()) {
+            warn!(
+                "{name} allows unclean elections, so it leads without an answer of the bucket. Check the store"
+            );
+        }
+    }
+
+    /// Lists once. A failure keeps its turn for a pause, which limits the requests to a failing store.
+    async fn has_newer_objects(&self, held: &Held) -> Result<bool, String> {
+        let _turn = self.turns.acquire().await;
+        let result = if held.replica.is_backed_up() {
+            self.backups.look_newer(&self.shared.bucket, held).await
+        } else {
+            self.has_later_segment(held).await
+        };
+        match result {
+            Ok(_) => *self.answered.lock() = Instant::now(),
+            Err(_) => sleep(RETRY).await,
+        }
+        result
+    }
+
+    /// True if the bucket has the log's active segment, or a later one.
+    async fn has_later_segment(&self, held: &Held) -> Result<bool, String> {
         let bucket = &self.shared.bucket;
         let topic = &held.replica.name().topic;
         let (directory, first) = segments_from(bucket.prefix(), topic, held.replica.id(), held.active_base());
-        let _turn = self.turns.acquire().await;
-        loop {
-            if let Ok(listed) = bucket.list_after(&directory, &first).await {
-                *self.answered.lock() = Instant::now();
-                return listed.iter().any(|object| parse_manifest_name(&object.name).is_some());
-            }
-            sleep(RETRY).await;
-        }
+        let listed = bucket.list_after(&directory, &first).await.map_err(|error| error.to_string())?;
+        Ok(listed.iter().any(|object| parse_manifest_name(&object.name).is_some()))
     }
 }

@@ -14,7 +14,7 @@ use ottla_tiered_core::{
     RemoteSegment, Segments,
     repair::{Step, gap_with_local_records, is_behind, next_step},
 };
-use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use tracing::warn;
 
 use super::Survey;
@@ -93,7 +93,7 @@ async fn read_head(
     deleted_end: Offset,
 ) -> Result<RemoteHead, String> {
     let read = scan::chain(&shared.bucket, whole, log.log_start..log.local_start).await;
-    let (chain, problems) = read.map_err(|error| error.to_string())?;
+    let (mut chain, problems) = read.map_err(|error| error.to_string())?;
     if chain.head.local_start != end {
         let damage = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
         return Err(format!("{damage}. {MEND_OBJECTS}"));
@@ -106,11 +106,13 @@ async fn read_head(
             gap.end - 1
         ));
     }
+    // Old metadata hands out producer ids again. A new producer's batches would then pass for duplicates.
+    chain.head.producers.expire(Millis(0), i64::MIN);
     Ok(chain.head)
 }
 
 /// Asks the controller for a leader epoch above `used`.
-async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Result<(), String> {
+pub(super) async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Result<(), String> {
     let request = epoch_request(shared, held, used).ok_or("the partition or the broker is gone")?;
     let response = shared.controller.alter_partition(request).await;
     let response = response.map_err(|error| format!("the controller has answered {error}"))?;

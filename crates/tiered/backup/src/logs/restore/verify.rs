@@ -75,7 +75,8 @@ impl Verified {
         chain: &[Stored],
     ) -> Result<(), String> {
         let may_have_offsets = self.name.topic.to_ascii_lowercase().contains("offset");
-        let mut chunks = stream::iter(chain).map(|stored| download(bucket, id, stored)).buffered(PARALLEL);
+        let downloads = (0..chain.len()).map(|index| download(bucket, id, &chain[index]));
+        let mut chunks = stream::iter(downloads).buffered(PARALLEL);
         let mut count = 0;
         while let Some(chunk) = chunks.next().await {
             let Ok(batches) = chunk?.map_err(|damage| self.damage.push(damage)) else { break };

@@ -59,14 +59,19 @@ fn append(log: &mut Log, batches: &[Stamped], log_start: Offset) -> Result<(), F
     if batches.is_empty() { Ok(()) } else { log.append(batches).map(drop) }
 }
 
+/// Returns an empty batch at the end of a chunk. Compaction, too, leaves one for removed records at a log's
+/// end.
+pub(super) fn empty_end(last: &Chunk) -> Stamped {
+    let empty = Batch::parse(&BatchBuilder::new(0).build(), 0).expect("the batch was just built");
+    empty.stamp(last.end - 1, last.last_epoch)
+}
+
 /// Gives the log the start and the end of the last chunk, and closes the log.
 fn finish(mut log: Log, last: &Chunk) -> Result<(), Fault> {
     if last.log_start == last.end {
         log.truncate_fully_and_start_at(last.end)?;
     } else if log.log_end() < last.end {
-        // Compaction, too, leaves an empty batch for removed records at the end of a log.
-        let empty = Batch::parse(&BatchBuilder::new(0).build(), 0).expect("the batch was just built");
-        append(&mut log, &[empty.stamp(last.end - 1, last.last_epoch)], last.log_start)?;
+        append(&mut log, &[empty_end(last)], last.log_start)?;
     }
     log.advance_log_start(last.log_start, b"")?;
     log.set_high_watermark(log.log_end());

@@ -1,0 +1,197 @@
+"""Nodes that start from old or new disks, while the bucket has their later records."""
+
+import json
+import shutil
+
+import pytest
+
+from harness import tiering
+from harness.clients import rdkafka
+from harness.disks import rot
+from harness.disks.client import error_in
+from harness.nodes import view
+from harness.nodes.mixed import rearrange
+from harness.restores import BACKUPS, lose, metric, restore, until_compacted_backed_up, with_metrics
+from harness.tiering import LATEST
+from harness.waiting import until
+from harness.wire.connection import Connection
+from harness.wire.markers import UNVERIFIED
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka repairs nothing from the bucket")
+
+COMPACT = {"cleanup.policy": "compact,delete"}
+
+
+@pytest.fixture
+def node(new_broker, store):
+    """A running node. The offsets 0 to 29 of `orders` are only in the store."""
+    node = new_broker(tiering.properties(store) | BACKUPS | UNVERIFIED | with_metrics()).start()
+    tiering.offloaded(node, "orders")
+    return node
+
+
+@pytest.fixture
+def start(new_cluster, store):
+    """Starts a cluster with a separate controller, and this number of brokers."""
+
+    def started(brokers: int):
+        cluster = new_cluster(f"1+{brokers}", overrides=tiering.properties(store) | BACKUPS)
+        for one in cluster.brokers:
+            one.overrides |= with_metrics()
+            one.configure()
+        return cluster.start()
+
+    return started
+
+
+def copy_disk(node) -> None:
+    node.terminate()
+    shutil.copytree(node.data, node.directory / "old")
+    node.start()
+
+
+def put_old_disk_back(node) -> None:
+    node.kill()
+    shutil.rmtree(node.data)
+    (node.directory / "old").rename(node.data)
+
+
+def check_waits(leader, topic: str) -> None:
+    """Checks that the leader warns, and does not serve the topic."""
+    is_served = lambda: tiering.offset(leader, topic, LATEST) is not None
+    until("a decision", lambda: is_served() or rot.lines(leader, "WARN", f"{topic}-0 serves no client"))
+    assert not is_served()
+
+
+@pytest.mark.long
+def test_waits_when_disk_is_old_and_store_is_down(node, store):
+    copy_disk(node)
+    tiering.fill(node, "orders", 30)
+    tiering.until_remote(node, "orders", 60)
+    put_old_disk_back(node)
+    away = store.rename(store.with_name("away"))
+    check_waits(node.start(), "orders")
+    away.rename(store)
+    assert tiering.fill(node, "orders", 5) == 65
+    tiering.check(node, "orders", 0, 65)
+
+
+def test_waits_when_disk_is_new_and_store_is_not_mounted(start, store):
+    [broker] = start(1).brokers
+    tiering.offloaded(broker, "orders", replicas=[[broker.number]])
+    broker.kill()
+    shutil.rmtree(broker.data)
+    away = store.rename(store.with_name("away"))
+    store.mkdir()
+    check_waits(broker.start(), "orders")
+    until("the refusal to claim", lambda: metric(broker, "ottla_remote_not_owner"))
+    away.rename(store)
+    assert tiering.fill(broker, "orders", 5) == 35
+    tiering.check(broker, "orders", 0, 35)
+
+
+def test_stores_batch_when_producer_id_is_handed_out_again(node):
+    def send() -> None:
+        tiering.until_served(node, "orders")
+        record = {"value": tiering.value(tiering.offset(node, "orders", LATEST))}
+        rdkafka.produce(node.bootstrap, "orders", [record], enable_idempotence=True)
+
+    copy_disk(node)
+    send()
+    tiering.fill(node, "orders", 5)
+    tiering.until_remote(node, "orders", 36)
+    put_old_disk_back(node)
+    node.start()
+    send()
+    assert tiering.offset(node, "orders", LATEST) == 37
+
+
+@pytest.mark.long
+def test_continues_partition_when_it_is_added_again(node):
+    def grow() -> None:
+        topics = [{"Name": "orders", "Count": 2, "Assignments": None}]
+        with Connection(node) as connection:
+            assert error_in(connection.ask("CreatePartitions", 2, {"Topics": topics, "TimeoutMs": 30_000})) == 0
+
+    copy_disk(node)
+    grow()
+    tiering.fill(node, "orders", 35, partition=1)
+    tiering.until_remote(node, "orders", 30, partition=1)
+    put_old_disk_back(node)
+    node.start()
+    grow()
+    assert tiering.fill(node, "orders", 5, partition=1) == 35
+    tiering.check(node, "orders", 0, 35, partition=1)
+
+
+@pytest.mark.long
+def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
+    cluster = start(1)
+    [broker] = cluster.brokers
+    [controller] = (one for one in cluster.nodes.values() if one is not broker)
+    tiering.create(broker, "orders", {"retention.bytes": str(tiering.SEGMENT_BYTES)}, replicas=[[broker.number]])
+    tiering.offloaded(broker, "witness", replicas=[[broker.number]])
+    copy_disk(controller)
+    tiering.configure(broker, "orders", {"retention.bytes": "-1"})
+    tiering.fill(broker, "orders", 35)
+    tiering.until_remote(broker, "orders", 30)
+    sequence = lambda: json.loads((store / f"ottla-owner/heartbeat-1-{broker.number}").read_text())["sequence"]
+    before = sequence()
+    until("a new heartbeat", lambda: sequence() > before + 1)
+    broker.kill()
+    shutil.rmtree(broker.data)
+    put_old_disk_back(controller)
+    # Each start adds records to the log.
+    for _ in range(10):
+        controller.start().terminate()
+    cluster.start()
+    is_held = lambda: metric(broker, "ottla_remote_deletions_held")
+    until("a decision", lambda: is_held() or 0 not in tiering.segments(store, "orders"))
+    tiering.until_served(broker, "orders")
+    tiering.check(broker, "orders", 0, 30)
+
+
+def test_refills_compacted_log_when_disk_is_old(node):
+    """The backup starts within a batch, and ends with an aborted transaction."""
+    history = tiering.History(node, rdkafka.create_topic(node.bootstrap, "state"))
+    tiering.configure(node, "state", COMPACT)
+    history.fill(5, key=b"key")
+    copy_disk(node)
+    tiering.configure(node, "state", {"cleanup.policy": "delete"})
+    history.fill(10)
+    history.write(1)
+    history.end(1, commit=False)
+    tiering.delete_records(node, "state", 7)
+    tiering.configure(node, "state", COMPACT)
+    until_compacted_backed_up(node)
+    put_old_disk_back(node)
+    assert tiering.fill(node.start(), "state", 5, key=b"key") == 26
+    node.kill()
+    tiering.until_served(node.start(), "state")
+    assert tiering.consume(node, "state") == [(at, tiering.value(at)) for at in (*range(7, 15), *range(21, 26))]
+    assert len(rot.lines(node, "WARN", "state-0 was behind the bucket")) == 1
+
+
+@pytest.mark.long
+def test_refills_compacted_log_when_all_replicas_are_new(start):
+    cluster = start(2)
+    first, second = cluster.brokers
+    config = COMPACT | {"unclean.leader.election.enable": "true"}
+    assert tiering.try_create(first, "state", config, [[first.number, second.number]])["ErrorCode"] == 0
+    tiering.fill(first, "state", 100, size=100_000, key=b"key")
+    until_compacted_backed_up(first)
+    lose(first, second)
+    cluster.start()
+    for leader, follower in ((first, second), (second, first)):
+        view.until_whole(cluster, "state", 1)
+        rearrange(cluster, "state", {0: [leader.number, follower.number]})
+        tiering.check(leader, "state", 0, 100, size=100_000)
+
+
+@pytest.mark.long
+def test_restores_when_a_name_is_too_long_for_the_store(node):
+    topic = tiering.create(node, "x" * 249)
+    lose(node)
+    restore(node)
+    assert tiering.fill(node.start(), topic, 5) == 5
+    tiering.check(node, "orders", 0, 30)

@@ -1,0 +1,62 @@
+//! Writes the backup of a compacted partition into its held replica (docs/adr/0042).
+//!
+//! Each step waits for the disk. It returns `None` if the hold is over, or if the disk fails or is full.
+
+use ottla_records::Stamped;
+use ottla_replica_core::{BatchInfo, Event};
+use ottla_types::{Offset, is_protected_topic};
+
+use crate::{Held, Replica};
+
+impl Replica {
+    /// True if leaders back up this partition when the cluster has a bucket.
+    #[must_use]
+    pub fn is_backed_up(&self) -> bool {
+        self.settings.load().cleanup_compact && !is_protected_topic(&self.name.topic)
+    }
+}
+
+impl Held {
+    /// Replaces the log by an empty one at `start`. The log counts as lost until the replica leads, so a
+    /// restart repeats an unfinished refill.
+    #[must_use]
+    pub fn begin_refill(&self, start: Offset) -> Option<()> {
+        self.change(|owned, effects| {
+            owned.partition.on(self.replica.clock.ticks(), Event::StartOver, effects);
+            effects.start_over_at = Some(start);
+            self.replica.perform(owned, effects);
+            (owned.partition.local_start() == start && owned.partition.log_end() == start).then_some(())
+        })
+    }
+
+    /// Appends at least one batch. The batches have rising offsets, and belong to no transaction.
+    #[must_use]
+    pub fn refill(&self, batches: &[Stamped]) -> Option<()> {
+        let replica = &*self.replica;
+        if !replica.place().dir.space().accepts(true) {
+            return None;
+        }
+        let wall = replica.clock.wall();
+        self.change(|owned, effects| {
+            let log = owned.log.as_mut()?;
+            let written = replica.on_disk(|| log.append(batches).and_then(|_| log.flush()));
+            // After an error, the log may still have the first batches.
+            for batch in batches.iter().filter(|batch| batch.header.base_offset < log.log_end()) {
+                let epoch = batch.header.partition_leader_epoch;
+                owned.partition.replicated(wall, &BatchInfo::from(&batch.header), epoch, None, effects);
+            }
+            written.map(drop)
+        })
+    }
+
+    /// Commits the refilled records. `log_start` may be within the first batch.
+    #[must_use]
+    pub fn end_refill(&self, log_start: Offset) -> Option<()> {
+        self.change(|owned, effects| {
+            owned.partition.on(self.replica.clock.ticks(), Event::Refilled { log_start }, effects);
+            self.replica.perform(owned, effects);
+            (owned.partition.log_start() == log_start).then_some(())
+        })?;
+        self.replica.sync_log_start().then_some(())
+    }
+}

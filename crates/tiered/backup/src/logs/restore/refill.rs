@@ -1,0 +1,120 @@
+//! Gives an elected replica the records that it has lost, and that the backup has.
+
+use futures::future::BoxFuture;
+use ottla_bucket::Bucket;
+use ottla_net::blocking::block_in_place;
+use ottla_records::{Batch, Stamped};
+use ottla_replica_manager::{Held, HeldLog};
+use ottla_tiered_core::owner::History;
+use ottla_tiered_manager::{CompactedBackups, Refill};
+use ottla_types::{LeaderEpoch, Offset};
+use tokio::sync::Mutex;
+use tracing::warn;
+
+use super::{Verified, download, write::empty_end};
+use crate::logs::{
+    chunk::{Chunk, directory},
+    plan::is_behind,
+    series::{Series, Stored},
+};
+
+const NO_DISK: &str = "the local log cannot be written. Check this broker's disk and its free space";
+
+/// Refills the held replicas of compacted topics.
+#[derive(Debug, Default)]
+pub struct Refills {
+    /// One partition at a time has chunks in memory.
+    turn: Mutex<()>,
+}
+
+impl CompactedBackups for Refills {
+    fn look_newer<'a>(&'a self, bucket: &'a Bucket, held: &'a Held) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(async move {
+            let directory = directory(bucket.prefix(), held.replica.id());
+            let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+            let log = block_in_place(|| held.log()).ok_or(NO_DISK)?;
+            let all = Series::find(&directory, &listed);
+            let mut chunks = all.iter().flat_map(|series| &series.all);
+            Ok(last_epoch(&log) >= held.leader_epoch || chunks.any(|stored| is_behind(&log, &stored.chunk)))
+        })
+    }
+
+    fn refill<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        history: &'a History,
+        held: &'a Held,
+    ) -> BoxFuture<'a, Result<Refill, String>> {
+        Box::pin(async move {
+            let _turn = self.turn.lock().await;
+            let name = held.replica.name();
+            let backup = Verified::read(bucket, history, held.replica.id(), name.clone()).await?;
+            let log = block_in_place(|| held.log()).ok_or(NO_DISK)?;
+            let used = last_epoch(&log).max(backup.last().map_or(-1, |last| last.last_epoch));
+            if used >= held.leader_epoch {
+                return Ok(Refill::SkipEpochs(used));
+            }
+            if !backup.damage.is_empty() {
+                warn!("{name} cannot use all of its backup: {}. Check the store", backup.damage.join(", "));
+            }
+            let Some(last) = backup.last().filter(|last| is_behind(&log, last)) else {
+                return Ok(Refill::Needless);
+            };
+            write(bucket, held, &backup.chains[0], &last, last.log_start.max(log.lineage.log_start)).await?;
+            warn!(
+                "{name} was behind the bucket: its log ended at offset {}. It has the records of its backup \
+                 again, and continues at offset {}. Later records are lost",
+                log.lineage.log_end, last.end
+            );
+            Ok(Refill::Done)
+        })
+    }
+}
+
+fn last_epoch(log: &HeldLog) -> LeaderEpoch {
+    log.lineage.epochs.latest().map_or(-1, |(epoch, _)| epoch)
+}
+
+/// Replaces the whole log. Its old records may have keys whose tombstones the backup no longer has.
+async fn write(
+    bucket: &Bucket,
+    held: &Held,
+    chain: &[Stored],
+    last: &Chunk,
+    log_start: Offset,
+) -> Result<(), String> {
+    let mut end = None;
+    for stored in chain {
+        let mut batches = download(bucket, held.replica.id(), stored).await??;
+        batches.retain(|batch| batch.header.last_offset() >= log_start);
+        let batches: Vec<Stamped> = batches.iter().map(Batch::stamped).collect();
+        end = block_in_place(|| append(held, end, &batches, log_start))?;
+    }
+    block_in_place(|| {
+        if log_start == last.end {
+            held.begin_refill(log_start).ok_or(NO_DISK)?;
+        } else if end < Some(last.end) {
+            append(held, end, &[empty_end(last)], log_start)?;
+        }
+        held.end_refill(log_start).ok_or_else(|| NO_DISK.to_owned())
+    })
+}
+
+/// Appends batches after the offset `end`, and returns the new end. Both are `None` before the first batch.
+fn append(
+    held: &Held,
+    end: Option<Offset>,
+    batches: &[Stamped],
+    log_start: Offset,
+) -> Result<Option<Offset>, String> {
+    let Some(base) = batches.first().map(|first| first.header.base_offset) else { return Ok(end) };
+    match end {
+        None => held.begin_refill(base.min(log_start)).ok_or(NO_DISK)?,
+        Some(end) if base < end => {
+            return Err(format!("two objects of the backup have offset {base}. Delete the later one"));
+        }
+        Some(_) => {}
+    }
+    held.refill(batches).ok_or(NO_DISK)?;
+    Ok(batches.last().map(|last| last.header.next_offset()))
+}
