@@ -72,7 +72,7 @@ impl Hosting {
             // The last process may have been killed between a write and its sync.
             replica.with(|owned| owned.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
         }
-        replica.drop_remote_if_switched_off();
+        replica.drop_remote_if_switched_off(false);
         if let Some(future) = future {
             moves.begin(&replica, future);
         }
@@ -184,8 +184,11 @@ impl Hosting {
     /// log.
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
         let (to, mut copy) = self.logs.futures.remove(log.partition())?;
-        if Arc::ptr_eq(dir, &to) || copy.topic_id() != log.topic_id() || copy.loss().or(log.loss()).is_some()
-        {
+        if log.loss().is_some() {
+            put_aside(&to, copy, "it is an unfinished copy of a log that has lost records");
+            return None;
+        }
+        if Arc::ptr_eq(dir, &to) || copy.topic_id() != log.topic_id() || copy.loss().is_some() {
             to.remove(copy);
             return None;
         }
@@ -239,7 +242,7 @@ fn claim(dir: &Dir, mut found: Found, topic: &Topic) -> Option<Option<Found>> {
 
 /// Renames the directory of a log that does not belong here. It may have the only copy of the data, so only
 /// an operator deletes it.
-fn put_aside(dir: &Dir, log: Log, why: &str) {
+pub(super) fn put_aside(dir: &Dir, log: Log, why: &str) {
     let from = log.reader().path();
     if let Some(to) = dir.check(dir.storage.stray_log(log)) {
         tracing::warn!(

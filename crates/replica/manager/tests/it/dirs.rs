@@ -26,7 +26,7 @@ use ottla_codec::{
     },
 };
 use ottla_metadata::{Fact, Image, directory};
-use ottla_net::peer::{Peer, PeerOptions};
+use ottla_net::peer::{Connections, PeerOptions};
 use ottla_replica_manager::{
     AppendOptions, ControllerLink, LongPoll, Origin, ReplicaManager, ReplicaOptions, ReplicationParts,
 };
@@ -304,6 +304,22 @@ fn uses_the_future_log_when_the_log_is_gone() {
 }
 
 #[test]
+fn keeps_a_future_log_as_stray_when_the_log_lost_files() {
+    let node = Node::new(1);
+    let manager = node.start_with(&["a", "b"], slow);
+    for _ in 0..200 {
+        append(&manager, 0).expect("appended");
+    }
+    assert_eq!(manager.alter_log_dir(&name(0), &node.text("b")), Ok(()));
+    manager.close(1).expect("closes");
+    Node::kill(manager);
+    fs::remove_file(node.path("a").join("t-0/00000000000000000000.log")).expect("removes");
+    let manager = node.start();
+    assert_eq!(node.names("b"), ["t-0.stray"]);
+    manager.close(1).expect("closes");
+}
+
+#[test]
 fn keeps_a_future_log_as_stray_when_its_topic_is_gone() {
     let node = Node::new(1);
     let manager = node.start_with(&["a", "b"], slow);
@@ -458,7 +474,7 @@ impl ControllerLink for TestController {
 impl TestController {
     fn start(&self, manager: &Arc<ReplicaManager>) {
         manager.start_replication(ReplicationParts {
-            links: Arc::new(|host: &str, port| Peer::new(host, port, PeerOptions::default())),
+            links: Arc::new(Connections::new(PeerOptions::default(), 0)),
             controller: Arc::new(self.clone()),
             runtime: tokio::runtime::Handle::current(),
         });

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc};
 
+use ottla_codec::persisted::metadata::NoOpRecord;
 use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
 use ottla_storage::{DirOptions, Fault, LogDir};
 use ottla_types::{Clock, SystemClock};
@@ -28,6 +29,19 @@ fn killed(partitions: i32, records: usize) -> Node {
 
 fn end(manager: &ReplicaManager, partition: i32) -> Option<i64> {
     Some(manager.topic("a")?.partition(partition)?.view().log_end)
+}
+
+#[test]
+fn keeps_log_when_running_broker_gets_older_metadata() {
+    let node = Node::new();
+    let manager = node.start();
+    let older = Arc::new(node.change(NoOpRecord::default()));
+    manager.append(&node.create(&manager, "a", 1), &batch(4), &ONE).expect("appended");
+    let before = fs::read(node.path().join("a-0").join(SEGMENT)).expect("reads");
+    manager.apply_image(&older, &manager.config());
+    assert_eq!(end(&manager, 0), None);
+    let kept = node.names(|name| name.starts_with("a-0") && name.ends_with("-stray"));
+    assert_eq!(fs::read(node.path().join(&kept[0]).join(SEGMENT)).expect("reads"), before);
 }
 
 #[test]
