@@ -48,6 +48,15 @@ def test_fires_for_partitions_when_a_broker_is_killed(cluster):
     prometheus.until_silent(*alerts)
 
 
+def test_fires_when_a_peer_is_unreachable(cluster):
+    machines, prometheus = cluster
+    prometheus.until_silent("PeerUnreachable")
+    machines.kill(machines.nodes[3])
+    assert any("cannot reach controller 3" in summary for summary in prometheus.until_firing("PeerUnreachable"))
+    machines.boot()
+    prometheus.until_silent("PeerUnreachable")
+
+
 def test_fires_when_the_quorum_loses_its_majority(cluster):
     """The active controller survives, so it must give up by itself."""
     machines, prometheus = cluster
@@ -57,6 +66,17 @@ def test_fires_when_the_quorum_loses_its_majority(cluster):
     prometheus.until_firing("NoActiveController")
     machines.boot()
     prometheus.until_silent("NoActiveController")
+
+
+def test_fires_when_a_broker_steps_aside(cluster):
+    """A cut would delay the page by a second, which is the whole scrape timeout of these tests."""
+    machines, prometheus = cluster
+    prometheus.until_silent("BrokerIsCutOff")
+    assert view.unregister(machines.nodes[1], 3) == 0
+    prometheus.until_firing("BrokerIsCutOff")
+    machines.kill(machines.nodes[3])
+    machines.boot()
+    prometheus.until_silent("BrokerIsCutOff")
 
 
 def test_fires_when_leaders_die_with_the_quorum(cluster):

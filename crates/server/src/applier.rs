@@ -226,7 +226,6 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::security::Security;
 
     /// Returns the image before a restart: broker 1 is registered with epoch 10 and leads the topic's only
     /// partition.
@@ -354,12 +353,8 @@ mod tests {
         let options = ReplicaOptions::new(1);
         let config = options.config.clone();
         let replicas = ReplicaManager::open(options, vec![dir], clock.clone()).expect("opens");
-        let coordinators = BrokerCoordinators::start(
-            &config,
-            &replicas,
-            &clock,
-            &Security::new(&config, &config, &clock).expect("plaintext"),
-        );
+        let coordinators =
+            BrokerCoordinators::start(&config, &replicas, &clock, ottla_net::peer::PeerOptions::default());
         let cell = Arc::new(ImageCell::default());
         let followers = Some((replicas.clone(), coordinators));
         let applier = Applier::new(followers, cell.clone(), config, clock, Arc::default());

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use ottla_config::BrokerConfig;
 use ottla_coordinator_manager::AllCoordinators;
 use ottla_metadata::Image;
+use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::ReplicaManager;
 use ottla_share_manager::{DeadLetters, Deliveries, DeliveryParts};
 use ottla_types::Clock;
 
-use crate::{random::random, security::Security, settings};
+use crate::{random::random, settings};
 
 /// All coordinators of this broker. Clones share them.
 #[derive(Clone)]
@@ -25,9 +26,8 @@ impl BrokerCoordinators {
         config: &BrokerConfig,
         replicas: &Arc<ReplicaManager>,
         clock: &Arc<dyn Clock>,
-        security: &Security,
+        peers: PeerOptions,
     ) -> Self {
-        let peers = settings::peers(config, &security.brokers);
         let all =
             AllCoordinators::start(config, replicas, clock, settings::groups(config), peers.clone(), random);
         let dead_letters = Arc::new(DeadLetters::new(replicas.clone(), peers, clock.clone()));

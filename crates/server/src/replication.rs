@@ -14,10 +14,10 @@ const KEPT_BUFFERS: usize = 32 << 20;
 
 /// Starts to follow leaders. The fetchers wait until the broker is registered.
 pub(crate) fn start(node: &NodeParts, replicas: &Arc<ReplicaManager>, controller: ActiveController) {
-    let options = settings::fetchers(&node.config, &node.security.brokers);
+    let options = settings::fetchers(&node.config, node.peers());
     let connections = Connections::<NodeId>::new(options, KEPT_BUFFERS);
     replicas.start_replication(ReplicationParts {
-        links: Arc::new(move |host: &str, port| connections.separate(host, port)),
+        links: Arc::new(connections),
         controller: Arc::new(controller),
         runtime: tokio::runtime::Handle::current(),
     });

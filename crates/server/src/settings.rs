@@ -10,7 +10,7 @@ use ottla_groups::{
     ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
     consumer::Assignor,
 };
-use ottla_net::peer::{PeerOptions, PeerSecurity};
+use ottla_net::peer::{Network, PeerOptions, PeerSecurity};
 use ottla_security_core::quotas::{Quotas, Window};
 use ottla_types::{Backoff, millis};
 
@@ -115,7 +115,11 @@ pub(crate) fn internal_topics(config: &BrokerConfig) -> Vec<InternalTopic> {
 }
 
 /// Returns the settings for connections to brokers or controllers. `security` belongs to their listener.
-pub(crate) fn peers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> PeerOptions {
+pub(crate) fn peers(
+    config: &BrokerConfig,
+    security: &Arc<PeerSecurity>,
+    network: &Arc<Network>,
+) -> PeerOptions {
     PeerOptions {
         client_id: config.node_id.to_string().into(),
         request_timeout: Duration::from_millis(config.sockets.request_timeout_ms.into()),
@@ -123,12 +127,13 @@ pub(crate) fn peers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> Peer
         setup_timeout_max: config.sockets.setup_timeout_max_ms.map(millis),
         backoff: Backoff::from_millis(20, 500),
         security: security.clone(),
+        network: network.clone(),
         ..PeerOptions::default()
     }
 }
 
-/// Returns the settings for the connections of followers to their leaders.
-pub(crate) fn fetchers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> PeerOptions {
+/// Returns the settings for the connections of followers to their leaders. `peers` are those for brokers.
+pub(crate) fn fetchers(config: &BrokerConfig, peers: PeerOptions) -> PeerOptions {
     let fetch = &config.replica_fetch;
     let usual = PeerOptions::default();
     let receive_buffer = usize::try_from(fetch.receive_buffer_bytes).ok();
@@ -136,10 +141,9 @@ pub(crate) fn fetchers(config: &BrokerConfig, security: &Arc<PeerSecurity>) -> P
         client_id: format!("broker-{}-fetcher", config.node_id).into(),
         request_timeout: millis(fetch.socket_timeout_ms.max(1)),
         setup_timeout: config.sockets.setup_timeout_ms.map_or(usual.setup_timeout, millis),
-        setup_timeout_max: config.sockets.setup_timeout_max_ms.map(millis),
         receive_buffer: receive_buffer.filter(|bytes| *bytes != DEFAULT_RECEIVE_BUFFER),
-        security: security.clone(),
-        ..usual
+        backoff: usual.backoff,
+        ..peers
     }
 }
 
@@ -178,21 +182,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn gives_up_when_a_configured_timeout_ends() {
         let setup = "socket.connection.setup.timeout.ms=3000";
-        let most = "socket.connection.setup.timeout.max.ms=10000";
-        let security = Arc::default();
+        let most = "socket.connection.setup.timeout.max.ms=7000";
+        let peers = |config: &BrokerConfig| peers(config, &Arc::default(), &Arc::default());
         let growing = config(&[setup, most]);
-        assert_eq!(waits(peers(&config(&[]), &security)).await, [2, 2, 2]);
-        assert_eq!(waits(peers(&config(&["request.timeout.ms=1000"]), &security)).await, [1, 1, 1]);
-        assert_eq!(waits(peers(&config(&[setup]), &security)).await, [3, 3, 3]);
-        assert_eq!(waits(peers(&growing, &security)).await, [3, 6, 10]);
-        assert_eq!(waits(fetchers(&growing, &security)).await, [3, 6, 10]);
+        assert_eq!(waits(peers(&config(&[]))).await, [2, 4, 8]);
+        assert_eq!(waits(peers(&config(&["request.timeout.ms=1000"]))).await, [1, 1, 1]);
+        assert_eq!(waits(peers(&config(&[setup]))).await, [3, 6, 10]);
+        assert_eq!(waits(peers(&growing)).await, [3, 6, 7]);
+        assert_eq!(waits(fetchers(&growing, peers(&growing))).await, [3, 6, 7]);
     }
 
     #[test]
     fn fixes_a_followers_buffer_only_when_it_has_a_size() {
         for (bytes, expected) in [(-1, None), (65_536, None), (1_000_000, Some(1_000_000))] {
             let value = format!("replica.socket.receive.buffer.bytes={bytes}");
-            assert_eq!(fetchers(&config(&[&value]), &Arc::default()).receive_buffer, expected);
+            assert_eq!(fetchers(&config(&[&value]), PeerOptions::default()).receive_buffer, expected);
         }
     }
 

@@ -245,7 +245,7 @@ fields! {
         request_timeout_ms: u32 = "request.timeout.ms";
         /// `socket.connection.setup.timeout.ms`. `None` if it is not set and the broker chooses.
         setup_timeout_ms: Option<i64> = { from.number_if_set("socket.connection.setup.timeout.ms") };
-        /// `socket.connection.setup.timeout.max.ms`. `None` if it is not set and the timeout does not grow.
+        /// `socket.connection.setup.timeout.max.ms`. `None` if it is not set and the broker chooses.
         setup_timeout_max_ms: Option<i64> = { from.number_if_set("socket.connection.setup.timeout.max.ms") };
     }
 }

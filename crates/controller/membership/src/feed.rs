@@ -17,7 +17,7 @@ use anyhow::{Context, Result};
 use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 use ottla_metrics::Metrics;
-use ottla_net::peer::{Address, Connections, PeerError, PeerOptions, PeerSecurity};
+use ottla_net::peer::{Address, Connections, PeerError, PeerId, PeerOptions};
 use ottla_raft::{
     SegmentLog,
     observer::{Action, Identity, MAX_WAIT_MS, NextRequest, Observer},
@@ -79,7 +79,7 @@ impl Feed {
 }
 
 /// Starts to fetch. `log` is the local copy of the metadata log, in the log dir with the id `directory`. The
-/// feed's thread calls `publish` with every new image. `security` protects the connections to controllers.
+/// feed's thread calls `publish` with every new image. `peers` has the settings for controllers.
 ///
 /// # Errors
 /// The local log cannot be read, or the thread cannot be started.
@@ -90,7 +90,7 @@ pub fn start(
     cluster_id: &Arc<str>,
     publish: Publish,
     metrics: &Metrics,
-    security: Arc<PeerSecurity>,
+    peers: PeerOptions,
 ) -> Result<Feed> {
     let quorum = &config.quorum;
     let snapshot_bytes = quorum.max_record_bytes_between_snapshots.unsigned_abs();
@@ -122,8 +122,8 @@ pub fn start(
         backoff: Backoff::from_millis(20, 200),
         max_response_bytes: 64 << 20,
         metrics: metrics.quorum_channel.clone(),
-        security,
-        ..PeerOptions::default()
+        setup_timeout_max: None,
+        ..peers
     };
     let connections = Connections::new(options, KEPT_BUFFERS);
     let (stop, stopping) = watch::channel(false);
@@ -153,7 +153,8 @@ struct Runner {
     observer: Observer,
     store: Store,
     publish: Publish,
-    connections: Connections<Address>,
+    /// One connection for each bootstrap address. The key of the leader's connection is `None`.
+    connections: Connections<Option<Address>>,
     /// Wait after a failed request. It begins with `controller.quorum.retry.backoff.ms`.
     retry: Backoff,
     leader: watch::Sender<Option<ControllerAddress>>,
@@ -207,9 +208,11 @@ impl Runner {
     async fn exchange(&mut self, target: &Address) -> Result<Action, PeerError> {
         let observer = &self.observer;
         let end = self.store.end();
-        // Close connections to former leaders, unless the configuration names their addresses.
-        self.connections.retain(|address| address == target || observer.is_configured(address));
-        let peer = self.connections.at(target.clone(), &target.0, target.1);
+        let (host, port) = target;
+        let peer = match observer.leader() {
+            Some(leader) => self.connections.to(None, PeerId::Controller(leader.id), host, *port),
+            None => self.connections.at(Some(target.clone()), host, *port),
+        };
         match observer.next_request() {
             NextRequest::Log => {
                 let (_, answer) = peer.ask(FETCH, |version| observer.fetch(end, version)).await?;

@@ -21,7 +21,7 @@ use std::{
 };
 
 use ottla_metadata::{BrokerRegistration, Endpoint, Image, ImageCell};
-use ottla_net::peer::{Contact, PeerError, PeerSecurity, contact};
+use ottla_net::peer::{Contact, PeerError, PeerId, PeerOptions, contact};
 use ottla_service::Task;
 use ottla_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
@@ -44,17 +44,17 @@ const SLOW_PROBE: Duration = Duration::from_secs(1);
 const SHORT: Duration = Duration::from_secs(1);
 
 /// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
-/// `security` protects the connections to it.
+/// `peers` has the settings of the connections to it.
 pub fn start(
     node_id: NodeId,
     listener: &str,
-    security: Arc<PeerSecurity>,
+    peers: PeerOptions,
     image: &Arc<ImageCell>,
     losses: &Arc<Losses>,
 ) -> Task {
     let listener = listener.into();
     let losses = losses.clone();
-    let mut watcher = Watcher { node_id, listener, security, losses, watched: HashMap::new() };
+    let mut watcher = Watcher { node_id, listener, peers, losses, watched: HashMap::new() };
     let mut watch = image.watch();
     Task::start("neighbours", async move {
         loop {
@@ -68,7 +68,7 @@ pub fn start(
 struct Watcher {
     node_id: NodeId,
     listener: Arc<str>,
-    security: Arc<PeerSecurity>,
+    peers: PeerOptions,
     losses: Arc<Losses>,
     watched: HashMap<NodeId, Watched>,
 }
@@ -114,8 +114,8 @@ impl Watcher {
         let at = broker.listener(&self.listener)?.clone();
         let connected = Arc::new(AtomicBool::new(false));
         let start = (broker.id, broker.epoch);
-        let security = self.security.clone();
-        let watching = keep_connected(start, at.clone(), security, connected.clone(), self.losses.clone());
+        let peers = self.peers.clone();
+        let watching = keep_connected(start, at.clone(), peers, connected.clone(), self.losses.clone());
         let task = Task::start("neighbour-connection", watching);
         Some(Watched {
             epoch: broker.epoch,
@@ -131,25 +131,32 @@ impl Watcher {
 async fn keep_connected(
     start: (NodeId, i64),
     at: Endpoint,
-    security: Arc<PeerSecurity>,
+    peers: PeerOptions,
     connected: Arc<AtomicBool>,
     losses: Arc<Losses>,
 ) {
     let (id, epoch) = start;
     let mut short = 0;
+    // True if the broker has closed a connection in order, and has not answered since.
+    let mut has_closed = false;
     loop {
-        match contact(&at.host, at.port, SETUP, &security).await {
+        match contact(Some(PeerId::Broker(id)), &at.host, at.port, SETUP, &peers).await {
             Ok(mut contact) => {
                 let since = Instant::now();
                 connected.store(true, Ordering::Release);
                 let connection = losses.connected(id);
-                let end = probe_until_end(&mut contact, &connection, || losses.found(id, epoch)).await;
+                let alive = || {
+                    has_closed = false;
+                    losses.found(id, epoch);
+                };
+                let end = probe_until_end(&mut contact, &connection, alive).await;
+                has_closed |= contact.was_closed_by_peer();
                 // Call this before `connection` is dropped. The requests that wait for a probe then see the
                 // loss, and wait for the controller's decision.
                 match &end {
                     End::Lost => losses.missing(id, epoch),
                     End::Refused(_) => losses.found(id, epoch),
-                    End::Expired => {}
+                    End::Expired | End::WrongNode => {}
                 }
                 drop(connection);
                 connected.store(false, Ordering::Release);
@@ -168,8 +175,12 @@ async fn keep_connected(
             // No process listens, or the process is ending.
             Err(e) if matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
                 losses.missing(id, epoch);
+                losses.set_ended(start, has_closed);
             }
-            Err(e) => debug!("Broker {id} cannot be reached: {e}"),
+            Err(e) => {
+                losses.set_ended(start, false);
+                debug!("Broker {id} cannot be reached: {e}");
+            }
         }
         sleep(RETRY).await;
     }
@@ -183,14 +194,21 @@ enum End {
     Refused(PeerError),
     /// The other broker limits the lifetime of connections.
     Expired,
+    /// Another node has answered. That says nothing about the watched broker.
+    WrongNode,
 }
 
 /// Sends a probe first, and then one whenever requests wait for it. Calls `alive` after every answer.
-async fn probe_until_end(contact: &mut Contact, connection: &ProbedConnection, alive: impl Fn()) -> End {
+async fn probe_until_end(
+    contact: &mut Contact,
+    connection: &ProbedConnection,
+    mut alive: impl FnMut(),
+) -> End {
     loop {
         let in_time = match probe(contact, connection).await {
             Ok(in_time) => in_time,
             Err(why @ PeerError::Refused(_)) => return End::Refused(why),
+            Err(PeerError::WrongNode(_)) => return End::WrongNode,
             Err(_) => return End::Lost,
         };
         alive();
@@ -308,7 +326,7 @@ mod tests {
     fn watch(port: u16) -> (Arc<ImageCell>, Arc<Losses>, Task) {
         let cell = Arc::new(ImageCell::new(image(port, false)));
         let losses = Arc::new(Losses::new(cell.clone()));
-        let watching = start(1, "PLAINTEXT", Arc::default(), &cell, &losses);
+        let watching = start(1, "PLAINTEXT", PeerOptions::default(), &cell, &losses);
         (cell, losses, watching)
     }
 

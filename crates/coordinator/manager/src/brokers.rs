@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{
-    Request,
+    ErrorCodes, Request,
     messages::{
         AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ShareGroupDescribeRequest,
         ShareGroupDescribeResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -83,7 +83,7 @@ impl ClusterBrokers {
     ) -> BoxFuture<'static, Option<R::Response>>
     where
         R: Request + Send + Sync + 'static,
-        R::Response: Send,
+        R::Response: ErrorCodes + Send,
     {
         let peer = connections.to_broker(image, broker, &self.listener);
         async move {

@@ -214,8 +214,13 @@ impl Exporter {
     /// Returns new counters of a feature, which all later pages show.
     pub fn add_source<S: Source + Default + 'static>(&self) -> Arc<S> {
         let source = Arc::<S>::default();
-        self.sources.lock().push(source.clone());
+        self.show(source.clone());
         source
+    }
+
+    /// Adds the metrics of a part that exists already.
+    pub fn show(&self, source: Arc<dyn Source>) {
+        self.sources.lock().push(source);
     }
 
     /// Adds the metrics of a broker.
@@ -244,11 +249,12 @@ impl Exporter {
         self.state.store(state as u8, Ordering::Relaxed);
     }
 
-    /// True if the node serves clients. A lost quorum does not count: it would make all nodes unready at
-    /// once, and Kubernetes would keep clients from the partitions that still work.
+    /// True if the node serves clients. A lost quorum alone does not count: it would make all nodes unready
+    /// at once, and Kubernetes would keep clients from the partitions that still work.
     fn is_ready(&self) -> bool {
         let hangs = |broker: &Broker| broker.replicas.dir_status().iter().any(|dir| dir.hangs);
-        self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(hangs)
+        let refuses = |broker: &Broker| broker.replicas.is_aside() || hangs(broker);
+        self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(refuses)
     }
 
     /// Starts to update rates and quantiles.
@@ -392,6 +398,11 @@ impl Exporter {
             let state = self.state.load(Ordering::Relaxed);
             text.gauge("kafka_server_kafkaserver_brokerstate", "State: 1 starting, 3 running, 6 stopping")
                 .value(state);
+            text.gauge(
+                "ottla_broker_aside",
+                "1 while the broker is cut off, and sends its clients elsewhere",
+            )
+            .value(u8::from(broker.replicas.is_aside()));
             self.write_idle(&mut text);
             cluster::write_broker(&mut text, &image, &self.node, running);
             partitions::write(&mut text, &broker.replicas, metrics, running, detail);

@@ -4,6 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use ottla_security_core::Principal;
+use rustix::net::sockopt;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -21,6 +22,13 @@ use crate::{
     shared::{ServerState, drain_begins},
     transport::Transport,
 };
+
+/// Time without any packet after which the kernel probes an accepted connection.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+/// Time between two of these probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of unanswered probes. After them, the connection is closed.
+const KEEPALIVE_PROBES: u32 = 6;
 
 /// Maximum number of refused connections that a listener keeps open for their throttle time. Further ones are
 /// closed at once. They do not count in the limits of connections, so that one address cannot use these up.
@@ -156,6 +164,11 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
     if let Some(size) = limits.receive_buffer {
         socket.set_recv_buffer_size(size)?;
     }
+    // Accepted sockets inherit these options, too. A machine that dies does not close its connections.
+    socket.set_keepalive(true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
     socket.bind(&addr.into())?;
     let remote = pacing::disable_pacing(&socket);
     socket.listen(i32::try_from(limits.backlog).unwrap_or(i32::MAX))?;

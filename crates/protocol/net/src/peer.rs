@@ -3,42 +3,61 @@
 //! A [`Peer`] stands for one address. It connects when the first request needs it, and again after the
 //! connection was lost. Each new connection first agrees on versions (ApiVersions). Many requests can be in
 //! flight, and their responses come in order. Responses are checked as strictly as requests of clients.
+//!
+//! All connections of a node share one [`Network`]. ADR 0046 has the rules for names, identities and
+//! timeouts.
 
+mod connect;
 mod connections;
 mod contact;
 mod erased;
 mod link;
 mod login;
+mod names;
+mod network;
+mod patience;
+mod reach;
+mod refusals;
 mod security;
+mod setup;
+mod socket;
+mod target;
+mod versions;
 
-use std::{io, net::SocketAddr, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_codec::{DecodeError, EncodeError, Request, messages::OttlaActAsRequest};
+use ottla_codec::{DecodeError, EncodeError, ErrorCodes, Request, messages::OttlaActAsRequest};
 use ottla_metrics::Channel;
 use ottla_types::Backoff;
-use rustix::net::sockopt;
-use tokio::{
-    net::TcpStream,
-    sync::Mutex,
-    time::{Instant, sleep_until, timeout, timeout_at},
-};
+use tokio::sync::{Mutex, Notify};
 use tracing::debug;
 
 pub use connections::{Address, Connections};
 pub use contact::{Contact, contact};
 pub use erased::{AnyRequest, AnyResponse};
 pub use login::{Credentials, Login};
+pub use network::{Network, PeerId, PeerState};
+pub use reach::Outage;
 pub use security::PeerSecurity;
 
 use crate::BufferPool;
+use connect::Attempts;
 use link::Link;
+use patience::Patience;
+use target::Target;
 
 /// First API key of Ottla's own APIs. ApiVersions does not list them.
 const PRIVATE_KEYS: i16 = 30_000;
-/// Maximum time without any packet from another node. Its operating system answers even if its process is
-/// busy. After this time, the connection counts as lost.
-const NETWORK_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum time without progress for a request to a fenced or replaced broker. After this time, the request
+/// fails, so that its sender can turn to the successor.
+const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum bytes of buffers for large responses that one peer keeps for reuse.
 const KEPT_BUFFERS: usize = 4 << 20;
 
@@ -47,12 +66,12 @@ const KEPT_BUFFERS: usize = 4 << 20;
 pub struct PeerOptions {
     /// Client id of this node.
     pub client_id: Arc<str>,
-    /// Timeout of a request, including the time to connect. After this time, the request fails with
-    /// [`PeerError::TimedOut`] and its connection is closed.
+    /// Maximum time in which a request makes no progress. After this time, the request fails with
+    /// [`PeerError::TimedOut`] and its connection is closed. The wait for a connection has the same limit.
     pub request_timeout: Duration,
     /// Timeout for connecting and agreeing on versions.
     pub setup_timeout: Duration,
-    /// That timeout doubles after every failure, up to this time. `None` if it does not grow.
+    /// That timeout doubles after every failure, up to this time. `None` means 10 s.
     pub setup_timeout_max: Option<Duration>,
     /// Size of the socket's receive buffer in bytes. `None` lets the kernel adapt the size.
     pub receive_buffer: Option<usize>,
@@ -69,6 +88,10 @@ pub struct PeerOptions {
     /// An advertised address with the socket to use for it. A container may not reach its own advertised
     /// port.
     pub shortcut: Option<Arc<(Address, SocketAddr)>>,
+    /// Addresses and states of this process's peers.
+    pub network: Arc<Network>,
+    /// True if the cluster works without these connections. Their failures are not reported then.
+    pub is_optional: bool,
 }
 
 impl Default for PeerOptions {
@@ -85,13 +108,15 @@ impl Default for PeerOptions {
             security: Arc::default(),
             user: None,
             shortcut: None,
+            network: Arc::default(),
+            is_optional: false,
         }
     }
 }
 
 /// Reason why a request has no response. The peer may have executed the request, except after
-/// [`Connect`](Self::Connect), [`Refused`](Self::Refused), [`Unsupported`](Self::Unsupported) and
-/// [`Encode`](Self::Encode).
+/// [`Connect`](Self::Connect), [`Refused`](Self::Refused), [`WrongNode`](Self::WrongNode),
+/// [`Unsupported`](Self::Unsupported) and [`Encode`](Self::Encode).
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// The connection could not be established.
@@ -101,6 +126,9 @@ pub enum PeerError {
     /// credential.
     #[error("the authentication failed: {0}")]
     Refused(String),
+    /// A node with another node id or cluster id has answered at this address.
+    #[error("a node with another node.id or cluster id answers at {0}")]
+    WrongNode(SocketAddr),
     /// The connection was lost or closed.
     #[error("the connection was closed")]
     Disconnected,
@@ -126,45 +154,47 @@ pub enum PeerError {
 pub struct Peer(Arc<Inner>);
 
 struct Inner {
-    host: Box<str>,
-    port: u16,
+    target: Arc<Target>,
     options: PeerOptions,
     pool: Arc<BufferPool>,
     /// State of the attempts to connect. The lock is held while connecting, so that only one connection is
     /// made.
-    state: Mutex<Attempts>,
+    attempts: Arc<Mutex<Attempts>>,
+    /// Ends the requests that wait for a connection.
+    closed: Notify,
     /// The latest connection.
     link: parking_lot::Mutex<Option<Arc<Link>>>,
 }
 
-#[derive(Default)]
-struct Attempts {
-    failed: u32,
-    not_before: Option<Instant>,
-}
-
 impl std::fmt::Debug for Peer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Peer({}:{})", self.0.host, self.0.port)
+        write!(f, "Peer({})", self.0.target)
     }
 }
 
 impl Peer {
     /// Creates a peer for an address. It connects with the first request.
     pub fn new(host: &str, port: u16, options: PeerOptions) -> Self {
-        Self::with_pool(host, port, options, BufferPool::new(KEPT_BUFFERS))
+        Self::with_pool(None, host, port, options, BufferPool::new(KEPT_BUFFERS))
     }
 
-    /// Same as [`new`](Self::new), with a buffer pool that several peers share.
-    pub fn with_pool(host: &str, port: u16, options: PeerOptions, pool: Arc<BufferPool>) -> Self {
-        let state = Mutex::default();
+    /// Creates a peer with a buffer pool that several peers share.
+    fn with_pool(
+        id: Option<PeerId>,
+        host: &str,
+        port: u16,
+        options: PeerOptions,
+        pool: Arc<BufferPool>,
+    ) -> Self {
+        let target = options.network.target(id, host, port);
         let link = parking_lot::Mutex::default();
-        Self(Arc::new(Inner { host: host.into(), port, options, pool, state, link }))
+        Self(Arc::new(Inner { target, options, pool, attempts: Arc::default(), closed: Notify::new(), link }))
     }
 
     /// Returns host and port.
     pub fn address(&self) -> (&str, u16) {
-        (&self.0.host, self.0.port)
+        let (host, port) = &self.0.target.address;
+        (host, *port)
     }
 
     /// Sends a request in the highest version within `versions` that both sides support. `request` builds the
@@ -175,25 +205,27 @@ impl Peer {
     ///
     /// # Errors
     /// [`PeerError`] if there is no response.
-    pub async fn ask<R: Request>(
+    pub async fn ask<R: Request<Response: ErrorCodes>>(
         &self,
         versions: RangeInclusive<i16>,
         request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), PeerError> {
-        self.exchange(self.0.options.request_timeout, versions, AnyRequest::new(request)).await?.decode::<R>()
+        self.decode::<R>(
+            self.exchange(self.0.options.request_timeout, versions, AnyRequest::new(request)).await?,
+        )
     }
 
-    /// Same as [`ask`](Self::ask) with another timeout, for large requests.
+    /// Same as [`ask`](Self::ask) with another timeout.
     ///
     /// # Errors
     /// [`PeerError`] if there is no response.
-    pub async fn ask_within<R: Request>(
+    pub async fn ask_within<R: Request<Response: ErrorCodes>>(
         &self,
         limit: Duration,
         versions: RangeInclusive<i16>,
         request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), PeerError> {
-        self.exchange(limit, versions, AnyRequest::new(request)).await?.decode::<R>()
+        self.decode::<R>(self.exchange(limit, versions, AnyRequest::new(request)).await?)
     }
 
     /// Same as [`ask_within`](Self::ask_within), for callers that are not generic.
@@ -205,29 +237,95 @@ impl Peer {
     ) -> BoxFuture<'a, Result<AnyResponse, PeerError>> {
         let AnyRequest { key, encode } = request;
         Box::pin(async move {
-            let deadline = Instant::now() + limit;
+            let Inner { target, options, closed, .. } = &*self.0;
             let link = match self.open_link() {
                 Some(link) => link,
-                // The state of a handshake is large, so only a new connection allocates it.
-                None => {
-                    timeout_at(deadline, self.link().boxed()).await.unwrap_or(Err(PeerError::TimedOut))?
+                None => tokio::select! {
+                    biased;
+                    link = self.link().boxed() => link?,
+                    () = closed.notified() => return Err(PeerError::Disconnected),
+                    () = self.stalled(limit, None) => return Err(PeerError::TimedOut),
+                },
+            };
+            let Some(version) = link.version(key, &versions) else {
+                // A broker may have taken a controller's address, or the other way round.
+                self.doubt(&link);
+                return Err(PeerError::Unsupported { api: key });
+            };
+            let encoded = encode(&link, version, &options.client_id)?;
+            let body = tokio::select! {
+                biased;
+                body = link.exchange(encoded) => body,
+                () = self.stalled(limit, Some(&link)) => {
+                    // Responses come in order, so the responses to later requests would not come either.
+                    debug!("{self:?}: no answer to API key {key} in time");
+                    link.close();
+                    Err(PeerError::TimedOut)
                 }
             };
-            let version = link.version(key, &versions).ok_or(PeerError::Unsupported { api: key })?;
-            let encoded = encode(&link, version, &self.0.options.client_id)?;
-            let body = timeout_at(deadline, link.exchange(encoded)).await.unwrap_or_else(|_| {
-                // Responses come in order, so the responses to later requests would not come either.
-                debug!("{self:?}: no answer to API key {key} in time");
-                link.close();
-                Err(PeerError::TimedOut)
-            })?;
+            let body = body.inspect_err(|_| target.failed(options))?;
+            target.succeeded();
             Ok(AnyResponse { link, version, body })
         })
+    }
+
+    /// Returns after `limit` without progress, or sooner if the peer has lost its role.
+    async fn stalled(&self, limit: Duration, link: Option<&Link>) {
+        let Inner { target, options, .. } = &*self.0;
+        let is_deposed = || options.network.has_lost_role(target.id, link.and_then(|link| link.epoch));
+        let mut transferred = link.map(|link| link.meter.read()).unwrap_or_default();
+        let mut patience = Patience::new(limit);
+        loop {
+            patience.wait(|| link.map_or(0, |link| link.meter.progress(&mut transferred))).await;
+            if patience.is_over() || (patience.used() >= DEPOSED_TIMEOUT && is_deposed()) {
+                return;
+            }
+        }
+    }
+
+    /// Returns the version and the response to a request of type `R`. Counts refusals such as
+    /// `NOT_CONTROLLER`.
+    ///
+    /// # Errors
+    /// The response is malformed. The connection is closed then.
+    pub fn decode<R: Request<Response: ErrorCodes>>(
+        &self,
+        response: AnyResponse,
+    ) -> Result<(i16, R::Response), PeerError> {
+        let AnyResponse { link, version, body } = response;
+        let response = link.decode::<R>(version, body)?;
+        if !link.is_verified && refusals::is_refusal(version, &response) {
+            self.doubt(&link);
+        }
+        Ok((version, response))
+    }
+
+    /// Reports that the wrong node may have sent the latest response. After 3 s of such responses, requests
+    /// use a new connection.
+    pub fn refused(&self) {
+        if let Some(link) = self.open_link() {
+            self.doubt(&link);
+        }
+    }
+
+    fn doubt(&self, link: &Link) {
+        let Inner { target, options, .. } = &*self.0;
+        if options.network.cluster_id.is_none() {
+            return;
+        }
+        if target.address.0.parse::<IpAddr>().is_err() {
+            options.network.names.refresh(&target.address.0);
+        }
+        if link.refused() {
+            debug!("{self:?}: replacing the connection to {}, which refuses all requests", link.socket);
+            *target.suspect.lock() = Some(link.socket);
+        }
     }
 
     /// Closes the connection. Requests in flight fail with [`PeerError::Disconnected`], and the next request
     /// connects again.
     pub fn close(&self) {
+        self.0.closed.notify_waiters();
         if let Some(link) = self.0.link.lock().take() {
             link.close();
         }
@@ -236,82 +334,6 @@ impl Peer {
     fn open_link(&self) -> Option<Arc<Link>> {
         self.0.link.lock().clone().filter(|link| link.is_open())
     }
-
-    async fn link(&self) -> Result<Arc<Link>, PeerError> {
-        let mut attempts = self.0.state.lock().await;
-        // Another caller may have connected meanwhile.
-        if let Some(link) = self.open_link() {
-            return Ok(link);
-        }
-        if let Some(until) = attempts.not_before {
-            sleep_until(until).await;
-        }
-        match self.connect(attempts.failed).await {
-            Ok(link) => {
-                *attempts = Attempts::default();
-                let mut current = self.0.link.lock();
-                if let Some(before) = current.replace(link.clone()) {
-                    link.replaces(before);
-                }
-                Ok(link)
-            }
-            Err(error) => {
-                let wait = self.0.options.backoff.wait(attempts.failed);
-                attempts.failed = attempts.failed.saturating_add(1);
-                attempts.not_before = Some(Instant::now() + wait);
-                Err(error)
-            }
-        }
-    }
-
-    /// Makes a new connection. `failed` counts the failures since the last success.
-    async fn connect(&self, failed: u32) -> Result<Arc<Link>, PeerError> {
-        let Inner { host, port, options, pool, .. } = &*self.0;
-        let doubled = options.setup_timeout.saturating_mul(1 << failed.min(16));
-        let limit = options.setup_timeout_max.map_or(options.setup_timeout, |most| doubled.min(most));
-        let made = timeout(limit, async {
-            let stream = match options.shortcut.as_deref() {
-                Some(((own, at), socket)) if **own == **host && at == port => {
-                    TcpStream::connect(socket).await
-                }
-                _ => TcpStream::connect((&**host, *port)).await,
-            };
-            let stream = stream.map_err(PeerError::Connect)?;
-            set_options(&stream, options).map_err(PeerError::Connect)?;
-            let stream = options.security.protect(stream, host).await.map_err(PeerError::Connect)?;
-            Link::open((host, *port), stream, options, pool.clone()).await
-        });
-        let too_long = || PeerError::Connect(io::ErrorKind::TimedOut.into());
-        let made = made.await.unwrap_or_else(|_| Err(too_long()));
-        match &made {
-            Ok(_) => options.security.succeeded(),
-            Err(PeerError::Refused(why)) => {
-                options
-                    .security
-                    .log(format!("Connection to {host}:{port} failed authentication due to: {why}"));
-            }
-            Err(_) => {}
-        }
-        made
-    }
-}
-
-fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    if let Some(bytes) = options.receive_buffer {
-        sockopt::set_socket_recv_buffer_size(stream, bytes)?;
-    }
-    set_network_timeout(stream)
-}
-
-/// Treats a connection as lost after [`NETWORK_TIMEOUT`] without any packet from the peer. By default, TCP
-/// doubles the wait between its retries. After a long failure, it would notice the repaired network late.
-fn set_network_timeout(stream: &TcpStream) -> io::Result<()> {
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(NETWORK_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
-    sockopt::set_tcp_keepidle(stream, NETWORK_TIMEOUT / 2)?;
-    sockopt::set_tcp_keepintvl(stream, NETWORK_TIMEOUT / 4)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    Ok(())
 }
 
 impl Drop for Inner {
@@ -322,5 +344,7 @@ impl Drop for Inner {
     }
 }
 
+#[cfg(test)]
+mod fault_tests;
 #[cfg(test)]
 mod tests;

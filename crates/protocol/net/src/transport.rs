@@ -32,6 +32,8 @@ mod offloaded;
 mod option;
 mod threshold;
 
+pub(crate) use option::unacknowledged_bytes;
+
 /// Interval for checking the free memory while a peer does not read.
 const UNREAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -71,9 +71,9 @@ keys! { NETWORK: Broker;
     done "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly;
         "Security protocol of connections between brokers, if inter.broker.listener.name is not set."
     done "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
-        "The time to set up a connection doubles after each failure, up to this value. It does not grow unless this key is set."
+        "The time to set up a connection doubles after each failure, up to this value. If the key is not set, Ottla uses 10 seconds."
     done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
-        "Time limit to set up a connection for requests to other nodes, except fetches and raft. If the key is not set, Ottla uses 2 seconds."
+        "Time limit to set up a connection for requests to other nodes, except fetches and raft. If the key is not set, Ottla uses 2 seconds. The handshake of TCP alone gets 4 seconds at most."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;
         "Maximum number of connections waiting to be accepted, per listener. The default of 50 means the kernel's maximum (net.core.somaxconn)."
     done "socket.receive.buffer.bytes": Int = "102400", Any, High, ReadOnly;

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
-use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerId, PeerOptions};
 use ottla_types::{ErrorCode, NodeId};
 use tokio::{sync::watch, time::timeout_at};
 use tracing::{debug, warn};
@@ -53,7 +53,7 @@ pub struct ActiveController(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
     pub(super) access: ControllerAccess,
-    pub(super) connections: Connections<Channel>,
+    connections: Connections<Channel>,
 }
 
 /// A request for the active controller. After the answer `NOT_CONTROLLER`, the request is sent again.
@@ -127,13 +127,26 @@ impl Inner {
         self.access.quorum.as_ref().filter(|quorum| quorum.status().borrow().is_active)
     }
 
+    /// Returns a channel's connection to a controller.
+    pub(super) fn connection(&self, channel: Channel, at: &ControllerAddress) -> Peer {
+        self.connections.to(channel, PeerId::Controller(at.id), &at.host, at.port)
+    }
+
     async fn search<Q: Question>(&self, question: &Q) -> Result<Q::Answer, ErrorCode> {
         let mut search = Search::new(self, question.channel());
         loop {
             let answer = match search.target()? {
                 Target::Here(quorum) => question.ask_here(quorum).await,
                 Target::Peer(address, peer) => {
-                    let answer = timeout_at(search.deadline, question.ask_peer(&peer)).await;
+                    let answer = tokio::select! {
+                        biased;
+                        answer = timeout_at(search.deadline, question.ask_peer(&peer)) => answer,
+                        () = search.replaced(address.id) => {
+                            // Later requests must not wait behind this one.
+                            peer.close();
+                            continue;
+                        }
+                    };
                     let answer = answer.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
                     answer.unwrap_or_else(|error| Err(code_of(&address, &error)))
                 }

@@ -19,6 +19,7 @@ use tracing::debug;
 use super::{
     ActiveController, Channel,
     active::{Inner, RETRY},
+    search::Search,
 };
 
 /// Longest time to hold back a response. After that, the client is answered though this node's image lacks
@@ -61,8 +62,12 @@ impl Inner {
         while self.active_quorum().is_none() {
             let leader = self.access.leader.borrow().clone();
             if let Some(at) = leader.filter(|at| at.id != self.access.node_id) {
-                let peer = self.connections.at(Channel::Clients, &at.host, at.port);
-                let answer = peer.ask::<DescribeQuorumRequest>(0..=2, |_| request()).await;
+                let peer = self.connection(Channel::Clients, &at);
+                let mut search = Search::new(self, Channel::Clients);
+                let answer = tokio::select! {
+                    answer = peer.ask::<DescribeQuorumRequest>(0..=2, |_| request()) => answer,
+                    () = search.replaced(at.id) => continue,
+                };
                 match answer.map(|(_, answer)| high_watermark_in(&answer)) {
                     Ok(Ok(end)) => return Some(end),
                     Ok(Err(code)) if code != ErrorCode::NOT_LEADER_OR_FOLLOWER => {

@@ -1,9 +1,11 @@
 //! Follows the active controller while one request looks for it. This code is the same for all request types.
 
+use std::time::Duration;
+
 use futures::{FutureExt, future::BoxFuture};
 use ottla_net::peer::Peer;
 use ottla_raft::Status;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, NodeId};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
@@ -14,6 +16,10 @@ use super::{
     active::{Inner, RETRY},
 };
 use crate::quorum::Quorum;
+
+/// Time in which a replaced controller may still answer a client's request. After this time, the request goes
+/// to the successor, although it may have taken effect. Kafka does the same after a lost connection.
+const LAST_ANSWER: Duration = Duration::from_millis(250);
 
 /// The receiver of the next attempt.
 pub(super) enum Target<'a> {
@@ -56,8 +62,27 @@ impl<'a> Search<'a> {
         let Some(address) = address.filter(|address| address.id != self.inner.access.node_id) else {
             return Ok(Target::Unknown);
         };
-        let peer = self.inner.connections.at(self.channel, &address.host, address.port);
+        let peer = self.inner.connection(self.channel, &address);
         Ok(Target::Peer(address, peer))
+    }
+
+    /// Returns when another controller than `asked` is active. A time without any active controller does not
+    /// count, because `asked` may win the election.
+    pub(super) fn replaced(&mut self, asked: NodeId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            while self.leader.borrow_and_update().as_ref().is_none_or(|leader| leader.id == asked)
+                && self.inner.active_quorum().is_none()
+            {
+                tokio::select! {
+                    Ok(()) = self.leader.changed() => {}
+                    Some(Ok(())) = changed(self.status.as_mut()) => {}
+                    else => std::future::pending().await,
+                }
+            }
+            if self.channel == Channel::Clients {
+                sleep(LAST_ANSWER).await;
+            }
+        })
     }
 
     /// Waits until the next attempt is due. Returns `NOT_CONTROLLER` at the deadline.

@@ -14,8 +14,8 @@ use futures::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use ottla_codec::Request;
-use ottla_net::peer::{Connections, PeerOptions};
+use ottla_codec::{ErrorCodes, Request};
+use ottla_net::peer::{Connections, PeerId, PeerOptions};
 use ottla_share_core::{
     ShareKey,
     state::{Delete, Initialize, Question, Read, ShareStates, Summarize, Write},
@@ -37,7 +37,7 @@ pub(crate) type Answers<T> = HashMap<TopicPartitionId, Result<T, ApiError>>;
 /// A question as a part of Kafka's request.
 pub(crate) trait Remote: Question {
     type Request: Request<Response = Self::Response> + Send + Sync + 'static;
-    type Response: Send + 'static;
+    type Response: ErrorCodes + Send + 'static;
     const VERSIONS: RangeInclusive<i16>;
     /// Maximum number of connections to one broker.
     const LANES: usize;
@@ -122,7 +122,7 @@ impl<Q: Remote> Outbox<Q> {
         Self::new(Box::new(move |lane: Lane, request: Q::Request| {
             let image = world.image.get();
             let address = image.broker(lane.broker).and_then(|broker| broker.listener(&listener));
-            let peer = address.map(|at| connections.at(lane, &at.host, at.port));
+            let peer = address.map(|at| connections.to(lane, PeerId::Broker(lane.broker), &at.host, at.port));
             async move {
                 match peer?.ask::<Q::Request>(Q::VERSIONS, |_| request).await {
                     Ok((_, response)) => Some(response),

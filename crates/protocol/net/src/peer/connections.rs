@@ -6,7 +6,7 @@ use ottla_metadata::Image;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 
-use super::{Peer, PeerOptions};
+use super::{Peer, PeerId, PeerOptions};
 use crate::BufferPool;
 
 /// Host and port of a node.
@@ -28,14 +28,24 @@ impl<K: Eq + Hash> Connections<K> {
         Self { options, buffers: BufferPool::new(buffer_bytes), peers: Mutex::default() }
     }
 
-    /// Returns the connection for a key. The first request opens the connection. If the key had another
-    /// address before, its old connection is closed, and requests in flight fail.
+    /// Returns the connection for a key, which must reach the node `id`. The first request opens the
+    /// connection. If the key had another node or address before, its old connection is closed, and requests
+    /// in flight fail.
+    pub fn to(&self, key: K, id: PeerId, host: &str, port: u16) -> Peer {
+        self.get(key, Some(id), host, port)
+    }
+
+    /// Same as [`to`](Self::to), for an address at which any node may answer.
     pub fn at(&self, key: K, host: &str, port: u16) -> Peer {
+        self.get(key, None, host, port)
+    }
+
+    fn get(&self, key: K, id: Option<PeerId>, host: &str, port: u16) -> Peer {
         let mut peers = self.peers.lock();
         match peers.get(&key) {
-            Some(peer) if peer.address() == (host, port) => peer.clone(),
+            Some(peer) if peer.0.target.id == id && peer.address() == (host, port) => peer.clone(),
             _ => {
-                let peer = self.separate(host, port);
+                let peer = self.separate(id, host, port);
                 if let Some(old) = peers.insert(key, peer.clone()) {
                     old.close();
                 }
@@ -46,8 +56,8 @@ impl<K: Eq + Hash> Connections<K> {
 
     /// Returns a new connection without a key. Use it for a request whose answer takes long, because answers
     /// of one connection come in order.
-    pub fn separate(&self, host: &str, port: u16) -> Peer {
-        Peer::with_pool(host, port, self.options.clone(), self.buffers.clone())
+    pub fn separate(&self, id: Option<PeerId>, host: &str, port: u16) -> Peer {
+        Peer::with_pool(id, host, port, self.options.clone(), self.buffers.clone())
     }
 
     /// Removes the connections of all keys for which `keep` returns false. Each connection closes after its
@@ -62,7 +72,7 @@ impl Connections<NodeId> {
     /// broker or listener.
     pub fn to_broker(&self, image: &Image, id: NodeId, listener: &str) -> Option<Peer> {
         let at = image.broker(id)?.listener(listener)?;
-        Some(self.at(id, &at.host, at.port))
+        Some(self.to(id, PeerId::Broker(id), &at.host, at.port))
     }
 }
 

@@ -1,52 +1,71 @@
 //! A connection to another node that shows whether the node is alive.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use tokio::{
-    net::TcpStream,
-    time::{sleep_until, timeout},
-};
+use futures::FutureExt;
+use tokio::time::sleep_until;
 
-use super::{PeerError, PeerOptions, PeerSecurity, link::Link};
+use super::{PeerError, PeerId, PeerOptions, link::Link, setup::Setup, target::Target};
 use crate::BufferPool;
 
 /// Longest response to a probe that is read, in bytes. Kafka 4.4 answers with less than 1 KiB.
 const MAX_ANSWER: usize = 64 << 10;
 
 /// Connects to an address to learn whether a process listens there. Sends nothing but the handshake of TLS.
+/// `within` limits the lookup, and the attempt at each IP address. Without an `id`, a failure is not reported
+/// to the operator.
 ///
 /// # Errors
 /// The error of the operating system or of TLS, or `TimedOut`. `ConnectionReset` means that the peer accepted
 /// and closed the connection at once. This happens while the peer's process ends.
 pub async fn contact(
+    id: Option<PeerId>,
     host: &str,
     port: u16,
     within: Duration,
-    security: &Arc<PeerSecurity>,
+    options: &PeerOptions,
 ) -> io::Result<Contact> {
-    let connecting = async {
-        let stream = TcpStream::connect((host, port)).await?;
-        let stream = security.protect(stream, host).await?;
-        let security = security.clone();
-        let options = PeerOptions { max_response_bytes: MAX_ANSWER, security, ..PeerOptions::default() };
-        let link = Link::start((host, port), stream, &options, BufferPool::new(0));
-        Ok(Contact { link, needs_login: options.security.login.is_some(), options })
+    let is_optional = options.is_optional || id.is_none();
+    let options =
+        PeerOptions { max_response_bytes: MAX_ANSWER, setup_timeout: within, is_optional, ..options.clone() };
+    let target = match id {
+        Some(_) => options.network.target(id, host, port),
+        None => Target::new(None, (host.into(), port)),
     };
-    timeout(within, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    let made = Setup::new(&target, &options, BufferPool::new(0), within).bare().await;
+    let link = made.inspect_err(|_| target.failed(&options)).map_err(|error| match error {
+        PeerError::Connect(error) => error,
+        other => io::Error::other(other.to_string()),
+    })?;
+    let checks_identity = id.is_some() && options.network.cluster_id.is_some();
+    let needs_greeting = checks_identity || options.security.login.is_some();
+    Ok(Contact { link, target, options, needs_greeting })
 }
 
 /// An idle connection. It lasts as long as the other node's process.
 pub struct Contact {
     link: Link,
+    target: Arc<Target>,
     options: PeerOptions,
-    /// True until this node has authenticated. Before that, Kafka answers only one probe.
-    needs_login: bool,
+    /// True until the identity is checked and this node has logged in. Before a login, Kafka answers only one
+    /// probe.
+    needs_greeting: bool,
 }
 
 impl Contact {
+    /// Returns the address that was reached.
+    pub fn socket(&self) -> SocketAddr {
+        self.link.socket
+    }
+
     /// Returns when the other node has closed the connection, or has sent something that was not asked for.
     pub async fn lost(&self) {
         self.link.lost().await;
+    }
+
+    /// True if the other machine has closed the connection in order. A firewall resets a connection instead.
+    pub fn was_closed_by_peer(&self) -> bool {
+        self.link.meter.has_read_the_end()
     }
 
     /// Returns when the connection should be replaced, because the other node limits its lifetime (KIP-368).
@@ -58,19 +77,26 @@ impl Contact {
     }
 
     /// Sends a small request and returns when it is answered. A response shows that the other process is
-    /// alive and serves requests. The request is ApiVersions version 0, which every Kafka broker answers. If
-    /// the other node wants a login, the first call sends the login instead. A caller that drops the future
-    /// must drop the connection, too.
+    /// alive and serves requests. The request is ApiVersions version 0, which every Kafka broker answers. The
+    /// first call checks the node's identity and logs in instead, if that is needed. A caller that drops the
+    /// future must drop the connection, too.
     ///
     /// # Errors
     /// [`PeerError`] if there is no response. After [`PeerError::Refused`], the other node is alive, but does
     /// not accept this node's login.
     pub async fn probe(&mut self) -> Result<(), PeerError> {
-        if self.needs_login {
-            self.link.prepare(&self.options).await?;
-            self.needs_login = false;
-            return Ok(());
+        self.ask().boxed().await.inspect_err(|_| self.target.failed(&self.options))?;
+        self.target.succeeded();
+        Ok(())
+    }
+
+    async fn ask(&mut self) -> Result<(), PeerError> {
+        if !self.needs_greeting {
+            return self.link.probe(&self.options.client_id).await;
         }
-        self.link.probe(&self.options.client_id).await
+        self.link.greet(&self.target, &self.options).await?;
+        self.link.log_in(&self.options).await?;
+        self.needs_greeting = false;
+        Ok(())
     }
 }

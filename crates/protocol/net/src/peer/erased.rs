@@ -28,19 +28,9 @@ impl<'a> AnyRequest<'a> {
     }
 }
 
-/// A response that is not decoded yet.
+/// A response that is not decoded yet. See [`Peer::decode`](super::Peer::decode).
 pub struct AnyResponse {
     pub(super) link: Arc<Link>,
     pub(super) version: i16,
     pub(super) body: Bytes,
-}
-
-impl AnyResponse {
-    /// Returns the version and the response. `R` is the type of the request.
-    ///
-    /// # Errors
-    /// The response is malformed. The connection is closed then.
-    pub fn decode<R: Request>(self) -> Result<(i16, R::Response), PeerError> {
-        Ok((self.version, self.link.decode::<R>(self.version, self.body)?))
-    }
 }

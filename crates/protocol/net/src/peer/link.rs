@@ -2,18 +2,19 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    net::SocketAddr,
     ops::RangeInclusive,
     sync::{
         Arc,
-        atomic::{AtomicI32, Ordering},
+        atomic::{AtomicBool, AtomicI32, Ordering},
     },
 };
 
 use bytes::{Buf, Bytes};
 use ottla_codec::{
-    Decodable, DecodeError, HeaderVersion, Request, StrBytes, api, encode_request,
+    DecodeError, HeaderVersion, Request, api, encode_request,
     guard::{Limits, tag_section_len},
-    messages::{ApiVersionsRequest, ApiVersionsResponse},
+    messages::ApiVersionsRequest,
 };
 use ottla_metrics::Channel;
 use ottla_service::Task;
@@ -25,7 +26,14 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{PRIVATE_KEYS, PeerError, PeerOptions, security::Stream};
+use super::{
+    PRIVATE_KEYS, PeerError, PeerId, PeerOptions,
+    refusals::Refusals,
+    security::Stream,
+    socket::Meter,
+    target::Target,
+    versions::{IDENTITY_VERSION, negotiate},
+};
 use crate::{BufferPool, pool::POOLED_MIN};
 
 /// Maximum number of requests that wait to be written. Beyond it, callers wait.
@@ -34,8 +42,6 @@ const QUEUE: usize = 64;
 const IN_FLIGHT: usize = 1024;
 /// Size in bytes of the read buffer for small responses.
 const READ: usize = 8 << 10;
-/// Kafka's error code `UNSUPPORTED_VERSION`.
-const UNSUPPORTED_VERSION: i16 = 35;
 
 /// Share of a connection's lifetime after which new requests use a new connection. The peer closes the old
 /// one at the end of its lifetime (KIP-368).
@@ -70,7 +76,17 @@ struct InFlight(Mutex<VecDeque<Waiting>>);
 /// An open connection with known versions.
 pub(super) struct Link {
     /// Host name or IP address of the peer.
-    host: Box<str>,
+    host: Arc<str>,
+    /// The address that was reached.
+    pub(super) socket: SocketAddr,
+    pub(super) meter: Meter,
+    /// The peer's broker epoch when the connection was made.
+    pub(super) epoch: Option<i64>,
+    /// True if the peer has surely checked that it is the wanted node.
+    pub(super) is_verified: bool,
+    refusals: Mutex<Refusals>,
+    /// True if new requests need another connection, because this one may have reached the wrong node.
+    is_suspect: AtomicBool,
     outgoing: mpsc::Sender<Outgoing>,
     correlation_ids: AtomicI32,
     versions: HashMap<i16, (i16, i16)>,
@@ -84,28 +100,12 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Starts the connection's task, and prepares the connection for requests. `peer` is the peer's host and
-    /// port.
-    pub(super) async fn open(
-        peer: (&str, u16),
-        stream: Stream,
-        options: &PeerOptions,
-        pool: Arc<BufferPool>,
-    ) -> Result<Arc<Self>, PeerError> {
-        let mut link = Self::start(peer, stream, options, pool);
-        match link.prepare(options).await {
-            Ok(()) => Ok(Arc::new(link)),
-            Err(error) => {
-                link.close();
-                Err(error)
-            }
-        }
-    }
-
     /// Starts the connection's task. Sends nothing.
     pub(super) fn start(
-        (host, port): (&str, u16),
+        target: &Target,
+        socket: SocketAddr,
         stream: Stream,
+        meter: Meter,
         options: &PeerOptions,
         pool: Arc<BufferPool>,
     ) -> Self {
@@ -113,14 +113,24 @@ impl Link {
         let (closed, closing) = watch::channel(false);
         let (read, write) = tokio::io::split(stream);
         let read = BufReader::with_capacity(READ, read);
-        let reader = Reader { read, max: options.max_response_bytes, pool };
-        Task::start("peer-connection", run(format!("{host}:{port}"), reader, write, queue, closing)).detach();
-        let correlation_ids = AtomicI32::new(0);
-        let metrics = options.metrics.clone();
-        let versions = HashMap::new();
-        let previous = Mutex::default();
-        let host = host.into();
-        Self { host, outgoing, correlation_ids, versions, renew: None, closed, metrics, previous }
+        let reader = Reader { read, max: options.max_response_bytes, pool, meter: meter.clone() };
+        Task::start("peer-connection", run(target.to_string(), reader, write, queue, closing)).detach();
+        Self {
+            host: target.address.0.clone(),
+            socket,
+            meter,
+            epoch: options.network.epoch_of(target.id),
+            is_verified: false,
+            refusals: Mutex::default(),
+            is_suspect: AtomicBool::new(false),
+            outgoing,
+            correlation_ids: AtomicI32::new(0),
+            versions: HashMap::new(),
+            renew: None,
+            closed,
+            metrics: options.metrics.clone(),
+            previous: Mutex::default(),
+        }
     }
 
     /// Returns the peer's host name or IP address.
@@ -128,9 +138,24 @@ impl Link {
         &self.host
     }
 
-    /// Agrees on versions, and authenticates this node if the peer needs that.
-    pub(super) async fn prepare(&mut self, options: &PeerOptions) -> Result<(), PeerError> {
-        self.versions = self.negotiate_versions(&options.client_id).await?;
+    /// Agrees on versions, and lets the peer check that it is the wanted node.
+    pub(super) async fn greet(&mut self, target: &Target, options: &PeerOptions) -> Result<(), PeerError> {
+        let expected = options.network.cluster_id.as_deref().zip(target.id.map(PeerId::node));
+        let answer = negotiate(self, &options.client_id, expected).await;
+        if let Err(PeerError::WrongNode(socket)) = answer {
+            *target.suspect.lock() = Some(socket);
+        }
+        let apis = answer?.api_keys;
+        self.versions = apis.iter().map(|one| (one.api_key, (one.min_version, one.max_version))).collect();
+        // KIP-1242 is about brokers. Before a login, another part of Kafka answers ApiVersions.
+        self.is_verified = matches!(target.id, Some(PeerId::Broker(_)))
+            && options.security.login.is_none()
+            && self.version(api::API_VERSIONS, &(IDENTITY_VERSION..=i16::MAX)).is_some();
+        Ok(())
+    }
+
+    /// Authenticates this node if the peer needs that.
+    pub(super) async fn log_in(&mut self, options: &PeerOptions) -> Result<(), PeerError> {
         if let Some(login) = &options.security.login {
             let lifetime = login.authenticate(self, &options.client_id).await?;
             self.renew = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWAL));
@@ -147,7 +172,15 @@ impl Link {
     /// True if the link takes new requests.
     pub(super) fn is_open(&self) -> bool {
         let is_valid = self.renew.is_none_or(|renew| Instant::now() < renew);
-        is_valid && !*self.closed.borrow() && !self.outgoing.is_closed()
+        let is_suspect = self.is_suspect.load(Ordering::Relaxed);
+        is_valid && !is_suspect && !*self.closed.borrow() && !self.outgoing.is_closed()
+    }
+
+    /// Marks the latest response as a refusal. True if the link takes no new requests because of that.
+    pub(super) fn refused(&self) -> bool {
+        let is_lasting = self.refusals.lock().refused(Instant::now());
+        self.is_suspect.fetch_or(is_lasting, Ordering::Relaxed);
+        is_lasting
     }
 
     pub(super) fn close(&self) {
@@ -179,7 +212,7 @@ impl Link {
 
     /// Returns the highest version of an API within `ours` that both sides support.
     pub(super) fn version(&self, key: i16, ours: &RangeInclusive<i16>) -> Option<i16> {
-        if key >= PRIVATE_KEYS {
+        if key >= PRIVATE_KEYS && key != ottla_codec::OTTLA_NETWORK {
             return Some(*ours.end());
         }
         let (from, to) = *self.versions.get(&key)?;
@@ -213,6 +246,7 @@ impl Link {
 
     /// Decodes the body of a response. Closes the connection if the body is malformed.
     pub(super) fn decode<R: Request>(&self, version: i16, mut body: Bytes) -> Result<R::Response, PeerError> {
+        self.refusals.lock().answered();
         let answer = ottla_codec::decode_response(R::KEY, version, &mut body);
         Ok(answer.inspect_err(|_| self.close())?)
     }
@@ -236,42 +270,6 @@ impl Link {
         }
         Ok(frame)
     }
-
-    async fn negotiate_versions(&self, client_id: &str) -> Result<HashMap<i16, (i16, i16)>, PeerError> {
-        let newest = api::by_key(api::API_VERSIONS).map_or(0, api::Api::max_stable);
-        let mut answer = self.ask_versions(newest, client_id).await?;
-        if answer.error_code == UNSUPPORTED_VERSION {
-            // KIP-511: the response has version 0 and lists the supported versions.
-            let theirs = answer.api_keys.iter().find(|one| one.api_key == api::API_VERSIONS);
-            let version = theirs.map_or(0, |one| one.max_version).clamp(0, newest);
-            answer = self.ask_versions(version, client_id).await?;
-        }
-        if answer.error_code != 0 {
-            return Err(PeerError::Unsupported { api: api::API_VERSIONS });
-        }
-        Ok(answer.api_keys.iter().map(|one| (one.api_key, (one.min_version, one.max_version))).collect())
-    }
-
-    async fn ask_versions(&self, version: i16, client_id: &str) -> Result<ApiVersionsResponse, PeerError> {
-        let mut request = ApiVersionsRequest::default();
-        if version >= 3 {
-            request = request
-                .with_client_software_name(StrBytes::from_static_str("ottla"))
-                .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        }
-        if version >= 5 {
-            request = request.with_node_id(-1);
-        }
-        let mut body = self.exchange(self.encode(version, client_id, &request)?).await?;
-        let refused =
-            body.first_chunk::<2>().is_some_and(|code| i16::from_be_bytes(*code) == UNSUPPORTED_VERSION);
-        let version = if refused { 0 } else { version };
-        Ok(decode_versions(version, &mut body)?)
-    }
-}
-
-fn decode_versions<T: Decodable>(version: i16, body: &mut Bytes) -> Result<T, DecodeError> {
-    ottla_codec::decode_response(api::API_VERSIONS, version, body)
 }
 
 /// Writes and reads until the peer closes the connection, an error occurs, or [`Link::close`] is called.
@@ -322,12 +320,13 @@ struct Reader {
     read: BufReader<ReadHalf<Stream>>,
     max: usize,
     pool: Arc<BufferPool>,
+    meter: Meter,
 }
 
 impl Reader {
     async fn read_all(mut self, in_flight: &InFlight, room: &tokio::sync::Notify) -> std::io::Result<()> {
         loop {
-            let announced = self.read.read_i32().await?;
+            let announced = self.read.read_i32().await.inspect_err(|error| self.meter.note_end(error))?;
             let length = usize::try_from(announced).ok().filter(|length| (4..=self.max).contains(length));
             let front = |in_flight: &InFlight| in_flight.0.lock().pop_front();
             let Some(length) = length else {

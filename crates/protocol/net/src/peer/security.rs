@@ -5,13 +5,10 @@ use std::{io, sync::Arc};
 use ottla_config::SaslLogin;
 use ottla_types::{WarnOnce, warn_once};
 use rustls::pki_types::ServerName;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, BufReader},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::Login;
+use super::{Login, socket::Socket};
 use crate::Tls;
 
 /// Number of bytes that one system call can read. rustls alone reads only 4 KiB, which is slow for followers.
@@ -47,7 +44,7 @@ impl PeerSecurity {
     ///
     /// # Errors
     /// The other node does not accept this one, or its certificate is not trusted.
-    pub(super) async fn protect(&self, stream: TcpStream, host: &str) -> io::Result<Stream> {
+    pub(super) async fn protect(&self, stream: Socket, host: &str) -> io::Result<Stream> {
         let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
         match connect(tls, stream, host).await {
             Ok(stream) => Ok(Box::new(stream)),

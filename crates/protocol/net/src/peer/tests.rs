@@ -13,18 +13,20 @@ use ottla_codec::{
 use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
 use ottla_security_core::sasl::SecurityContext;
 use ottla_types::Backoff;
+use rustix::net::sockopt;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpSocket},
+    net::{TcpListener, TcpSocket, TcpStream},
+    time::Instant,
 };
 
-use super::*;
+use super::{socket::set_options, *};
 use crate::tests::without_time;
 
 /// Reaction of a simulated peer to each request except ApiVersions: the bytes to send, or `None` to close.
 type Play = Box<dyn FnMut(i16, i16, i32) -> Option<Vec<u8>> + Send>;
 
-fn options() -> PeerOptions {
+pub(super) fn options() -> PeerOptions {
     PeerOptions {
         request_timeout: Duration::from_secs(60),
         backoff: Backoff::from_millis(20, 80),
@@ -33,7 +35,7 @@ fn options() -> PeerOptions {
     }
 }
 
-fn versions() -> ApiVersionsResponse {
+pub(super) fn versions() -> ApiVersionsResponse {
     let one =
         |(key, from, to)| ApiVersion::default().with_api_key(key).with_min_version(from).with_max_version(to);
     let sasl = [(api::SASL_HANDSHAKE, 0, 1), (api::SASL_AUTHENTICATE, 0, 2)];
@@ -84,7 +86,7 @@ async fn peer(options: PeerOptions, made: impl Fn() -> Play + Send + 'static) ->
     (Peer::new("127.0.0.1", port, options), count)
 }
 
-fn answer(version: i16, correlation_id: i32, code: i16) -> Vec<u8> {
+pub(super) fn answer(version: i16, correlation_id: i32, code: i16) -> Vec<u8> {
     let response = HeartbeatResponse::default().with_error_code(code);
     encode_response(api::HEARTBEAT, version, correlation_id, &response).expect("encodes").to_vec()
 }
@@ -93,7 +95,7 @@ fn ok() -> Play {
     Box::new(|_, version, id| Some(answer(version, id, 27)))
 }
 
-async fn heartbeat(peer: &Peer) -> Result<(i16, HeartbeatResponse), PeerError> {
+pub(super) async fn heartbeat(peer: &Peer) -> Result<(i16, HeartbeatResponse), PeerError> {
     peer.ask(0..=4, |_| HeartbeatRequest::default()).await
 }
 
@@ -194,8 +196,8 @@ async fn waits_longer_after_each_failed_connection() {
     for _ in 0..4 {
         assert!(matches!(heartbeat(&peer).await, Err(PeerError::Connect(_))));
     }
-    // The waits between the four attempts are 20, 40 and 80 ms.
-    assert!(began.elapsed() >= Duration::from_millis(140), "{:?}", began.elapsed());
+    // The waits between the four attempts are 20, 40 and 80 ms, less a fifth at most.
+    assert!(began.elapsed() >= Duration::from_millis(112), "{:?}", began.elapsed());
     // The next request waits for the next attempt to connect, and then succeeds.
     let listener = socket.listen(1).expect("listens");
     tokio::spawn(async move {
@@ -282,7 +284,7 @@ async fn logs_a_refused_login() {
     let (peer, _) =
         peer(options.clone(), || Box::new(|key, version, id| authenticated(key, version, id, 58))).await;
     assert!(matches!(heartbeat(&peer).await, Err(PeerError::Refused(_))));
-    let line = format!("Connection to 127.0.0.1:{} failed authentication due to: wrong", peer.0.port);
+    let line = format!("Connection to 127.0.0.1:{} failed authentication due to: wrong", peer.address().1);
     assert!(!options.security.logged.admits(line, ottla_types::Millis(0)), "the line is logged");
 }
 
@@ -354,7 +356,7 @@ async fn keeps_a_contact_until_the_other_side_closes() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("has an address").port();
     let within = Duration::from_secs(60);
-    let call = async || contact("127.0.0.1", port, within, &Arc::default()).await.expect("connects");
+    let call = async || contact(None, "127.0.0.1", port, within, &options()).await.expect("connects");
     let last = |contact: Contact| tokio::spawn(async move { contact.lost().await });
     let lasting = last(call().await);
     let (held, _) = listener.accept().await.expect("a connection");
@@ -366,7 +368,7 @@ async fn keeps_a_contact_until_the_other_side_closes() {
     lasting.await.expect("it ends");
     drop(listener);
     waiting.await.expect("it ends");
-    let refused = contact("127.0.0.1", port, within, &Arc::default()).await.err().expect("is refused");
+    let refused = contact(None, "127.0.0.1", port, within, &options()).await.err().expect("is refused");
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
@@ -397,8 +399,8 @@ async fn logs_in_before_the_second_probe() {
         }
         keys
     });
-    let security = login().security;
-    let mut contact = contact("127.0.0.1", port, Duration::from_secs(60), &security).await.expect("connects");
+    let mut contact =
+        contact(None, "127.0.0.1", port, Duration::from_secs(60), &login()).await.expect("connects");
     contact.probe().await.expect("the login is accepted");
     contact.probe().await.expect("the second probe is answered");
     contact.expired().await;

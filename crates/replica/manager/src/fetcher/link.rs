@@ -7,7 +7,7 @@ use ottla_codec::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use ottla_net::peer::{Peer, PeerError};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerId};
 use ottla_types::NodeId;
 
 /// Reason why a leader did not answer, for the log.
@@ -42,10 +42,9 @@ pub trait LeaderLinks: Send + Sync + 'static {
     fn link(&self, broker: NodeId, host: &str, port: u16) -> Arc<dyn LeaderLink>;
 }
 
-/// Any function that returns a connection for a host and port.
-impl<F: Fn(&str, u16) -> Peer + Send + Sync + 'static> LeaderLinks for F {
-    fn link(&self, _: NodeId, host: &str, port: u16) -> Arc<dyn LeaderLink> {
-        Arc::new(self(host, port))
+impl LeaderLinks for Connections<NodeId> {
+    fn link(&self, broker: NodeId, host: &str, port: u16) -> Arc<dyn LeaderLink> {
+        Arc::new(self.separate(Some(PeerId::Broker(broker)), host, port))
     }
 }
 

@@ -10,7 +10,7 @@ use ottla_codec::{
     },
     persisted::metadata::{PartitionRecord, TopicRecord},
 };
-use ottla_net::peer::{Peer, PeerOptions};
+use ottla_net::peer::{Connections, PeerOptions};
 use ottla_replica_manager::{ControllerLink, ReplicationParts};
 use ottla_types::ErrorCode;
 use tokio::sync::watch;
@@ -48,7 +48,7 @@ async fn proposes_for_new_replicas_that_recover() {
     let manager = node.start();
     let mut received = proposed.subscribe();
     manager.start_replication(ReplicationParts {
-        links: Arc::new(|host: &str, port| Peer::new(host, port, PeerOptions::default())),
+        links: Arc::new(Connections::new(PeerOptions::default(), 0)),
         controller: Arc::new(Recorder(proposed)),
         runtime: tokio::runtime::Handle::current(),
     });

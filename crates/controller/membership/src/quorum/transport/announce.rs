@@ -83,6 +83,8 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
             // refused.
             requests.spawn(async move {
                 let answer = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await;
+                // No controller has helped so far. Another node may have taken this address.
+                peer.refused();
                 (address, answer.ok().map(|(_, answer)| ErrorCode(answer.error_code)))
             });
         }

@@ -1,0 +1,81 @@
+//! Decides when a [`Peer`] connects. The setup of a connection outlives the request that began it.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_service::spawn_job;
+use ottla_types::millis;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep_until},
+};
+
+use super::{Inner, Peer, PeerError, link::Link, setup::Setup};
+
+/// Maximum of the growing time limit for a setup, unless the options have another one.
+const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// Maximum random change of a backoff, in percent. Kafka has the same.
+const JITTER_PERCENT: u8 = 20;
+
+/// The attempts to connect since the last success.
+#[derive(Default)]
+pub(super) struct Attempts {
+    failed: u32,
+    not_before: Option<Instant>,
+}
+
+impl Peer {
+    /// Returns an open connection, or the error of the next attempt to connect.
+    pub(super) async fn link(&self) -> Result<Arc<Link>, PeerError> {
+        let mut attempts = self.0.attempts.clone().lock_owned().await;
+        // Another caller may have connected meanwhile.
+        if let Some(link) = self.open_link() {
+            return Ok(link);
+        }
+        if let Some(until) = attempts.not_before {
+            sleep_until(until).await;
+        }
+        let (reply, result) = oneshot::channel();
+        let inner = self.0.clone();
+        spawn_job(async move {
+            let made = inner.connect(&mut attempts).await;
+            // The caller gets the lock back, so that the waiting requests keep their order.
+            drop(reply.send((made, attempts)));
+        });
+        result.await.map_or(Err(PeerError::Disconnected), |(made, _)| made)
+    }
+}
+
+impl Inner {
+    async fn connect(&self, attempts: &mut Attempts) -> Result<Arc<Link>, PeerError> {
+        let Self { target, options, pool, .. } = self;
+        let most = options.setup_timeout_max.unwrap_or(SETUP_TIMEOUT_MAX.max(options.setup_timeout));
+        let limit = options.setup_timeout.saturating_mul(1 << attempts.failed.min(16)).min(most);
+        let made = Setup::new(target, options, pool.clone(), limit).for_requests().await;
+        let link = Arc::new(made.inspect_err(|error| self.back_off(attempts, error))?);
+        *attempts = Attempts::default();
+        options.security.succeeded();
+        target.succeeded();
+        if let Some(before) = self.link.lock().replace(link.clone()) {
+            link.replaces(before);
+        }
+        Ok(link)
+    }
+
+    fn back_off(&self, attempts: &mut Attempts, error: &PeerError) {
+        let Self { target, options, .. } = self;
+        if let PeerError::Refused(why) = error {
+            let (host, port) = &target.address;
+            options.security.log(format!("Connection to {host}:{port} failed authentication due to: {why}"));
+        }
+        target.failed(options);
+        // Each `RandomState` has new random keys.
+        let random = RandomState::new().hash_one(());
+        let wait_ms = options.backoff.jittered_ms(attempts.failed, JITTER_PERCENT, random);
+        attempts.failed = attempts.failed.saturating_add(1);
+        attempts.not_before = Some(Instant::now() + millis(wait_ms));
+    }
+}

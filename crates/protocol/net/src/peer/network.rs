@@ -1,0 +1,164 @@
+//! The knowledge that all connections of a node share: addresses of names, and the state of each peer.
+
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+
+use ottla_metadata::{BrokerRegistration, ImageCell};
+use ottla_metrics::{Labels, Source, Text};
+use ottla_types::NodeId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{
+    Address,
+    names::Names,
+    reach::{Outage, Standing},
+    target::{Target, host_and_port},
+};
+
+/// Maximum number of kept peers. Beyond it, the peers without a connection are forgotten.
+const MAX_PEERS: usize = 4096;
+
+/// The node that a connection must reach, and the kind of its listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PeerId {
+    /// A broker's listener.
+    Broker(NodeId),
+    /// A controller's listener.
+    Controller(NodeId),
+}
+
+impl PeerId {
+    /// Returns the `node.id`.
+    pub fn node(self) -> NodeId {
+        match self {
+            Self::Broker(id) | Self::Controller(id) => id,
+        }
+    }
+
+    /// Returns the role, as in `process.roles`.
+    pub fn role(self) -> &'static str {
+        match self {
+            Self::Broker(_) => "broker",
+            Self::Controller(_) => "controller",
+        }
+    }
+}
+
+impl fmt::Display for PeerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.role(), self.node())
+    }
+}
+
+/// The state of a peer, as this node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerState {
+    /// `None` for a bootstrap address.
+    pub id: Option<PeerId>,
+    /// The configured or advertised address.
+    pub address: Address,
+    /// Time since the last response on any connection. `None` if the peer has never answered.
+    pub answered: Option<Duration>,
+    /// `None` unless the peer is unreachable.
+    pub outage: Option<Outage>,
+}
+
+type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
+
+/// The peers of one process. The default is for tools: it checks no identity and reports no outage.
+#[derive(Default)]
+pub struct Network {
+    pub(super) names: Names,
+    /// `None` if this process is not a node.
+    pub(super) cluster_id: Option<Arc<str>>,
+    image: Arc<ImageCell>,
+    targets: Mutex<Targets>,
+}
+
+impl fmt::Debug for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Network").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
+    }
+}
+
+impl Network {
+    /// Creates the network of a node. `image` tells which brokers are fenced or have stopped.
+    pub fn new(cluster_id: Arc<str>, image: Arc<ImageCell>) -> Self {
+        Self { names: Names::default(), cluster_id: Some(cluster_id), image, targets: Mutex::default() }
+    }
+
+    /// Returns the peers that this node has tried to reach, sorted by id and address.
+    pub fn peers(&self) -> Vec<PeerState> {
+        let now = Instant::now();
+        let state = |target: &Arc<Target>| {
+            let reach = target.reach.lock();
+            let answered = reach.answered.map(|at| now - at);
+            PeerState { id: target.id, address: target.address.clone(), answered, outage: reach.outage(now) }
+        };
+        self.targets.lock().values().map(state).collect()
+    }
+
+    /// Returns the state that all connections to a peer share.
+    pub(super) fn target(&self, id: Option<PeerId>, host: &str, port: u16) -> Arc<Target> {
+        let mut targets = self.targets.lock();
+        if targets.len() >= MAX_PEERS {
+            targets.retain(|_, target| Arc::strong_count(target) > 1);
+        }
+        let entry = targets.entry((id, (host.into(), port)));
+        entry.or_insert_with_key(|(id, address)| Target::new(*id, address.clone())).clone()
+    }
+
+    /// Returns the broker epoch of a peer. `None` unless the peer is an unfenced broker.
+    pub(super) fn epoch_of(&self, id: Option<PeerId>) -> Option<i64> {
+        let Some(PeerId::Broker(id)) = id else { return None };
+        self.image.load().broker(id).filter(|broker| !broker.fenced).map(|broker| broker.epoch)
+    }
+
+    /// True if a broker is fenced, or if another process has replaced the one with `epoch`.
+    pub(super) fn has_lost_role(&self, id: Option<PeerId>, epoch: Option<i64>) -> bool {
+        let is_broker = self.cluster_id.is_some() && matches!(id, Some(PeerId::Broker(_)));
+        is_broker && self.epoch_of(id).is_none_or(|now| epoch.is_some_and(|epoch| epoch != now))
+    }
+
+    pub(super) fn standing(&self, target: &Target) -> Standing {
+        let image = self.image.get();
+        let (host, port) = &target.address;
+        let listens = |broker: &BrokerRegistration| {
+            broker.listeners.iter().any(|at| at.host == *host && at.port == *port)
+        };
+        let Some(id) = target.id else {
+            // The connections that know the node's id report it, so that there is only one warning.
+            let is_broker = image.brokers.values().any(|broker| listens(broker));
+            let is_reported = is_broker || self.fails_with_id(&target.address);
+            return if is_reported { Standing::Gone } else { Standing::Unlisted };
+        };
+        // An older stop proves nothing: the node may be back, and unable to register.
+        let has_answered = target.reach.lock().answered.is_some();
+        match (id, image.broker(id.node())) {
+            (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => Standing::Gone,
+            (PeerId::Controller(_), _) => Standing::Unlisted,
+            (PeerId::Broker(_), Some(broker)) if listens(broker) && broker.fenced => Standing::Fenced,
+            (PeerId::Broker(_), Some(broker)) if listens(broker) => Standing::Active,
+            (PeerId::Broker(_), _) => Standing::Gone,
+        }
+    }
+
+    /// True if the requests to a known node at this address fail.
+    fn fails_with_id(&self, address: &Address) -> bool {
+        let targets = self.targets.lock();
+        targets.values().any(|it| it.id.is_some() && it.address == *address && it.reach.lock().is_failing())
+    }
+}
+
+impl Source for Network {
+    fn write(&self, text: &mut Text) {
+        let mut family = text.gauge("ottla_peer_unreachable", "1 while this node cannot reach another node");
+        for PeerState { id, address, outage, .. } in self.peers() {
+            let role = id.map_or("bootstrap", PeerId::role);
+            let peer = id.map_or(-1, PeerId::node);
+            let address = host_and_port(&address);
+            let labels = Labels::new(&[("role", &role), ("peer", &peer), ("address", &address)]);
+            family.sample(&labels, u8::from(outage.is_some()));
+        }
+    }
+}

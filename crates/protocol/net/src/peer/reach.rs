@@ -1,0 +1,176 @@
+//! Decides when a peer counts as unreachable, and when the operator is told.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Maximum time from a failure to the next response. After this time, the peer counts as unreachable.
+const OUTAGE_AFTER: Duration = Duration::from_secs(5);
+/// Time for the restart of a peer whose clean stop the metadata does not show. After it, the warning follows.
+const RESTART: Duration = Duration::from_secs(30);
+/// Time after the last failed request for which an unlisted peer is still watched.
+const NEEDED: Duration = Duration::from_secs(90);
+
+/// A time in which a peer cannot be reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outage {
+    /// Time since the first failure.
+    pub duration: Duration,
+    /// The latest error, for the operator.
+    pub cause: String,
+}
+
+/// The state of a peer in the cluster's metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// A broker that should run.
+    Active,
+    /// A fenced broker.
+    Fenced,
+    /// The metadata does not say whether the peer should run. This is true of controllers.
+    Unlisted,
+    /// The peer has stopped cleanly, has left the cluster, or has another address.
+    Gone,
+}
+
+/// The result of a probe without a response.
+pub(super) struct FailedProbe {
+    pub(super) cause: String,
+    /// True if the peer's port refuses connections.
+    pub(super) is_closed: bool,
+}
+
+/// Reason why a peer needs no more probes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Reached,
+    Unneeded,
+}
+
+/// The responses and failures of all connections to one peer.
+#[derive(Default)]
+pub(super) struct Reach {
+    pub(super) answered: Option<Instant>,
+    failure: Option<Failure>,
+    is_watched: bool,
+}
+
+/// The failures since the last response.
+struct Failure {
+    first: Instant,
+    /// Time of the last failed request. Probes do not count.
+    last: Instant,
+    /// `None` until the failures are an outage.
+    cause: Option<String>,
+}
+
+impl Reach {
+    pub(super) fn succeeded(&mut self, now: Instant) {
+        self.answered = Some(now);
+        self.failure = None;
+    }
+
+    /// Counts a failed request. True if probes must begin.
+    pub(super) fn failed(&mut self, now: Instant) -> bool {
+        self.failure.get_or_insert(Failure { first: now, last: now, cause: None }).last = now;
+        !std::mem::replace(&mut self.is_watched, true)
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub(super) fn outage(&self, now: Instant) -> Option<Outage> {
+        let failure = self.failure.as_ref()?;
+        Some(Outage { duration: now - failure.first, cause: failure.cause.clone()? })
+    }
+
+    /// Counts a failed probe. Returns the outage if it deserves a warning.
+    pub(super) fn probed(&mut self, probe: FailedProbe, standing: Standing, now: Instant) -> Option<Outage> {
+        let failure = self.failure.as_mut()?;
+        // The controller has reported the end of such a broker, which may have been a clean stop.
+        if standing == Standing::Fenced && probe.is_closed && failure.cause.is_none() {
+            self.failure = None;
+            return None;
+        }
+        if standing == Standing::Gone || now < failure.first + OUTAGE_AFTER {
+            return None;
+        }
+        failure.cause = Some(probe.cause);
+        let may_restart = standing == Standing::Unlisted && probe.is_closed;
+        self.outage(now).filter(|outage| !may_restart || outage.duration >= RESTART)
+    }
+
+    /// Ends the probes if there is a reason.
+    pub(super) fn end(&mut self, standing: Standing, now: Instant) -> Option<End> {
+        let end = match (&self.failure, standing) {
+            (None, _) => End::Reached,
+            (Some(_), Standing::Gone) => End::Unneeded,
+            (Some(failure), Standing::Unlisted) if now >= failure.last + NEEDED => End::Unneeded,
+            (Some(_), _) => return None,
+        };
+        self.failure = None;
+        self.is_watched = false;
+        Some(end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn probe(is_closed: bool) -> FailedProbe {
+        FailedProbe { cause: "a cause".to_owned(), is_closed }
+    }
+
+    fn failing(start: Instant) -> Reach {
+        let mut reach = Reach::default();
+        assert!(reach.failed(start) && !reach.failed(start), "probes begin once");
+        reach
+    }
+
+    /// Returns the second in which the warning is due, if all probes fail.
+    fn warning(standing: Standing, is_closed: bool) -> Option<u64> {
+        let start = Instant::now();
+        let mut reach = failing(start);
+        (1..99)
+            .find(|at| reach.probed(probe(is_closed), standing, start + Duration::from_secs(*at)).is_some())
+    }
+
+    #[test]
+    fn warns_when_failures_last() {
+        for standing in [Standing::Active, Standing::Fenced, Standing::Unlisted] {
+            assert_eq!(warning(standing, false), Some(5));
+        }
+        assert_eq!(warning(Standing::Active, true), Some(5));
+    }
+
+    #[test]
+    fn holds_the_warning_back_when_a_peer_has_stopped() {
+        assert_eq!(warning(Standing::Gone, false), None);
+        assert_eq!(warning(Standing::Fenced, true), None);
+        assert_eq!(warning(Standing::Unlisted, true), Some(30));
+    }
+
+    #[test]
+    fn ends_an_outage_when_any_connection_answers() {
+        let start = Instant::now();
+        let now = start + OUTAGE_AFTER;
+        let mut reach = failing(start);
+        assert!(reach.probed(probe(true), Standing::Active, now).is_some());
+        assert!(reach.probed(probe(true), Standing::Fenced, now).is_some());
+        reach.succeeded(now);
+        assert_eq!(reach.probed(probe(false), Standing::Active, now), None);
+        assert_eq!(reach.end(Standing::Active, now), Some(End::Reached));
+        assert!(reach.failed(now));
+    }
+
+    #[test]
+    fn ends_the_probes_when_a_peer_is_not_needed() {
+        let start = Instant::now();
+        assert_eq!(failing(start).end(Standing::Gone, start), Some(End::Unneeded));
+        assert_eq!(failing(start).end(Standing::Unlisted, start), None);
+        assert_eq!(failing(start).end(Standing::Unlisted, start + NEEDED), Some(End::Unneeded));
+        assert_eq!(failing(start).end(Standing::Fenced, start + NEEDED), None);
+    }
+}

@@ -1,0 +1,176 @@
+//! Makes one connection to a peer. Tries all addresses of its name, staggered as in RFC 8305.
+
+use std::{
+    io::{self, ErrorKind},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tokio::{net::TcpStream, time::sleep};
+
+use super::{
+    PeerError, PeerOptions,
+    link::Link,
+    names::Found,
+    patience::run_for,
+    socket::{NETWORK_TIMEOUT, Socket, set_options},
+    target::Target,
+};
+use crate::BufferPool;
+
+/// Maximum time in which only one address is tried. After this time, the next address is tried as well.
+const STAGGER: Duration = Duration::from_millis(250);
+/// Maximum number of addresses in one setup. Further ones are left to the next setup.
+const MAX_TRIED: usize = 32;
+
+/// One attempt to connect.
+pub(super) struct Setup<'a> {
+    target: &'a Target,
+    options: &'a PeerOptions,
+    pool: Arc<BufferPool>,
+    /// Time limit of each stage: the lookup, the handshakes with one address, and the login.
+    limit: Duration,
+    /// True if the connection sends nothing but the handshake of TLS, and has no timeouts.
+    is_bare: bool,
+}
+
+impl<'a> Setup<'a> {
+    pub(super) fn new(
+        target: &'a Target,
+        options: &'a PeerOptions,
+        pool: Arc<BufferPool>,
+        limit: Duration,
+    ) -> Self {
+        Self { target, options, pool, limit, is_bare: false }
+    }
+
+    /// Connects, checks the peer's identity, agrees on versions, and logs in.
+    pub(super) fn for_requests(self) -> BoxFuture<'a, Result<Link, PeerError>> {
+        Box::pin(async move {
+            let mut link = self.any_address().await?;
+            let login = within(self.limit, link.log_in(self.options)).await;
+            login.unwrap_or_else(|| Err(timed_out("the login timed out".to_owned())))?;
+            Ok(link)
+        })
+    }
+
+    /// Connects without any request.
+    pub(super) fn bare(mut self) -> BoxFuture<'a, Result<Link, PeerError>> {
+        self.is_bare = true;
+        Box::pin(async move { self.any_address().await })
+    }
+
+    async fn any_address(&self) -> Result<Link, PeerError> {
+        let (host, port) = &self.target.address;
+        match (self.options.shortcut.as_deref(), host.parse()) {
+            (Some((own, socket)), _) if *own == self.target.address => self.attempt(*socket).await,
+            (_, Ok(ip)) => self.attempt(SocketAddr::new(ip, *port)).await,
+            (_, Err(_)) => self.race().await,
+        }
+    }
+
+    /// Returns the first good connection. Addresses that a lookup finds meanwhile take part.
+    async fn race(&self) -> Result<Link, PeerError> {
+        let names = &self.options.network.names;
+        let host = &self.target.address.0;
+        let found = names.find(host, self.limit).await.map_err(PeerError::Connect)?;
+        let mut tried = Vec::new();
+        let mut attempts = FuturesUnordered::new();
+        let mut errors = Vec::new();
+        loop {
+            let next = self.candidates(&found.borrow()).into_iter().find(|socket| !tried.contains(socket));
+            if let Some(socket) = next
+                && tried.len() < MAX_TRIED
+            {
+                tried.push(socket);
+                attempts.push(self.attempt(socket));
+            }
+            tokio::select! {
+                biased;
+                ended = attempts.next() => match ended {
+                    Some(Ok(link)) => return Ok(link),
+                    Some(Err(error)) => errors.push(error),
+                    None => return Err(explain(errors, &found.borrow())),
+                },
+                // The peer may have moved away from a silent address.
+                () = sleep(STAGGER) => drop(names.refresh(host)),
+            }
+        }
+    }
+
+    /// Returns the addresses in the order in which they are tried.
+    fn candidates(&self, found: &Found) -> Vec<SocketAddr> {
+        let mut sockets = found.addresses.clone();
+        sockets.iter_mut().for_each(|socket| socket.set_port(self.target.address.1));
+        let suspect = *self.target.suspect.lock();
+        if let Some(index) = sockets.iter().position(|socket| Some(*socket) == suspect) {
+            sockets.rotate_left(index + 1);
+        }
+        sockets
+    }
+
+    /// Connects to one address. Boxed, because the state of a handshake is large.
+    fn attempt(&self, socket: SocketAddr) -> BoxFuture<'_, Result<Link, PeerError>> {
+        let ended = move |made: Option<_>| made.unwrap_or_else(|| Err(silent(socket)));
+        within(self.limit, self.shake_hands(socket)).map(ended).boxed()
+    }
+
+    async fn shake_hands(&self, address: SocketAddr) -> Result<Link, PeerError> {
+        let Self { target, options, .. } = self;
+        // This limit does not grow: TCP retries ever more rarely, and would notice a repaired network late.
+        let limit = options.setup_timeout.min(NETWORK_TIMEOUT);
+        let stream = within(limit, TcpStream::connect(address)).await.ok_or_else(|| silent(address))?;
+        let stream = stream.map_err(PeerError::Connect)?;
+        if !self.is_bare {
+            set_options(&stream, options).map_err(PeerError::Connect)?;
+        }
+        let socket = Socket::new(stream);
+        let meter = socket.meter();
+        let stream = options.security.protect(socket, &target.address.0).await.map_err(PeerError::Connect)?;
+        let mut link = Link::start(target, address, stream, meter, options, self.pool.clone());
+        if !self.is_bare {
+            link.greet(target, options).await?;
+        }
+        Ok(link)
+    }
+}
+
+/// Returns the result of `work`. `None` if this process has run for `limit` before.
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = run_for(limit) => None,
+    }
+}
+
+fn timed_out(text: String) -> PeerError {
+    PeerError::Connect(io::Error::new(ErrorKind::TimedOut, text))
+}
+
+fn silent(socket: SocketAddr) -> PeerError {
+    timed_out(format!("timed out without an answer from {socket}"))
+}
+
+/// Returns the error that says most about the peer. A refusal suggests that the peer's process has ended, so
+/// it counts only if no other address leaves doubt.
+fn explain(errors: Vec<PeerError>, found: &Found) -> PeerError {
+    let weight = |error: &PeerError| match error {
+        PeerError::Connect(error) => match error.raw_os_error() {
+            // This machine lacks IPv6 or IPv4.
+            Some(libc::EAFNOSUPPORT | libc::EADDRNOTAVAIL | libc::ENETUNREACH) => 0,
+            Some(libc::ECONNREFUSED) => 1,
+            _ => 2,
+        },
+        _ => 3,
+    };
+    match (errors.into_iter().max_by_key(weight), &found.error) {
+        (Some(PeerError::Connect(error)), Some(lookup)) => {
+            let text = format!("{error}, at the last known address ({lookup})");
+            PeerError::Connect(io::Error::new(error.kind(), text))
+        }
+        (error, _) => error.unwrap_or_else(|| PeerError::Connect(ErrorKind::NotFound.into())),
+    }
+}

@@ -1,0 +1,145 @@
+//! The socket of a connection to a peer, and the progress of its transfers.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rustix::net::sockopt;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+
+use super::PeerOptions;
+use crate::transport::unacknowledged_bytes;
+
+/// Maximum time without any packet from another node. Its operating system answers even if its process is
+/// busy. After this time, the connection counts as lost.
+pub(super) const NETWORK_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Prepares a socket for requests. The connection is lost after [`NETWORK_TIMEOUT`] without any packet from
+/// the peer. By default, TCP doubles the wait between its retries, and would notice a repaired network late.
+pub(super) fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    if let Some(bytes) = options.receive_buffer {
+        sockopt::set_socket_recv_buffer_size(stream, bytes)?;
+    }
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(NETWORK_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
+    sockopt::set_tcp_keepidle(stream, NETWORK_TIMEOUT / 2)?;
+    sockopt::set_tcp_keepintvl(stream, NETWORK_TIMEOUT / 4)?;
+    sockopt::set_socket_keepalive(stream, true)?;
+    Ok(())
+}
+
+/// A socket that counts its bytes.
+pub(super) struct Socket(Arc<Mutex<Counted>>);
+
+struct Counted {
+    stream: TcpStream,
+    bytes: Transferred,
+}
+
+/// Bytes since the start of a connection.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Transferred {
+    received: u64,
+    sent: u64,
+}
+
+/// Reads the counters of a socket, without keeping the socket open.
+#[derive(Clone)]
+pub(super) struct Meter {
+    socket: Weak<Mutex<Counted>>,
+    has_ended: Arc<AtomicBool>,
+}
+
+impl Socket {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        Self(Arc::new(Mutex::new(Counted { stream, bytes: Transferred::default() })))
+    }
+
+    pub(super) fn meter(&self) -> Meter {
+        Meter { socket: Arc::downgrade(&self.0), has_ended: Arc::default() }
+    }
+}
+
+impl Meter {
+    /// Notes the error that has ended the reading.
+    pub(super) fn note_end(&self, error: &io::Error) {
+        self.has_ended.store(error.kind() == io::ErrorKind::UnexpectedEof, Ordering::Release);
+    }
+
+    /// True if the peer has closed the connection in order, with a FIN or with TLS's close_notify.
+    pub(super) fn has_read_the_end(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
+    }
+
+    /// Returns the counters. Needs no system call.
+    pub(super) fn read(&self) -> Transferred {
+        self.socket.upgrade().map(|socket| socket.lock().bytes).unwrap_or_default()
+    }
+
+    /// Returns the bytes that were received or acknowledged since `before`, and updates `before`.
+    ///
+    /// The kernel of a paused process acknowledges bytes, too. So acknowledged bytes count only while further
+    /// bytes wait for the network.
+    pub(super) fn progress(&self, before: &mut Transferred) -> u64 {
+        let Some(socket) = self.socket.upgrade() else { return 0 };
+        let socket = socket.lock();
+        let waiting = unacknowledged_bytes(&socket.stream).unwrap_or(0);
+        let now = Transferred { sent: socket.bytes.sent.saturating_sub(waiting), ..socket.bytes };
+        let before = std::mem::replace(before, now);
+        let acknowledged = if waiting > 0 { now.sent.saturating_sub(before.sent) } else { 0 };
+        now.received - before.received + acknowledged
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let mut socket = self.0.lock();
+        let before = to.filled().len();
+        ready!(Pin::new(&mut socket.stream).poll_read(cx, to))?;
+        socket.bytes.received += (to.filled().len() - before) as u64;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut socket = self.0.lock();
+        let written = ready!(Pin::new(&mut socket.stream).poll_write(cx, bytes))?;
+        socket.bytes.sent += written as u64;
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut socket = self.0.lock();
+        let written = ready!(Pin::new(&mut socket.stream).poll_write_vectored(cx, parts))?;
+        socket.bytes.sent += written as u64;
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.lock().stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,54 @@
+//! The first request of a connection: ApiVersions, with the identity that the peer must have (KIP-1242).
+
+use ottla_codec::{
+    StrBytes, api, decode_response,
+    messages::{ApiVersionsRequest, ApiVersionsResponse},
+    text::wire,
+};
+use ottla_types::{ErrorCode, NodeId};
+
+use super::{PeerError, link::Link};
+
+/// The first version of ApiVersions that names the expected cluster and node.
+pub(super) const IDENTITY_VERSION: i16 = 5;
+
+/// Asks for the peer's versions. `expected` are the cluster id and the node id that the peer must have.
+pub(super) async fn negotiate(
+    link: &Link,
+    client_id: &str,
+    expected: Option<(&str, NodeId)>,
+) -> Result<ApiVersionsResponse, PeerError> {
+    let newest = api::by_key(api::API_VERSIONS).map_or(0, api::Api::max_stable);
+    let mut answer = ask(link, newest, client_id, expected).await?;
+    if answer.error_code == ErrorCode::UNSUPPORTED_VERSION.0 {
+        // KIP-511: the response has version 0 and lists the supported versions.
+        let theirs = answer.api_keys.iter().find(|one| one.api_key == api::API_VERSIONS);
+        let version = theirs.map_or(0, |one| one.max_version).clamp(0, newest);
+        answer = ask(link, version, client_id, expected).await?;
+    }
+    match ErrorCode(answer.error_code) {
+        ErrorCode::NONE => Ok(answer),
+        ErrorCode::REBOOTSTRAP_REQUIRED => Err(PeerError::WrongNode(link.socket)),
+        _ => Err(PeerError::Unsupported { api: api::API_VERSIONS }),
+    }
+}
+
+async fn ask(
+    link: &Link,
+    version: i16,
+    client_id: &str,
+    expected: Option<(&str, NodeId)>,
+) -> Result<ApiVersionsResponse, PeerError> {
+    let mut request = ApiVersionsRequest::default();
+    if version >= 3 {
+        request.client_software_name = StrBytes::from_static_str("ottla");
+        request.client_software_version = StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));
+    }
+    if version >= IDENTITY_VERSION {
+        request.cluster_id = expected.map(|(cluster_id, _)| wire(cluster_id));
+        request.node_id = expected.map_or(-1, |(_, node_id)| node_id);
+    }
+    let mut body = link.exchange(link.encode(version, client_id, &request)?).await?;
+    let is_unsupported = body.starts_with(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes());
+    Ok(decode_response(api::API_VERSIONS, if is_unsupported { 0 } else { version }, &mut body)?)
+}
