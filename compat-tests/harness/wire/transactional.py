@@ -12,7 +12,8 @@ TRANSACTIONAL = 0x10
 class Client:
     """A transactional producer that sends each request when the test wants it."""
 
-    def __init__(self, broker, name: str):
+    def __init__(self, broker, name: str, timeout_ms: int = 60_000):
+        self.timeout_ms = timeout_ms
         self.connection, self.name, self.sequence = Connection(broker), name, 0
         coordinator = lambda: self.connection.ask("FindCoordinator", 1, {"Key": name, "KeyType": 1})
         until("the coordinator", lambda: coordinator()["ErrorCode"] == 0)
@@ -20,29 +21,30 @@ class Client:
 
     def _init(self) -> tuple[int, int] | None:
         answer = self.connection.ask(
-            "InitProducerId", 1, {"TransactionalId": self.name, "TransactionTimeoutMs": 60_000}
+            "InitProducerId", 1, {"TransactionalId": self.name, "TransactionTimeoutMs": self.timeout_ms}
         )
         return (answer["ProducerId"], answer["ProducerEpoch"]) if answer["ErrorCode"] == 0 else None
 
-    def _producer(self) -> dict:
+    def producer(self) -> dict:
+        """Returns the fields that name this producer in requests."""
         return {"TransactionalId": self.name, "ProducerId": self.id, "ProducerEpoch": self.epoch}
 
-    def add(self, topic: str) -> int:
-        """Adds partition 0 to the transaction."""
+    def add(self, topic: str, index: int = 0) -> int:
+        """Adds a partition to the transaction."""
 
         def added() -> tuple[int] | None:
-            fields = self._producer() | {"Topics": [{"Name": topic, "Partitions": [0]}]}
+            fields = self.producer() | {"Topics": [{"Name": topic, "Partitions": [index]}]}
             answer = self.connection.ask("AddPartitionsToTxn", 0, {f"V3AndBelow{k}": v for k, v in fields.items()})
             [result] = answer["ResultsByTopicV3AndBelow"]
             [partition] = result["ResultsByPartition"]
-            assert (answer["ThrottleTimeMs"], result["Name"], partition["PartitionIndex"]) == (0, topic, 0)
+            assert (answer["ThrottleTimeMs"], result["Name"], partition["PartitionIndex"]) == (0, topic, index)
             error = partition["PartitionErrorCode"]
             return None if error == CONCURRENT_TRANSACTIONS else (error,)
 
         return until("the next transaction", added)[0]
 
-    def end(self, commit: bool) -> int:
-        return self.connection.ask("EndTxn", 0, self._producer() | {"Committed": commit})["ErrorCode"]
+    def end(self, commit: bool, version: int = 0) -> int:
+        return self.connection.ask("EndTxn", version, self.producer() | {"Committed": commit})["ErrorCode"]
 
     def batch(self, value: bytes) -> bytes:
         self.sequence += 1

@@ -367,7 +367,14 @@ impl Appending<'_> {
             frame: Some(&self.frame),
             leader_epoch: None,
         };
-        self.handler.replicas.append(replica, records, &options)
+        self.handler.replicas.append(replica, records, &options).map_err(|refusal| {
+            // A partition can need a verification that it did not need when the request came, as after an
+            // election. The producer has made no mistake then, and its retry is verified.
+            let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
+                && is_transactional(records)
+                && !self.joined.contains_key(replica.name());
+            if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
+        })
     }
 }
 
