@@ -4,6 +4,7 @@
   scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
   scripts/bench --against OLD --scale 0.2    this checkout beside another binary, with a fifth of the load
   scripts/bench --rows replication --targets ottla,always,kafka    the price of ottla.acks.all.fsync=always
+  scripts/bench network --faults pause,kill  the time without writes in these faults; needs root
   scripts/bench limits                       the limits of the machine
 
 Prints the median and the spread of each row, and the ratios to the last target. The environment can have:
@@ -22,7 +23,7 @@ import sys
 from pathlib import Path
 
 from bench import client, publish, table
-from bench.rows import GROUPS, SUITES
+from bench.rows import GROUPS, SUITES, network
 from bench.run import TARGETS, Run, Target, say
 from harness import settings
 
@@ -35,17 +36,19 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rows", type=some_of(GROUPS), help=f"groups of rows instead of a suite: {', '.join(GROUPS)}")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the amounts and durations of loads")
+    parser.add_argument("--faults", type=some_of(network.KINDS), help=f"for network: {', '.join(network.KINDS)}")
+    parser.add_argument("--jobs", type=int, default=4, help="for network: clusters side by side (default: 4)")
     others = parser.add_mutually_exclusive_group()
     others.add_argument("--targets", type=some_of(TARGETS), help=f"of {', '.join(TARGETS)} (default: ottla,kafka)")
     others.add_argument("--against", type=Path, metavar="BINARY", help="another Ottla, in the place of Kafka")
     others.add_argument("--publish", action="store_true", help="writes the table and the chart into docs/")
     args = parser.parse_args()
-    if args.rounds < 1 or args.scale <= 0:
-        parser.error("--rounds and --scale must be above 0")
+    if args.rounds < 1 or args.jobs < 1 or args.scale <= 0:
+        parser.error("--rounds, --jobs and --scale must be above 0")
     if args.against and not os.access(args.against, os.X_OK):
         parser.error(f"{args.against} is not a program. Name a binary of Ottla")
-    if args.publish and (args.rows or args.scale != 1 or args.suite == "limits"):
-        parser.error("--publish needs a whole suite of rows. Leave out --rows, --scale and limits")
+    if args.publish and (args.rows or args.faults or args.scale != 1 or args.suite == "limits"):
+        parser.error("--publish needs a whole suite of rows. Leave out --rows, --faults, --scale and limits")
     if args.publish and not publish.commit():
         parser.error("--publish needs a new build of a commit. Commit the code, unset OTTLA_BIN and BENCH_SKIP_BUILD")
     return args
@@ -72,7 +75,7 @@ def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, 
                 step = f"round {number}/{args.rounds}: {group}, {target.name}"
                 say(step)
                 try:
-                    GROUPS[group](Run(target, args.scale, number, seen))
+                    GROUPS[group](Run(target, args.scale, number, seen, args.faults, args.jobs))
                 except (subprocess.SubprocessError, AssertionError) as error:
                     failures.append(f"{step}: {error}")
     return failures

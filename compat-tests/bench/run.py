@@ -5,7 +5,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -123,6 +123,10 @@ class Run:
     scale: float
     round: int
     seen: Values
+    #: The kinds of network faults. None stands for all.
+    faults: list[str] | None = None
+    #: The number of clusters that get network faults side by side.
+    jobs: int = 1
 
     @property
     def is_kafka(self) -> bool:
@@ -169,20 +173,21 @@ class Run:
 
     @contextmanager
     def three(
-        self, properties: dict[str, str] | None = None, version=KAFKA_VERSION
+        self, properties: dict[str, str] | None = None, version=KAFKA_VERSION, hosts: str | None = None, jvm=JVM
     ) -> Iterator[tuple[Brokers, Cluster]]:
         """Yields three combined nodes with new directories. Topics have RF 3 and min.insync.replicas 2."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
-            cluster = Cluster(directory, "3", self.target.kind, version, self.target.properties | (properties or {}))
-            with self._owning(cluster.brokers):
+            overrides = self.target.properties | (properties or {})
+            cluster = Cluster(directory, "3", self.target.kind, version, overrides, hosts)
+            with closing(cluster), self._owning(cluster.brokers, jvm):
                 cluster.start()
                 yield Brokers(cluster.brokers), cluster
 
     @contextmanager
-    def _owning(self, nodes: list[Broker]) -> Iterator[None]:
+    def _owning(self, nodes: list[Broker], jvm=JVM) -> Iterator[None]:
         """Gives the nodes the target's program, and kills them at the end."""
         for node in nodes:
-            node.binary, node.jvm = (str(self.target.binary),), JVM
+            node.binary, node.jvm = (str(self.target.binary),), jvm
         try:
             yield
         except Exception:

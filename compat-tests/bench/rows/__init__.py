@@ -1,6 +1,6 @@
 """The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
 
-from bench.rows import cluster, compaction, groups, node, partitions, queues, security, tiered, transactions
+from bench.rows import cluster, compaction, groups, network, node, partitions, queues, security, tiered, transactions
 
 GROUPS = {
     "start": node.start,
@@ -22,6 +22,7 @@ GROUPS = {
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
     "cluster-partitions": cluster.many_partitions,
+    "network": network.outages,
     "tls": security.tls,
     "idle-tls": security.idle_tls,
     "kernel-tls": security.kernel_tls,
@@ -33,6 +34,7 @@ GROUPS = {
 SUITES = {
     "node": ["start", "idle", "throughput", "latency", "partitions"],
     "cluster": ["cluster", "cluster-partitions"],
+    "network": ["network"],
     "transactions": ["transactions", "transactional-ids"],
     "groups": ["rebalances", "large-group"],
     "queues": ["share-consumers"],
