@@ -177,8 +177,9 @@ pub(crate) enum TierEvent {
     Offloaded,
     /// It has started its local log after remote records.
     StartedFromBucket(Offset),
-    /// It was elected with a log behind the bucket, and continues after the last copy.
-    Resumed(Offset),
+    /// It was elected with a log behind the bucket, and continues after the last copy. That copy has the
+    /// state of these producers.
+    Resumed(Offset, Vec<i64>),
     /// It has read these batches from the bucket for a consumer.
     Served(Vec<Batch>),
     /// It has found no remote segment for this offset.

@@ -22,9 +22,9 @@ use super::{
 use crate::{
     disk::Disk,
     env::{Env, Note},
-    log::{Batch, Log},
+    log::Log,
     replica::Replica,
-    tiering::TierEvent,
+    tiering::{Object, TierEvent},
 };
 
 impl Broker {
@@ -44,10 +44,11 @@ impl Broker {
         let term = term(&self.image, assigned, rules(&self.image, &topic.name));
         let newer = newer_log(env, self.tiers.segments(tp)?, partition).ok()?;
         self.with_replica(env, disk, tp, |replica, env, log, done| {
-            if let Some((head, batches)) = newer {
-                replica.continue_after(env, log, head, batches);
+            if let Some((head, last)) = newer {
+                replica.continue_after(env, log, head, last.whole_log.clone());
                 abort_open_transactions(env, replica, log);
-                env.note(Note::Tiers { tp, event: TierEvent::Resumed(log.local_start()) });
+                let producers = last.producers.iter().map(|(id, _)| id).collect();
+                env.note(Note::Tiers { tp, event: TierEvent::Resumed(log.local_start(), producers) });
             }
             replica.on(env, log, Event::Lead(term), done)
         });
@@ -75,12 +76,12 @@ fn abort_open_transactions(env: &mut Env<'_>, replica: &mut Replica, log: &mut L
     log.sync_to(log.end());
 }
 
-/// Returns the head of the bucket's log if the replica is behind it, with that log's batches for the oracle.
+/// Returns the head of the bucket's log if the replica is behind it, with its last segment for the oracle.
 fn newer_log(
     env: &mut Env<'_>,
     segments: &Segments,
     partition: &Partition,
-) -> Result<Option<(RemoteHead, Vec<Batch>)>, ErrorCode> {
+) -> Result<Option<(RemoteHead, Arc<Object>)>, ErrorCode> {
     let log = partition.lineage();
     let epoch = partition.held_in().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let mut whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
@@ -93,5 +94,5 @@ fn newer_log(
     };
     let producers = object.producers.at_local_start(object.segment.offsets.end, &object.aborted);
     let chain = Chain::new(whole, object.epochs.entries(), producers, log.log_start..log.local_start);
-    Ok(Some((chain.head, object.whole_log.clone())))
+    Ok(Some((chain.head, object)))
 }

@@ -206,7 +206,11 @@ impl Oracle {
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
-            Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) | TierEvent::Resumed(offset) } => {
+            Note::Tiers { tp, event: TierEvent::Resumed(offset, producers) } => {
+                self.partitions.entry(*tp).or_default().resumed.push((*offset, producers.clone()));
+                Ok(())
+            }
+            Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.skipped = history.skipped.max(*offset);
                 Ok(())

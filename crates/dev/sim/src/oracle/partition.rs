@@ -23,8 +23,10 @@ pub(super) struct History {
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
-    /// A replica has skipped the remote records before this offset.
+    /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
+    /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
+    pub(super) resumed: Vec<(Offset, Vec<i64>)>,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
 }
@@ -184,8 +186,9 @@ impl History {
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
         // The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
         // election can take all of these.
-        let forgotten =
-            if self.unclean.has_happened() { self.deleted.max(self.skipped) } else { self.deleted };
+        let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&facts.producer_id));
+        let skipped = lacking.map(|(offset, _)| *offset).fold(self.skipped, Offset::max);
+        let forgotten = if self.unclean.has_happened() { self.deleted.max(skipped) } else { self.deleted };
         if *next != facts.first_sequence && *end > forgotten {
             let what = format!(
                 "{tp:?}: producer {} has sequence {} at offset {}, {next} was next",

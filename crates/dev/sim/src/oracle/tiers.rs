@@ -137,7 +137,7 @@ impl Tiers {
                 self.counts.starts += 1;
                 tier.check_copies(node, tp, log)
             }
-            TierEvent::Resumed(_) => {
+            TierEvent::Resumed(..) => {
                 self.counts.resumes += 1;
                 if log.start() > tier.deleted {
                     return wrong(
