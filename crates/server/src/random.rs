@@ -10,8 +10,8 @@ pub(crate) fn random() -> Box<dyn FnMut() -> u64 + Send> {
     Box::new(move || rng.next_u64())
 }
 
-/// Returns a random id for this start of the process.
+/// Returns a random id for this start of the process. Its version tells other nodes that this is not Kafka.
 pub(crate) fn incarnation_id() -> Uuid {
     let mut random = random();
-    Uuid::from_u128(u128::from(random()) << 64 | u128::from(random()))
+    uuid::Builder::from_custom_bytes(Uuid::from_u64_pair(random(), random()).into_bytes()).into_uuid()
 }

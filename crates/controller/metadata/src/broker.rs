@@ -62,6 +62,12 @@ impl BrokerRegistration {
         self.listeners.iter().find(|listener| &*listener.name == name)
     }
 
+    /// True if the broker's last process was Ottla's. Its incarnation ids are UUIDs of version 8, and those
+    /// of Kafka have version 4.
+    pub fn runs_ottla(&self) -> bool {
+        self.incarnation_id.get_version() == Some(uuid::Version::Custom)
+    }
+
     /// True if the broker may lead partitions and join in-sync sets: it is neither fenced nor shutting down.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown

@@ -172,6 +172,14 @@ impl DecisionBuilder<'_, '_> {
         if id.is_zero() || id == TopicId::METADATA || self.image().topic_by_id(id).is_some() {
             return refuse(format!("The topic id {id} is in use."));
         }
+        // A stopped broker counts too: Kafka loses a topic whose deletion and return it replays together.
+        if let Some(broker) = self.image().brokers.values().find(|broker| !broker.runs_ottla()) {
+            return refuse(format!(
+                "Broker {} runs Kafka or an older Ottla, which could lose the topic again. Upgrade or \
+                 unregister that broker first.",
+                broker.id
+            ));
+        }
         let last = self.image().removed_topics.get(id).unwrap_or(0);
         if epoch <= last || epoch > MAX_FIRST_EPOCH {
             return refuse(format!("The epoch {epoch} must be above {last}, and at most {MAX_FIRST_EPOCH}."));
