@@ -166,6 +166,8 @@ pub struct OffsetCommitAnswer {
     pub error: ErrorCode,
     /// One error code per partition, by topic: `NONE`, or why the offset was not committed.
     pub topics: Vec<Vec<ErrorCode>>,
+    /// The group, if it had no offset yet in one of the topics.
+    pub first_of: Option<Arc<str>>,
 }
 
 /// Answer to OffsetFetch.
@@ -276,7 +278,9 @@ impl Answer {
             Self::Sync(_) => Self::Sync(SyncAnswer::refusal(error)),
             Self::Heartbeat(_) => Self::Heartbeat(error),
             Self::Leave(_) => Self::Leave(LeaveAnswer { error, members: Vec::new() }),
-            Self::OffsetCommit(_) => Self::OffsetCommit(OffsetCommitAnswer { error, topics: Vec::new() }),
+            Self::OffsetCommit(_) => {
+                Self::OffsetCommit(OffsetCommitAnswer { error, topics: Vec::new(), first_of: None })
+            }
             Self::OffsetFetch(_) => Self::OffsetFetch(OffsetFetchAnswer { error, topics: Vec::new() }),
             Self::OffsetDelete(_) => Self::OffsetDelete(OffsetDeleteAnswer { error, topics: Vec::new() }),
             Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error.into())),

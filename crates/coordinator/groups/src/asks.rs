@@ -8,7 +8,7 @@ use crate::{
     Answer, ClassicCommand, Command, DeleteGroup, DescribeGroup, DescribedGroup, EndTransaction, Groups,
     Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, ListGroups, ListedGroup, OffsetCommit,
     OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer, OffsetFetch, OffsetFetchAnswer, OffsetsCommand,
-    SyncAnswer, SyncGroup, TxnOffsetCommit,
+    Positions, SyncAnswer, SyncGroup, TxnOffsetCommit,
     consumer::{
         ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribeConsumerGroup, DescribedConsumerGroup,
     },
@@ -57,6 +57,7 @@ ottla_state_machine::asks! { Groups;
         |it| Command::Offsets(OffsetsCommand::TxnCommit(it));
     EndTransaction => Answer::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::EndTransaction(it));
     OffsetFetch => Answer::OffsetFetch(OffsetFetchAnswer), |it| Command::Offsets(OffsetsCommand::Fetch(it));
+    Positions => Answer::OffsetFetch(OffsetFetchAnswer), |it| Command::Offsets(OffsetsCommand::Positions(it));
     OffsetDelete => Answer::OffsetDelete(OffsetDeleteAnswer), |it| Command::Offsets(OffsetsCommand::Delete(it));
     ListGroups => Answer::List(Vec<ListedGroup>), |it| Command::List(it);
     DeleteGroup => Answer::Done(ErrorCode), |it| Command::Delete(it);

@@ -76,6 +76,8 @@ pub enum OffsetsCommand {
     EndTransaction(EndTransaction),
     /// OffsetFetch (9).
     Fetch(OffsetFetch),
+    /// The question of a backup.
+    Positions(Positions),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
 }
@@ -318,6 +320,11 @@ pub struct OffsetFetch {
     /// Return an error for offsets that an open transaction may replace (KIP-447).
     pub require_stable: bool,
 }
+
+/// Asks for all offsets of the group with this id. A topic whose first offsets are in an open transaction has
+/// the offset -1, and may be named several times.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Positions(pub Arc<str>);
 
 /// The partitions of one topic to look up.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -41,7 +41,7 @@ pub use cluster::{DeletedTopic, MetadataChange};
 pub use command::{
     ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, DeleteGroup,
     DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
-    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, SyncGroup, Timer,
+    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, Positions, SyncGroup, Timer,
     TxnOffsetCommit, Work,
 };
 pub use config::{

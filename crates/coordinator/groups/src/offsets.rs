@@ -64,6 +64,10 @@ impl OffsetTable {
         !self.unstable.is_empty() && self.unstable.contains_key(&(topic.clone(), partition))
     }
 
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
+        self.topics.contains_key(topic)
+    }
+
     pub(crate) fn has_unstable(&self) -> bool {
         !self.unstable.is_empty()
     }
@@ -120,6 +124,16 @@ impl OffsetTable {
                 .collect(),
         };
         self.topics.iter().map(of_topic).collect()
+    }
+
+    /// Returns the answer to [`Positions`](crate::Positions).
+    pub(crate) fn positions(&self) -> Vec<FetchedTopic> {
+        let mut topics = self.fetch_all(false);
+        for (name, partition) in self.unstable.keys().filter(|(name, _)| !self.has_topic(name)) {
+            let partitions = vec![FetchedPartition::nothing(*partition, ErrorCode::NONE)];
+            topics.push(FetchedTopic { name: name.clone(), topic_id: TopicId::ZERO, partitions });
+        }
+        topics
     }
 
     fn fetch_one(

@@ -1,5 +1,6 @@
 //! Group coordinators, on `__consumer_offsets`.
 
+mod first_commits;
 mod share;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
+pub use self::first_commits::{FirstCommits, WaitingCommits};
 use crate::{Brokers, Coordinators, Hosted, StateStore, driver::Driver};
 
 /// Maximum number of threads for a [`Computation`], as in Kafka by default. Further ones wait.
@@ -30,6 +32,7 @@ pub struct GroupParts {
     state_store: Arc<StateStore>,
     /// For questions about share groups that other brokers coordinate.
     brokers: Arc<dyn Brokers>,
+    first_commits: FirstCommits,
 }
 
 impl GroupParts {
@@ -38,7 +41,7 @@ impl GroupParts {
     pub fn new(config: GroupsConfig, state_store: Arc<StateStore>, brokers: Arc<dyn Brokers>) -> Self {
         let config = Mutex::new(Arc::new(config));
         let computations = Semaphore::new(COMPUTATIONS);
-        Self { config, computations, state_store, brokers }
+        Self { config, computations, state_store, brokers, first_commits: FirstCommits::default() }
     }
 }
 

@@ -42,7 +42,7 @@ pub use all::AllCoordinators;
 pub use brokers::{Brokers, ClusterBrokers};
 pub use coordinators::Coordinators;
 pub use driver::{Outcome, Pending};
-pub use group::{GroupCounts, GroupParts, Listing};
+pub use group::{FirstCommits, GroupCounts, GroupParts, Listing, WaitingCommits};
 pub use hosted::Hosted;
 pub use internal_topic::InternalTopic;
 pub use log::{BatchIterator, Durable, TopicLog};

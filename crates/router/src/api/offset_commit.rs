@@ -24,7 +24,7 @@ use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::groups::ask,
+    coordinators::groups::committed,
     text::shared,
     topics::topic_ref::{TopicRef, take_refused},
 };
@@ -71,10 +71,12 @@ impl Handler for OffsetCommit {
             knows_member_epochs: knows_member_epochs(version),
             topics,
         };
-        ask(&self.coordinators, &request.group_id, commit).map(move |outcome| {
-            fill_in(&mut response, outcome);
-            response
-        })
+        committed(&self.coordinators, self.coordinators.submit(&request.group_id, commit)).map(
+            move |outcome| {
+                fill_in(&mut response, outcome);
+                response
+            },
+        )
     }
 }
 
@@ -160,7 +162,8 @@ fn commit(partition: &OffsetCommitRequestPartition) -> CommitPartition {
 
 /// Replaces the placeholders with the coordinator's codes, which have the same order.
 pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<OffsetCommitAnswer>) {
-    let answer = outcome.unwrap_or_else(|error| OffsetCommitAnswer { error, topics: Vec::new() });
+    let answer =
+        outcome.unwrap_or_else(|error| OffsetCommitAnswer { error, topics: Vec::new(), first_of: None });
     let mut codes = answer.topics.into_iter().flatten();
     let partitions = response.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut());
     for open in partitions.filter(|partition| partition.error_code == OPEN) {
@@ -188,7 +191,7 @@ mod tests {
             let topic = OffsetCommitResponseTopic::default();
             let topic = topic.with_name(TopicName(wire("t"))).with_partitions(vec![open]);
             let mut ours = OffsetCommitResponse::default().with_topics(vec![topic]);
-            let answer = OffsetCommitAnswer { error, topics: Vec::new() };
+            let answer = OffsetCommitAnswer { error, topics: Vec::new(), first_of: None };
             fill_in(&mut ours, Ok(answer));
             recorded::check(8, version, &ours, body);
         }

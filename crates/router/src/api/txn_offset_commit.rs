@@ -29,7 +29,10 @@ use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicId};
 use super::offset_commit::{fill_in, refused, sort_out};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::transactions::{join, producer},
+    coordinators::{
+        groups::{committed, wait_for_commit},
+        transactions::{join, producer},
+    },
     text::shared,
     topics::topic_ref::{TopicRef, take_refused},
 };
@@ -138,8 +141,9 @@ impl Handler for TxnOffsetCommit {
             to_wire(version, response)
         };
         let Some(verification) = self.verify(&request.group_id, &producer) else {
-            return Reply::from(submit(&producer)).map(respond);
+            return committed(&self.groups, submit(&producer)).map(respond);
         };
+        let groups = self.groups.clone();
         let transactions = self.transactions.clone();
         let asks = adds_partition(version) || self.replicas.config().transactions.partition_verification;
         Reply::later(async move {
@@ -153,7 +157,7 @@ impl Handler for TxnOffsetCommit {
                     // The records are in the log when this call returns.
                     let pending = submit(&producer);
                     drop(verification);
-                    pending.outcome().await
+                    wait_for_commit(groups, pending).await
                 }
                 Some(Err(error)) => Err(error_of_transaction(error, version)),
                 None => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
@@ -170,6 +174,8 @@ fn error_of_transaction(error: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::TRANSACTION_ABORTABLE if !knows_abortable(version) => ErrorCode::INVALID_TXN_STATE,
         // Clients retry after this error, without a new search for the group's coordinator.
         ErrorCode::NETWORK_EXCEPTION => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        // The group has moved during the verification. Clients search for it only after this error.
+        ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::NOT_COORDINATOR,
         error => error,
     }
 }

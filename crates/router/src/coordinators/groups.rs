@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_manager::{Ask, Coordinators, Outcome, groups::Groups};
+use futures::FutureExt;
+use ottla_coordinator_manager::{
+    Ask, Coordinators, Outcome, Pending,
+    groups::{Groups, OffsetCommitAnswer},
+};
 
 use crate::{Reply, coordinators::pending::all};
 
@@ -13,6 +17,32 @@ pub(crate) fn ask<Q: Ask<Groups>>(
     question: Q,
 ) -> Reply<Outcome<Q::Answer>> {
     Reply::from(coordinators.submit(group_id, question))
+}
+
+/// Returns the outcome of a commit. A group's first commit in a topic also waits for the backup.
+pub(crate) fn committed(
+    coordinators: &Arc<Coordinators>,
+    pending: Pending<OffsetCommitAnswer>,
+) -> Reply<Outcome<OffsetCommitAnswer>> {
+    match pending {
+        Pending::Now(outcome) => match coordinators.backup_of(&outcome) {
+            Some(backup) => Reply::later(backup.map(|()| outcome)),
+            None => Reply::Now(outcome),
+        },
+        later @ Pending::Later(_) => Reply::later(wait_for_commit(coordinators.clone(), later)),
+    }
+}
+
+/// Waits for the outcome of [`committed`].
+pub(crate) async fn wait_for_commit(
+    coordinators: Arc<Coordinators>,
+    pending: Pending<OffsetCommitAnswer>,
+) -> Outcome<OffsetCommitAnswer> {
+    let outcome = pending.outcome().await;
+    if let Some(backup) = coordinators.backup_of(&outcome) {
+        backup.await;
+    }
+    outcome
 }
 
 /// Sends several questions, each to the coordinator of its group. The answers have the same order.

@@ -1,5 +1,6 @@
 //! The task that writes this broker's parts of the backup, in rounds.
 
+mod early;
 mod generations;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -9,10 +10,10 @@ use futures::future::join_all;
 use ottla_bucket::Bucket;
 use ottla_coordinator_manager::{Coordinators, StateStore};
 use ottla_membership::controller::ActiveController;
-use ottla_metadata::Image;
+use ottla_metadata::{Image, ImageCell};
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::ReplicaManager;
-use ottla_service::Task;
+use ottla_service::{Task, run_while};
 use ottla_tiered_manager::owner::Owner;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
 
@@ -28,7 +29,7 @@ use crate::{
 const PARALLEL_SHARDS: usize = 8;
 /// Maximum number of entries that an async worker encodes. With more, another thread takes its tasks.
 const MANY_ENTRIES: usize = 500;
-/// Longest pause after a round that has left a partition out, and while the backup has no metadata.
+/// Longest pause after a round that has failed or left a partition out, and while the backup has no metadata.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The parts of a broker that backups need.
@@ -41,6 +42,8 @@ pub struct BackupParts {
     pub cluster_id: Arc<str>,
     /// This broker's replica manager, which also has the metadata and the configuration.
     pub replicas: Arc<ReplicaManager>,
+    /// The metadata that the replicas have applied.
+    pub image: Arc<ImageCell>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
     /// The client of the share coordinators.
@@ -67,23 +70,31 @@ async fn run(parts: BackupParts) {
     loop {
         let mut pause = interval.min(RETRY);
         let at = parts.clock.wall();
+        let seen = early::Urgent::of(&parts.image.get());
         let incarnation = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(incarnation) = incarnation {
             if memory.incarnation != incarnation {
                 memory = Memory { incarnation, ..Memory::default() };
             }
-            let outcome = round(&parts, &mut memory, at).await.unwrap_or_else(Outcome::Failed);
-            if memory.has_metadata && !matches!(outcome, Outcome::Incomplete(_)) {
-                pause = interval;
-            }
+            let waiting = parts.groups.first_commits().take();
+            let round = Box::pin(round(&parts, &mut memory, at));
+            let outcome = match run_while(|| parts.replicas.has_session(), round).await {
+                Some(outcome) => outcome.unwrap_or_else(Outcome::Failed),
+                None => Outcome::Incomplete(
+                    "this broker has no session. Check its link to the controllers".into(),
+                ),
+            };
+            parts.groups.first_commits().set_prompt(!matches!(outcome, Outcome::Failed(_)));
+            drop(waiting);
             if matches!(outcome, Outcome::Complete) {
+                pause = interval;
                 counts.complete_at.set(at.0);
             }
             if health.note(outcome, parts.clock.ticks()) {
                 counts.errors.add(1);
             }
         }
-        tokio::time::sleep(pause).await;
+        early::store_until_round(&parts, &mut memory, seen, pause).await;
     }
 }
 
@@ -104,14 +115,9 @@ struct Memory {
 
 /// Writes the parts that have changed, and deletes their oldest generations.
 async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<Outcome, String> {
-    parts.owner.confirm().await?;
-    let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
-    let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
-    let listed: Vec<Name> =
-        objects.iter().filter_map(|object| Name::parse(object.name.strip_prefix(dir.as_str())?)).collect();
     memory.rounds += 1;
-    let round =
-        Round { parts, dir, listed, at, number: memory.rounds, before: std::mem::take(&mut memory.written) };
+    let round = Round::begin(parts, memory, at).await?;
+    memory.written.clear();
     let outcome = round.write_all(memory).await;
     memory.has_metadata =
         round.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
@@ -129,6 +135,13 @@ async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<O
     Ok(outcome)
 }
 
+/// Returns the partitions of a topic that this broker leads, in order, with their leader epochs.
+fn led(parts: &BackupParts, image: &Image, topic: &str) -> Vec<(i32, LeaderEpoch)> {
+    let partitions = image.topic(topic).into_iter().flat_map(|topic| topic.iter());
+    let led = partitions.filter(|(_, partition)| partition.leader == parts.replicas.node());
+    led.map(|(index, partition)| (index, partition.leader_epoch)).collect()
+}
+
 struct Round<'a> {
     parts: &'a BackupParts,
     dir: String,
@@ -140,7 +153,17 @@ struct Round<'a> {
     before: HashMap<Part, (Name, u64)>,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    /// Confirms the bucket's owner, and lists the backup.
+    async fn begin(parts: &'a BackupParts, memory: &Memory, at: Millis) -> Result<Self, String> {
+        parts.owner.confirm().await?;
+        let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
+        let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
+        let listed =
+            objects.iter().filter_map(|it| Name::parse(it.name.strip_prefix(dir.as_str())?)).collect();
+        Ok(Self { parts, dir, listed, at, number: memory.rounds, before: memory.written.clone() })
+    }
+
     /// Writes the metadata after the other parts, because it makes a new backup visible to a restore.
     async fn write_all(&self, memory: &mut Memory) -> Result<Outcome, String> {
         let image = self.parts.replicas.image();
@@ -150,7 +173,7 @@ impl Round<'_> {
 
         let outcome = self.write_positions(&image, memory).await?;
 
-        let first = self.led(&image, REMOTE_METADATA_TOPIC).first().copied();
+        let first = led(self.parts, &image, REMOTE_METADATA_TOPIC).first().copied();
         if let Some((0, epoch)) = first {
             self.store_metadata(&image, epoch, memory).await?;
         }
@@ -158,13 +181,6 @@ impl Round<'_> {
         let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
         memory.written.insert(Part::Valid(node), (self.put(Part::Valid(node), 0, &names).await?, 0));
         Ok(outcome)
-    }
-
-    /// Returns the partitions of a topic that this broker leads, in order, with their leader epochs.
-    fn led(&self, image: &Image, topic: &str) -> Vec<(i32, LeaderEpoch)> {
-        let partitions = image.topic(topic).into_iter().flat_map(|topic| topic.iter());
-        let led = partitions.filter(|(_, partition)| partition.leader == self.parts.replicas.node());
-        led.map(|(index, partition)| (index, partition.leader_epoch)).collect()
     }
 
     /// Brings the known log starts up to date, and returns their entries.
@@ -200,11 +216,14 @@ impl Round<'_> {
         Ok(Starts::new())
     }
 
-    /// Writes the positions of consumers, and then the log ends that have all their output.
-    async fn write_positions(&self, image: &Image, memory: &mut Memory) -> Result<Outcome, String> {
-        let node = self.parts.replicas.node();
+    /// Stores the positions in these partitions of `__consumer_offsets`.
+    async fn store_shards(
+        &self,
+        shards: &[(i32, LeaderEpoch)],
+        memory: &mut Memory,
+    ) -> Result<Outcome, String> {
         let mut outcome = Outcome::Complete;
-        for some in self.led(image, OFFSETS_TOPIC).chunks(PARALLEL_SHARDS) {
+        for some in shards.chunks(PARALLEL_SHARDS) {
             let mut running = Vec::new();
             for (shard, epoch) in some {
                 running.push(self.store_offsets(*shard, *epoch));
@@ -222,6 +241,13 @@ impl Round<'_> {
                 }
             }
         }
+        Ok(outcome)
+    }
+
+    /// Writes the positions of consumers, and then the log ends that have all their output.
+    async fn write_positions(&self, image: &Image, memory: &mut Memory) -> Result<Outcome, String> {
+        let node = self.parts.replicas.node();
+        let outcome = self.store_shards(&led(self.parts, image, OFFSETS_TOPIC), memory).await?;
         if let Some(entries) = positions::collect_sources(self.parts) {
             memory.written.insert(Part::Sources(node), self.store(Part::Sources(node), 0, entries).await?);
         }

@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 use super::{Decided, Groups};
 use crate::{
     Answer, EndTransaction, OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer, OffsetFetch,
-    OffsetFetchAnswer, OffsetsCommand, Record,
+    OffsetFetchAnswer, OffsetsCommand, Positions, Record,
     group::Members,
     offsets::{self, OffsetTable},
 };
@@ -23,6 +23,13 @@ impl Groups {
             OffsetsCommand::TxnCommit(txn) => self.commit(ctx, from, &txn.commit, Some(txn.producer)),
             OffsetsCommand::EndTransaction(end) => self.end_transaction(ctx, from, &end),
             OffsetsCommand::Fetch(fetch) => Decision::answer(from, Answer::OffsetFetch(self.fetch(&fetch))),
+            OffsetsCommand::Positions(Positions(id)) => {
+                let topics = self.groups.get(&id).map(|group| group.offsets.positions()).unwrap_or_default();
+                Decision::answer(
+                    from,
+                    Answer::OffsetFetch(OffsetFetchAnswer { error: ErrorCode::NONE, topics }),
+                )
+            }
             OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
         }
     }
@@ -35,7 +42,10 @@ impl Groups {
         commit: &OffsetCommit,
         producer: Option<(ProducerId, ProducerEpoch)>,
     ) -> Decided {
-        let members = self.groups.get(&commit.group_id).map(|group| &group.members);
+        let group = self.groups.get(&commit.group_id);
+        let is_first =
+            group.is_none_or(|it| commit.topics.iter().any(|topic| !it.offsets.has_topic(&topic.name)));
+        let members = group.map(|group| &group.members);
         let valid = match members {
             Some(members) => members.validate_commit(commit, producer.is_some()),
             // A tool or a consumer without group management commits. The first commit creates the group.
@@ -61,7 +71,8 @@ impl Groups {
             let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
             turn.records.extend(offsets.map(|offset| Record::Pending { producer, offset }));
         }
-        turn.answer(from, Answer::OffsetCommit(OffsetCommitAnswer { error, topics }));
+        let first_of = (is_first && error == ErrorCode::NONE).then(|| commit.group_id.clone());
+        turn.answer(from, Answer::OffsetCommit(OffsetCommitAnswer { error, topics, first_of }));
         turn.finish()
     }
 

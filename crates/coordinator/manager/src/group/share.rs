@@ -35,6 +35,8 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
         }
     };
     block_in_place_if(work.changes.len() > IN_FLIGHT, || shard.notify(work.done(errors)));
+    // A share group has no commits. The backup learns its partitions while its members get them.
+    shard.world.parts.first_commits.add(shard.partition);
 }
 
 /// Returns the partitions whose requests have failed.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use ottla_groups::{GroupType, ListGroups, OffsetFetch, share::InitializedPartitions};
+use ottla_groups::{GroupType, ListGroups, Positions, share::InitializedPartitions};
 use ottla_metadata::Image;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_share_core::ShareKey;
@@ -50,10 +50,8 @@ async fn groups(parts: &BackupParts, shard: i32) -> Option<Snapshot> {
 }
 
 async fn committed(parts: &BackupParts, shard: i32, group_id: Arc<str>, image: &Image) -> Option<Group> {
-    let fetch =
-        OffsetFetch { group_id, member_id: None, member_epoch: -1, topics: None, require_stable: false };
     let mut group = Group::default();
-    for fetched in parts.groups.submit_to(shard, fetch).outcome().await.ok()?.topics {
+    for fetched in parts.groups.submit_to(shard, Positions(group_id)).outcome().await.ok()?.topics {
         let Some(topic) = image.topic(&fetched.name) else { continue };
         for one in fetched.partitions {
             let position =

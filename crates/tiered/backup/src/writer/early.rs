@@ -1,0 +1,106 @@
+//! Stores the changes that cannot wait for the next round: first commits, ACLs and users.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use ottla_metadata::{Image, Security};
+use ottla_service::run_while;
+use ottla_types::{OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC};
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::debug;
+
+use super::{BackupParts, Memory, RETRY, Round, led};
+use crate::health::Outcome;
+
+/// Shortest time between two early writes. Changes within it share the next one.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Number of changes between two rounds that are stored at once. Further ones get [`LONG_PAUSE`].
+const PROMPT_CHANGES: usize = 100;
+/// Time between two early writes during a flood of changes. No commit waits for those writes.
+const LONG_PAUSE: Duration = Duration::from_secs(20);
+
+/// The metadata whose changes are stored at once.
+pub(super) struct Urgent {
+    /// An older state may grant access that was taken away.
+    security: Arc<Security>,
+    /// True for each internal topic that exists. A restore needs these topics for the positions.
+    has_topics: [bool; 3],
+}
+
+impl Urgent {
+    pub(super) fn of(image: &Image) -> Self {
+        let topics = [OFFSETS_TOPIC, SHARE_STATE_TOPIC, REMOTE_METADATA_TOPIC];
+        Self { security: Arc::clone(&image.security), has_topics: topics.map(|it| image.topic(it).is_some()) }
+    }
+
+    fn differs_from(&self, image: &Image) -> bool {
+        !Arc::ptr_eq(&self.security, &image.security) || self.has_topics != Self::of(image).has_topics
+    }
+}
+
+/// Stores urgent changes until the next round is due, at the latest after `pause`. `seen` is from before
+/// the last round.
+pub(super) async fn store_until_round(
+    parts: &BackupParts,
+    memory: &mut Memory,
+    mut seen: Urgent,
+    pause: Duration,
+) {
+    let first_commits = parts.groups.first_commits();
+    let mut images = parts.image.watch();
+    let mut next_round = Instant::now() + pause;
+    let mut changes = 0;
+    loop {
+        tokio::select! {
+            biased;
+            () = sleep_until(next_round) => return,
+            () = first_commits.added() => {}
+            _ = images.until(|image| seen.differs_from(image)) => {}
+        }
+        if !memory.has_metadata {
+            // Only a whole round may make a new backup visible.
+            return sleep(PAUSE.min(pause)).await;
+        }
+        let waiting = first_commits.take();
+        let image = parts.image.get();
+        let has_changed = std::mem::replace(&mut seen, Urgent::of(&image)).differs_from(&image);
+        let stores = Box::pin(store(parts, memory, &waiting.shards, has_changed));
+        let stored = run_while(|| parts.replicas.has_session(), stores).await;
+        changes += waiting.shards.len() + usize::from(has_changed);
+        let is_flood = changes >= PROMPT_CHANGES;
+        first_commits.set_prompt(!is_flood && stored == Some(Ok(())));
+        if let Err(why) = stored.unwrap_or_else(|| Err("this broker has no session".to_owned())) {
+            debug!("An urgent change waits for the next round of the backup: {why}");
+            next_round = next_round.min(Instant::now() + RETRY);
+        }
+        drop(waiting);
+        sleep_until(next_round.min(Instant::now() + if is_flood { LONG_PAUSE } else { PAUSE })).await;
+    }
+}
+
+/// Stores the positions of these shards, and the metadata if it `has_changed`.
+async fn store(
+    parts: &BackupParts,
+    memory: &mut Memory,
+    shards: &BTreeSet<i32>,
+    has_changed: bool,
+) -> Result<(), String> {
+    let image = parts.replicas.image();
+    let mut due = led(parts, &image, OFFSETS_TOPIC);
+    due.retain(|(shard, _)| shards.contains(shard));
+    let metadata_epoch = match led(parts, &image, REMOTE_METADATA_TOPIC)[..] {
+        [(0, epoch), ..] if has_changed => Some(epoch),
+        _ => None,
+    };
+    if due.is_empty() && metadata_epoch.is_none() {
+        return Ok(());
+    }
+    let round = Round::begin(parts, memory, parts.clock.wall()).await?;
+    let outcome = round.store_shards(&due, memory).await?;
+    if let Some(epoch) = metadata_epoch {
+        round.store_metadata(&image, epoch, memory).await?;
+    }
+    match outcome {
+        Outcome::Complete => Ok(()),
+        Outcome::Incomplete(why) | Outcome::Failed(why) => Err(why),
+    }
+}
