@@ -4,6 +4,7 @@ import pytest
 
 from harness import tiering
 from harness.disks import rot
+from harness.nodes.mixed import KAFKA_OLD, RELEASE, version
 from harness.tiering import EARLIEST, LATEST, METADATA_TOPIC
 from harness.waiting import until
 
@@ -86,3 +87,37 @@ def test_offloads_segments_when_timestamp_is_in_future(tiered):
     tiering.fill(tiered, topic, 35, timestamp=tiering.minutes_ago(-50))
     tiering.until_remote(tiered, topic, 30)
     tiering.check(tiered, topic, 0, 35)
+
+
+def trim_behind_old_segments(leader) -> None:
+    """The topic `ledger` keeps the offsets 10 to 34. The catalog is trimmed beyond their first records."""
+    tiering.delete_records(leader, tiering.offloaded(leader, "ledger"), 10)
+    tiering.create(leader, "busy", {"retention.bytes": "1"})
+
+    def is_trimmed() -> bool:
+        tiering.until_remote(leader, "busy", tiering.fill(leader, "busy", 50) - 10)
+        return tiering.offset(leader, METADATA_TOPIC, EARLIEST) > 100
+
+    until("a trimmed topic", is_trimmed)
+
+
+def test_trims_topic_when_an_old_segment_stays(new_broker, store):
+    broker = new_broker(tiering.properties(store) | ONE_PARTITION).start()
+    trim_behind_old_segments(broker)
+    broker.terminate()
+    (broker.data / SNAPSHOT).unlink()
+    tiering.check(broker.start(), "ledger", 10, 35)
+    assert "back from their manifests" not in broker.log
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_kafka_reads_segments_when_they_were_written_again(new_cluster, store):
+    overrides = tiering.aiven_properties(store) | ONE_PARTITION
+    node = new_cluster("1", release=RELEASE, overrides=overrides).start().nodes[1]
+    trim_behind_old_segments(node)
+    node.terminate()
+    node.become("kafka", version(KAFKA_OLD)).start()
+    tiering.fetch_records(node, "ledger", 10)
+    tiering.until_remote(node, "ledger", tiering.fill(node, "ledger", 20) - 5)
+    tiering.check(node, "ledger", 10, 55)

@@ -148,6 +148,30 @@ impl Replica {
         records: &Bytes,
         options: &AppendOptions<'_>,
     ) -> Result<Appended, ProduceRefusal> {
+        self.append_if_at(records, options, None)
+    }
+
+    /// Appends this broker's own batch with acks=all, if the log ends at `offset`. Waits for the disk.
+    ///
+    /// # Errors
+    /// `OFFSET_OUT_OF_RANGE` if the log ends elsewhere; `NOT_LEADER_OR_FOLLOWER` in another `epoch`; the
+    /// errors of any append.
+    pub fn append_at(
+        self: &Arc<Self>,
+        batch: &Bytes,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<Ticket, ErrorCode> {
+        let options = AppendOptions::coordinator(Origin::Client, Some(epoch));
+        self.append_if_at(batch, &options, Some(offset)).map(|it| it.ticket).map_err(|refusal| refusal.code)
+    }
+
+    fn append_if_at(
+        self: &Arc<Self>,
+        records: &Bytes,
+        options: &AppendOptions<'_>,
+        log_end: Option<Offset>,
+    ) -> Result<Appended, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
         let validated = check(records, self.rules(&settings, options, wall)).map_err(|refusal| {
@@ -169,6 +193,9 @@ impl Replica {
         let written = self.with_unless(DiskState::Hangs, |owned| {
             if options.leader_epoch.is_some_and(|epoch| owned.partition.role() != Role::Leader(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            }
+            if log_end.is_some_and(|end| end != owned.partition.log_end()) {
+                return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
             let admitted = owned.partition.admit(&facts, options.origin, options.acks == -1);
             let admitted = admitted.map_err(|refusal| ProduceRefusal {

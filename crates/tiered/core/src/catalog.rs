@@ -2,6 +2,7 @@
 
 mod entries;
 mod entry;
+mod rewrite;
 mod search;
 mod snapshot;
 #[cfg(test)]
@@ -13,12 +14,14 @@ use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use self::{entries::Entries, entry::Entry};
 pub use self::{
+    rewrite::Rewrite,
     search::Found,
     snapshot::{BatchMark, SnapshotHead},
 };
 use crate::{
     Change, Record, RemoteSegment, SegmentId,
     SegmentState::{self, CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
+    record::NO_BROKER,
 };
 
 /// The states in which the catalog keeps a segment.
@@ -125,11 +128,11 @@ impl Segments {
         }
     }
 
-    fn change(&mut self, Change { id, state, custom, .. }: Change) {
+    fn change(&mut self, Change { id, state, custom, broker, .. }: Change) {
         let Some((known, entry)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
         let key = entry.key();
         let Some(mut entry) = self.lists[known as usize].remove(key) else { return };
-        if known == CopyFinished && entry.offsets.end >= self.deleted_end {
+        if known == CopyFinished && broker != NO_BROKER && entry.offsets.end >= self.deleted_end {
             self.deleted_end = entry.offsets.end;
             self.deleted_added_at = entry.added_at;
         }
@@ -169,7 +172,8 @@ impl Segments {
         self.ends.is_empty()
     }
 
-    /// Returns the greatest end offset of a finished copy whose deletion has started, or 0.
+    /// Returns the greatest end offset of a finished copy whose deletion has started, or 0. A
+    /// [retirement](Record::retirement) does not count.
     pub fn deleted_end(&self) -> Offset {
         self.deleted_end
     }

@@ -186,6 +186,14 @@ impl Claims {
         ))
     }
 
+    /// Returns the generation with which the owner has taken over the logs of another incarnation.
+    pub fn restore_of_owner(&self) -> Option<Generation> {
+        let owner = &self.owner()?.identity;
+        let mut intact = self.0.iter().filter_map(|(generation, claim)| Some((*generation, claim.as_ref()?)));
+        let (generation, first) = intact.find(|(_, claim)| claim.identity == *owner)?;
+        first.parent.and(Some(generation))
+    }
+
     /// Returns the generation that a restore continues: the last one of `from`, or else the owner's.
     pub fn source(&self, from: Option<TopicId>) -> Option<Generation> {
         match from {

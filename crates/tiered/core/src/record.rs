@@ -22,6 +22,9 @@ const ADDED: u8 = 0;
 /// Type of [`Record::Changed`].
 const CHANGED: u8 = 1;
 
+/// The broker in a record that tells nothing about the log: a retirement, or a segment that is given up.
+pub(crate) const NO_BROKER: NodeId = -1;
+
 /// One fact about a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -56,6 +59,12 @@ impl Record {
         let RemoteSegment { id, partition, .. } = *segment;
         let custom = segment.custom.clone();
         Self::Changed(Change { id, topic: Arc::clone(&segment.topic), partition, state, custom, broker, at })
+    }
+
+    /// Returns the record that starts the deletion of a segment which the log start has not passed. Later
+    /// leaders then do not take a gap before that segment for deleted records.
+    pub fn retirement(segment: &RemoteSegment, at: Millis) -> Self {
+        Self::change(segment, SegmentState::DeleteStarted, NO_BROKER, at)
     }
 
     /// Returns the partition of the segment.

@@ -6,7 +6,7 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_types::{Millis, NodeId, Offset, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicPartitionId};
 
 pub use self::chain::Chain;
 use crate::{
@@ -14,14 +14,12 @@ use crate::{
     manifest::Manifest,
     names::{ObjectNames, parse_manifest_name},
     owner::History,
+    record::NO_BROKER,
     require,
 };
 
 /// End of the name of the empty object that marks a segment as deleted.
 pub const MARKER: &str = ".deleted";
-
-/// The broker in the entry of a segment that is given up.
-const NO_BROKER: NodeId = -1;
 
 /// The listed objects of one segment. Any of them may be missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -146,6 +144,8 @@ pub struct Scan {
     pub foreign: Vec<RemoteSegment>,
     /// Segments that cannot be read, each with a sentence that names the object.
     pub damaged: Vec<(SegmentObjects, String)>,
+    /// The store's clock at the last copy that names no owner, as those of Kafka.
+    pub last_unowned_copy: Option<Millis>,
 }
 
 impl Scan {
@@ -153,6 +153,9 @@ impl Scan {
     pub fn add(&mut self, prefix: &str, history: &History, objects: &SegmentObjects, json: &[u8]) {
         let added = Manifest::decode(json).and_then(|manifest| {
             let segment = manifest.segment()?;
+            if manifest.generation().is_none() {
+                self.last_unowned_copy = self.last_unowned_copy.max(Some(objects.modified));
+            }
             if !history.admits(manifest.generation()) {
                 self.foreign.push(segment);
                 return Ok(());

@@ -6,7 +6,7 @@ mod topics;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_replica_core::Lineage;
+use ottla_replica_core::{Lineage, retention::RetentionLimits};
 use ottla_types::{LeaderEpoch, Millis};
 
 pub use self::topics::{Fate, Notice, NoticeKind, Notices, Presence};
@@ -30,6 +30,13 @@ impl Grace {
     /// True if the period that began at the store's time `since` has ended.
     pub fn is_over(self, since: Millis) -> bool {
         self.is_off() || self.store_now.is_some_and(|now| now.0.saturating_sub(since.0) >= self.ms)
+    }
+
+    /// Returns the limits that apply in a cluster that was restored at the store's time `restored_at`.
+    /// Retention waits for one period. Otherwise it could pass the restored position of a group that is not
+    /// back yet, and `auto.offset.reset=latest` would skip all later records.
+    pub fn retention(self, limits: RetentionLimits, restored_at: Option<Millis>) -> RetentionLimits {
+        if restored_at.is_none_or(|at| self.is_over(at)) { limits } else { RetentionLimits::NONE }
     }
 }
 
@@ -74,7 +81,7 @@ impl Segments {
         self.finished().chain(self.copying().filter(move |segment| segment.started < abandoned_before))
     }
 
-    /// Returns the unfinished copies of replaced leaders that end after the log, and whose records are older
+    /// Returns the copies of replaced leaders that end after the log, and whose records are older
     /// than `expired_before`. The log start of a quiet partition would never pass them.
     pub fn outlived(
         &self,
@@ -90,6 +97,6 @@ impl Segments {
                 && segment.started < abandoned_before
                 && segment.max_timestamp < expired_before.0
         };
-        self.copying().filter(is_outlived).collect()
+        self.ending_after(log.log_end).chain(self.copying()).filter(is_outlived).collect()
     }
 }

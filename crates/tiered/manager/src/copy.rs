@@ -9,7 +9,7 @@ use ottla_bucket::Upload;
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::SegmentCopy;
 use ottla_tiered_core::{
-    CopyLag, Record, RemoteSegment, SegmentId, SegmentState,
+    CopyLag, Record, RemoteSegment, SegmentState,
     indexes::{EncodedIndexes, IndexBuilder},
     manifest::Manifest,
     names::ObjectNames,
@@ -18,7 +18,6 @@ use ottla_tiered_core::{
 use ottla_types::{LeaderEpoch, Offset, millis};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tracing::{debug, info};
-use uuid::Uuid;
 
 use crate::{
     descriptions, expiry,
@@ -117,7 +116,7 @@ fn prepare(
     let stored = log.segments.iter().find(|one| one.base == base).ok_or("the segment is deleted")?;
     let source = replica.segment_copy(*epoch, base).ok_or("the segment is deleted, or waits for a repair")?;
     let segment = RemoteSegment {
-        id: SegmentId(Uuid::from_u64_pair(shared.random(), shared.random())),
+        id: shared.new_segment_id(),
         topic: Arc::clone(&replica.name().topic),
         partition: replica.id(),
         offsets: source.offsets.clone(),

@@ -1,4 +1,4 @@
-//! Keeps a description of each tiered topic in the bucket, for a restore and for `ottla remote undelete`.
+//! Keeps a description of each tiered or compacted topic in the bucket, for a restore and an undelete.
 //!
 //! Each leader makes sure that a description exists before it copies. Only the topic's first leader updates
 //! the description, because the defaults of brokers may differ.
@@ -43,6 +43,7 @@ pub fn read(
         let decoded = match bucket.get(&name, MAX_DESCRIPTION_BYTES).await {
             Ok(object) => Description::decode(id, &object),
             Err(error) if error.is_missing => return Ok(None),
+            Err(error) if error.has_wrong_size => Err(FormatError("it has a wrong size".to_owned())),
             Err(error) => return Err(error),
         };
         Ok(Some(decoded.map_err(|why| FormatError(format!("{name} is damaged: {why}")))))
@@ -144,6 +145,9 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
     let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. It is written again")).ok());
     if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.says_the_same(&wanted)) {
         shared.owner.confirm().await?;
+        if stored.is_some() && !shared.replicas.has_session() {
+            return Err("this broker has no session. Check its link to the controllers".to_owned());
+        }
         // Metadata that went back must not replace newer settings.
         let is_held = stored.is_some() && shared.owner.hold().is_some();
         if is_held || shared.replicas.image().topic_by_id(id).is_none() {

@@ -4,6 +4,7 @@
 //! truncation.
 
 mod follow;
+mod rewrite;
 mod snapshots;
 mod sources;
 mod topic;
@@ -17,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use ottla_membership::producer::BatchWriter;
 use ottla_net::peer::PeerOptions;
 use ottla_records::BatchBuilder;
@@ -277,17 +279,19 @@ impl MetadataLog {
         })
     }
 
+    fn batch_of(&self, records: &[Record]) -> Bytes {
+        let mut batch = BatchBuilder::new(0);
+        let now = self.clock.wall();
+        for record in records {
+            batch.append(now.0, None, Some(&record.encode()[..]), &[]);
+        }
+        batch.build()
+    }
+
     async fn send(&self, partition: TopicPartitionId, records: &[Record]) -> Result<(), String> {
         let (home, leader) =
             self.home_of(partition).ok_or("a partition has no leader. Start the brokers of its replicas")?;
-        let batch = {
-            let mut batch = BatchBuilder::new(0);
-            let now = self.clock.wall();
-            for record in records {
-                batch.append(now.0, None, Some(&record.encode()[..]), &[]);
-            }
-            batch.build()
-        };
+        let batch = self.batch_of(records);
         match self.producer.write(home, leader, batch).await.map_err(|error| error.to_string())? {
             ErrorCode::NONE => Ok(()),
             error => Err(explain(leader, home.partition, error)),

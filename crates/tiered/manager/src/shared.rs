@@ -8,12 +8,13 @@ use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
 use ottla_tiered_core::{
-    LocalLog,
+    LocalLog, SegmentId,
     sweep::{Grace, Markers},
 };
 use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::{
     Counts, descriptions::Descriptions, driver::Measured, metadata::MetadataLog, offload::Offloads,
@@ -67,6 +68,11 @@ impl JobContext {
         (*self.random.lock())()
     }
 
+    /// Returns a random id for a segment.
+    pub(crate) fn new_segment_id(&self) -> SegmentId {
+        SegmentId(Uuid::from_u64_pair(self.random(), self.random()))
+    }
+
     /// Returns the pause in ms after this number of failures in a row. It doubles, up to a limit.
     pub(crate) fn backoff_ms(&self, failures: u32) -> i64 {
         let config = self.replicas.config();
@@ -93,6 +99,7 @@ impl Leadership {
         let hosted = self.shared.replicas.by_id(self.replica.id());
         let stops = *self.shared.stop.borrow();
         !stops
+            && !self.shared.replicas.is_aside()
             && view.is_leader
             && view.leader_epoch == self.epoch
             && hosted.is_some_and(|hosted| Arc::ptr_eq(&hosted, &self.replica))

@@ -83,6 +83,30 @@ proptest! {
     }
 
     #[test]
+    fn has_same_facts_when_rewritten_among_changes(mut log in histories(), mut later in histories()) {
+        let facts = |log: &[Record], from| {
+            let segments = replay(log, from).of(segment(0).partition).clone();
+            (Vec::from_iter(segments.all()), segments.deleted_end())
+        };
+        // Brokers add each segment only once.
+        later.retain(|record| matches!(record, Record::Changed(_)));
+        let expected = facts(&[&log[..], &later[..]].concat(), 0);
+        let start = log.len() as Offset;
+        let mut rewrite = Rewrite::new(&replay(&log, 0), &mut || segment(99).id);
+        let mut later = later.into_iter();
+        while !rewrite.is_done() {
+            log.extend(later.next());
+            let step = rewrite.step(&replay(&log, 0), 1, 1, Millis(0));
+            log.extend(step.iter().flat_map(|record| Record::decode(&record.encode()).expect("is valid")));
+            rewrite.advance(1);
+            prop_assert!(!rewrite.is_done() || facts(&log, start) == facts(&log, 0));
+        }
+        log.extend(later);
+        prop_assert_eq!(&facts(&log, 0), &expected);
+        prop_assert_eq!(&facts(&log, start), &expected);
+    }
+
+    #[test]
     fn has_same_segments_when_topic_is_trimmed(records in histories()) {
         let whole = replay(&records, 0);
         let trimmed = replay(&records, whole.first_needed());

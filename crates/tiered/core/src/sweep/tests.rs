@@ -82,10 +82,22 @@ fn deletes_segment_only_when_its_marker_is_old() {
 
 #[test]
 fn expires_copy_beyond_log_only_when_old_and_unused() {
-    let catalog = catalog(&[]);
-    let count = |log_end, leader_epoch, expired_before| {
-        let log = Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 0, log_end };
-        catalog.of(PARTITION).outlived(&log, leader_epoch, Millis(1), Millis(expired_before)).len()
-    };
-    assert_eq!([count(5, 2, 51), count(5, 2, 50), count(5, 1, 51), count(15, 2, 51)], [1, 0, 0, 0]);
+    for catalog in [catalog(&[]), catalog(&[SegmentState::CopyFinished])] {
+        let count = |log_end, leader_epoch, expired_before| {
+            let log =
+                Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 0, log_end };
+            catalog.of(PARTITION).outlived(&log, leader_epoch, Millis(1), Millis(expired_before)).len()
+        };
+        assert_eq!([count(5, 2, 51), count(5, 2, 50), count(5, 1, 51), count(15, 2, 51)], [1, 0, 0, 0]);
+    }
+}
+
+#[test]
+fn reports_earlier_gap_when_segment_is_retired() {
+    let mut catalog = catalog(&[SegmentState::CopyFinished]);
+    let segment = catalog.of(PARTITION).finished().next().expect("is finished");
+    catalog.apply(Record::retirement(&segment, Millis(0)));
+    let log = Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 10, log_end: 20 };
+    assert_eq!(catalog.of(PARTITION).state(segment.id), Some(SegmentState::DeleteStarted));
+    assert_eq!(catalog.of(PARTITION).undeleted_gap(&log), Some(0..10));
 }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_tiered_core::{Catalog, SnapshotHead};
+use ottla_tiered_core::{Catalog, SegmentId, SnapshotHead};
 use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId, WarnEachMinute};
 use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::{task::spawn_blocking, time::sleep};
@@ -80,7 +80,7 @@ impl MetadataLog {
     }
 
     /// Stores snapshots and trims the topic whenever enough records have arrived. Never returns.
-    pub(crate) async fn keep_snapshots(self: &Arc<Self>) {
+    pub(crate) async fn keep_snapshots(self: &Arc<Self>, new_id: &(dyn Fn() -> SegmentId + Sync)) {
         let mut changes = self.changes();
         let trouble = WarnEachMinute::default();
         loop {
@@ -90,12 +90,13 @@ impl MetadataLog {
                     continue;
                 }
                 let log = Arc::clone(self);
-                let followed = Arc::clone(&followed);
-                if let Ok(Err(reason)) = spawn_blocking(move || log.save(&followed, index)).await
+                let saved = Arc::clone(&followed);
+                if let Ok(Err(reason)) = spawn_blocking(move || log.save(&saved, index)).await
                     && trouble.warns(self.clock.ticks())
                 {
                     warn!("{reason}. The next start reads more of {REMOTE_METADATA_TOPIC}. Check the disk");
                 }
+                Box::pin(self.rewrite_if_due(&followed, index, new_id)).await;
             }
             sleep(PAUSE).await;
             // The sender lives as long as `self`.

@@ -15,6 +15,9 @@ use super::MetadataLog;
 /// Pause after a request to create the topic.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// Size of the topic's segments in bytes. Trimming frees the disk only in whole segments.
+const SEGMENT_BYTES: u32 = 8 << 20;
+
 impl MetadataLog {
     /// Reports that a tiered partition waits for its facts. The topic is then created if it is missing.
     pub(crate) fn want_topic(&self) {
@@ -50,7 +53,7 @@ impl MetadataLog {
     }
 }
 
-/// Returns the topic with Kafka's settings, for a cluster with this number of registered brokers.
+/// Returns the topic with its settings, for a cluster with this number of registered brokers.
 fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
     let remote = &config.remote;
     let replicas = remote
@@ -62,6 +65,7 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
         ("remote.storage.enable", "false".to_owned()),
         ("retention.bytes", "-1".to_owned()),
         ("retention.ms", "-1".to_owned()),
+        ("segment.bytes", SEGMENT_BYTES.to_string()),
     ];
     new_topic(REMOTE_METADATA_TOPIC, remote.metadata_partitions, replicas, &configs)
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError, Listed};
 use ottla_tiered_core::owner::{Claim, Claims, MAX_OBJECT_BYTES, Object};
+use ottla_types::Millis;
 
 /// One listing of the directory, with the contents of its claims.
 #[derive(Debug, Default)]
@@ -29,6 +30,11 @@ impl Directory {
         }
         *self = new;
         Ok(())
+    }
+
+    /// Returns the store's time of the restore that has made the owner.
+    pub(super) fn restored_at(&self) -> Option<Millis> {
+        self.find(Object::Claim(self.claims.restore_of_owner()?)).map(|listed| listed.modified)
     }
 
     pub(super) fn find(&self, wanted: Object) -> Option<&Listed> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
 use ottla_tiered_core::owner::{Claim, Claims, Generation, Heartbeat, Identity, Object, silence_ms};
-use ottla_types::{NodeId, millis};
+use ottla_types::{Millis, NodeId, millis};
 use tokio::time::{Instant, sleep};
 
 use super::directory;
@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct Takeover {
     claims: Claims,
     heartbeats: BTreeMap<NodeId, Bytes>,
+    /// The store's clock at the last claim or heartbeat.
+    last_write: Option<Millis>,
 }
 
 impl Takeover {
@@ -28,9 +30,12 @@ impl Takeover {
     /// A text with the remedy, if the store fails.
     pub fn begin(bucket: &Bucket) -> BoxFuture<'_, Result<Self, String>> {
         Box::pin(async {
-            let claims = directory::read_claims(bucket).await?;
+            let mut directory = directory::Directory::default();
+            directory.refresh(bucket).await.map_err(|error| error.to_string())?;
+            let last_write = directory.objects.iter().map(|(_, listed)| listed.modified).max();
+            let claims = directory.claims;
             let heartbeats = heartbeats(bucket, claims.newest()).await?;
-            Ok(Self { claims, heartbeats })
+            Ok(Self { claims, heartbeats, last_write })
         })
     }
 
@@ -38,6 +43,12 @@ impl Takeover {
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.claims
+    }
+
+    /// True if the bucket has an owner, whose heartbeats ended before this time of the store.
+    #[must_use]
+    pub fn was_silent_at(&self, time: Millis) -> bool {
+        self.last_write.is_some_and(|last| last < time)
     }
 
     /// Returns the time for which the heartbeats must stay unchanged. It is at most 22 s.

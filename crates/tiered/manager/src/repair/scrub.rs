@@ -154,9 +154,7 @@ async fn copy_again(
                 for base in bases {
                     Box::pin(copy(leadership, base, Purpose::Again)).await?;
                 }
-                let node = shared.replicas.node();
-                let record = Record::change(&segment, SegmentState::DeleteStarted, node, shared.clock.wall());
-                write(leadership, &[record]).await?;
+                write(leadership, &[Record::retirement(&segment, shared.clock.wall())]).await?;
                 shared.counts.repaired_segments.add(1);
                 warn!(
                     "The bucket has lost objects of {} at offset {}. The segment is copied again. Check the \

@@ -1,0 +1,115 @@
+//! Trims a partition of the topic although it has old segments, by writing their facts again (docs/adr/0043).
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_net::blocking::block_in_place;
+use ottla_replica_manager::{Replica, Ticket};
+use ottla_tiered_core::{Rewrite, SegmentId};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
+use parking_lot::RwLock;
+use tokio::time::timeout;
+use tracing::{debug, info};
+
+use super::{Followed, MetadataLog, Part, TIMEOUT_MS};
+
+/// Number of facts in one batch. Further ones go into the next batch.
+const FACTS_PER_BATCH: usize = 200;
+/// Longest time for one batch. Then the rewrite ends, and begins anew after the next snapshot.
+const PATIENCE: Duration = Duration::from_millis(TIMEOUT_MS as u64);
+
+/// A partition of the topic that this broker leads.
+struct Led<'a> {
+    part: &'a RwLock<Part>,
+    replica: Arc<Replica>,
+    epoch: LeaderEpoch,
+}
+
+impl Part {
+    /// True if the catalog has exactly the facts of the log that the leader of `epoch` has up to the
+    /// position.
+    fn mirrors(&self, epoch: LeaderEpoch) -> bool {
+        self.is_ready
+            && self.position.epoch == epoch
+            && self.unconfirmed.is_empty()
+            && self.first_skipped.is_none()
+    }
+}
+
+impl MetadataLog {
+    /// Rewrites and trims a partition that this broker leads, if most of its records are of no use.
+    pub(super) async fn rewrite_if_due(
+        &self,
+        followed: &Followed,
+        index: i32,
+        new_id: &(dyn Fn() -> SegmentId + Sync),
+    ) {
+        let id = TopicPartitionId { topic: followed.topic, partition: index };
+        let Some(replica) = self.replicas.by_id(id) else { return };
+        let led = Led { part: followed.part(index), epoch: replica.view().leader_epoch, replica };
+        let Some((rewrite, start)) = block_in_place(|| self.plan_rewrite(&led, new_id)) else { return };
+        match self.rewrite(&led, rewrite, start).await {
+            Ok(()) => {
+                info!("Wrote the segments of {} again, and trimmed it to offset {start}", led.replica.name())
+            }
+            Err(error) => debug!("{} is not trimmed to offset {start}: {error}", led.replica.name()),
+        }
+    }
+
+    /// Returns the rewrite if one is due, and the log start after it.
+    fn plan_rewrite(&self, led: &Led<'_>, mut new_id: &dyn Fn() -> SegmentId) -> Option<(Rewrite, Offset)> {
+        // Kafka's running brokers report each repeated segment as an error.
+        let has_kafka = self.replicas.image().brokers.values().any(|broker| !broker.runs_ottla());
+        let view = led.replica.view();
+        let part = led.part.read();
+        let records = usize::try_from(part.position.next - view.log_start).ok()?;
+        let is_due =
+            view.is_leader && !has_kafka && part.mirrors(led.epoch) && part.catalog.is_rewrite_due(records);
+        // The last batch proves the snapshots.
+        let start = part.last?.base;
+        is_due.then(|| (Rewrite::new(&part.catalog, &mut new_id), start))
+    }
+
+    async fn rewrite(&self, led: &Led<'_>, mut rewrite: Rewrite, start: Offset) -> Result<(), ErrorCode> {
+        while !rewrite.is_done() {
+            timeout(PATIENCE, self.write_step(led, &rewrite))
+                .await
+                .map_err(|_| ErrorCode::REQUEST_TIMED_OUT)??;
+            rewrite.advance(FACTS_PER_BATCH);
+        }
+        if led.replica.view().leader_epoch != led.epoch {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let results = block_in_place(|| self.replicas.delete_records(&[(&led.replica, start)]));
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+
+    /// Writes the next batch as soon as the catalog has applied the whole log. Waits for the in-sync
+    /// replicas.
+    async fn write_step(&self, led: &Led<'_>, rewrite: &Rewrite) -> Result<(), ErrorCode> {
+        let mut changes = self.changes();
+        loop {
+            match block_in_place(|| self.append_step(led, rewrite)) {
+                // The sender lives as long as `self`.
+                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => _ = changes.changed().await,
+                appended => {
+                    let codes = Ticket::wait_all(appended?.as_slice(), PATIENCE).await;
+                    return codes.into_iter().find(|code| *code != ErrorCode::NONE).map_or(Ok(()), Err);
+                }
+            }
+        }
+    }
+
+    /// Appends the next batch, unless all its segments are deleted by now. Waits for the disk.
+    fn append_step(&self, led: &Led<'_>, rewrite: &Rewrite) -> Result<Option<Ticket>, ErrorCode> {
+        let part = led.part.read();
+        if !part.mirrors(led.epoch) {
+            return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+        }
+        let records = rewrite.step(&part.catalog, FACTS_PER_BATCH, self.replicas.node(), self.clock.wall());
+        let offset = part.position.next;
+        drop(part);
+        (!records.is_empty())
+            .then(|| led.replica.append_at(&self.batch_of(&records), led.epoch, offset))
+            .transpose()
+    }
+}
