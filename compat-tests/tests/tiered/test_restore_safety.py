@@ -15,6 +15,7 @@ from harness.restores import BACKUPS, lose, metric, refusal, restore, until_back
 from harness.stores import s3
 from harness.stores.proxy import Fault
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
 
@@ -212,3 +213,36 @@ def test_restores_when_the_bucket_is_too_large_to_list(new_broker, proxy, unique
         restore(node)
     assert any(directory.endswith("/0/") for directory in listed)
     tiering.check(node.start(), "orders", 0, 30)
+
+
+@pytest.mark.long
+def test_backs_up_acls_at_once_when_they_change(node):
+    tiering.offloaded(edit(node, acls.PROPERTIES | {"ottla.remote.backup.interval.ms": "3600000"}).start(), "orders")
+    until("the first round", lambda: metric(node, "ottla_backup_timestamp_seconds"))
+    with Connection(node) as connection:
+        assert not acls.denials(connection.ask("CreateAcls", 3, {"Creations": [acls.acl("read", "topic", "orders")]}))
+    until("the ACL in the backup", lambda: "1 ACLs" in restore(node, "--dry-run"))
+
+
+@pytest.mark.long
+def test_refuses_when_kafka_copied_after_last_heartbeat(node, store):
+    tiering.offloaded(node.start(), "orders")
+    lose(node)
+    # Kafka's manifests name no generation.
+    last = max(store.rglob("*.rsm-manifest"))
+    manifest = json.loads(last.read_text())
+    del manifest["remoteLogSegmentMetadata"]["ottlaGeneration"]
+    last.write_text(json.dumps(manifest))
+    assert "--kafka-is-stopped" in refusal(node)
+    restore(node, "--kafka-is-stopped")
+    tiering.check(node.start(), "orders", 0, 30)
+
+
+@pytest.mark.long
+def test_goes_on_when_a_description_is_too_large(node, store):
+    tiering.offloaded(node.start(), "orders")
+    lose(node)
+    next(store.glob("ottla-topics/*.json")).write_bytes(bytes(5 << 20))
+    restore(node)
+    tiering.fill(node.start(), "orders", 15)
+    tiering.until_remote(node, "orders", 40)

@@ -95,6 +95,17 @@ def test_repeats_only_the_part_that_hangs(configured, proxy):
     assert metric(broker, "ottla_remote_repeated_writes_total") == 1
 
 
+@pytest.mark.long
+def test_answers_first_commits_when_the_store_hangs(configured, proxy):
+    broker = configured({"ottla.remote.backup.interval.ms": "3600000", TIMEOUT: "3600000"}).start()
+    topic = tiering.offloaded(broker, "orders")
+    until("the first round", lambda: metric(broker, "ottla_backup_timestamp_seconds"))
+    with proxy.faulty(Fault.HANG, lambda request: "/offsets-" in request.name) as hung:
+        for group in ("first", "second"):
+            rdkafka.commit(broker.bootstrap, group, rdkafka.TopicPartition(topic, 0, 5))
+        until("the backup's request", lambda: hung)
+
+
 # ---- damaged uploads
 
 
@@ -145,6 +156,19 @@ def test_holds_back_uploads_when_their_memory_is_used(configured, proxy):
         assert (len(hung), metric(broker, "ottla_remote_upload_bytes")) == (2, 16 << 20)
     for partition in range(4):
         tiering.until_remote(broker, "large", 100, partition)
+
+
+@pytest.mark.long
+def test_holds_back_compacted_backups_when_memory_is_used(configured, proxy):
+    broker = configured({MEMORY: str(32 << 20), "ottla.remote.backup.interval.ms": "100"}).start()
+    assert tiering.try_create(broker, "state", {}, [[1]] * 4)["ErrorCode"] == 0
+    for partition in range(4):
+        tiering.fill(broker, "state", 45, partition, size=LARGE, key=b"key")
+    with proxy.faulty(Fault.HANG, lambda request: request.method == "PUT" and request.name.endswith(".part")) as hung:
+        tiering.configure(broker, "state", {"cleanup.policy": "compact"})
+        until("two chunks", lambda: len(hung) >= 2)
+        assert (metric(broker, "ottla_remote_upload_bytes"), len(hung)) == (8 << 20, 2)
+    until("all backups", lambda: metric(broker, "ottla_backup_compacted_bytes_total") > 4 * 45 * LARGE)
 
 
 @pytest.mark.long

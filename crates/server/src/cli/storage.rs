@@ -18,9 +18,9 @@ pub enum Storage {
     Check(CheckArgs),
     /// Makes the first node of a new cluster from the bucket of tiered storage
     ///
-    /// Takes the place of format. Needs empty log directories, and only reads the bucket.
+    /// Takes the place of format. Needs empty log directories. The new cluster becomes the bucket's owner.
     ///
-    /// All brokers of the old cluster must be stopped for good.
+    /// All brokers of the old cluster must be stopped for good, except with --drill or --dry-run.
     Restore(RestoreArgs),
 }
 
@@ -81,6 +81,9 @@ pub struct RestoreArgs {
     /// Restores although this node's settings guard the data less than those of the lost cluster
     #[arg(long)]
     pub accept_settings: bool,
+    /// Confirms that no broker of Kafka uses the bucket any more. Kafka writes no heartbeats
+    #[arg(long)]
+    pub kafka_is_stopped: bool,
     /// Lets a drill read deleted topics and records, as long as the bucket has them
     #[arg(long, requires = "drill")]
     pub with_deleted: bool,

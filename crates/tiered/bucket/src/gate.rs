@@ -16,24 +16,32 @@ struct State {
     successes: usize,
 }
 
-/// A place behind the gate. Dropping it lets the next caller pass.
-pub(crate) struct Pass(watch::Sender<State>);
+/// A share of a limit. Dropping it lets the next caller pass.
+pub struct Pass {
+    state: watch::Sender<State>,
+    places: usize,
+}
 
 impl Gate {
     pub(crate) fn new(limit: usize) -> Self {
         Self { turn: Mutex::new(()), state: watch::Sender::new(State { held: 0, limit, successes: 0 }) }
     }
 
-    /// Waits for a place. One caller passes even if the limit is 0.
-    pub(crate) async fn enter(&self) -> Pass {
+    /// Waits for a number of places. One caller passes even if the limit is lower.
+    pub(crate) async fn enter(&self, places: usize) -> Pass {
         let _turn = self.turn.lock().await;
         // The sender lives as long as `self`.
-        drop(self.state.subscribe().wait_for(|state| state.held < state.limit.max(1)).await);
-        self.state.send_modify(|state| state.held += 1);
-        Pass(self.state.clone())
+        drop(
+            self.state
+                .subscribe()
+                .wait_for(|state| state.held == 0 || state.held + places <= state.limit)
+                .await,
+        );
+        self.state.send_modify(|state| state.held += places);
+        Pass { state: self.state.clone(), places }
     }
 
-    /// Returns the number of holders.
+    /// Returns the number of taken places.
     pub(crate) fn held(&self) -> usize {
         self.state.borrow().held
     }
@@ -64,7 +72,7 @@ impl Gate {
 
 impl Drop for Pass {
     fn drop(&mut self) {
-        self.0.send_modify(|state| state.held -= 1);
+        self.state.send_modify(|state| state.held -= self.places);
     }
 }
 
@@ -75,7 +83,7 @@ mod tests {
     use super::*;
 
     fn fill(gate: &Gate) -> Vec<Pass> {
-        std::iter::from_fn(|| gate.enter().now_or_never()).collect()
+        std::iter::from_fn(|| gate.enter(1).now_or_never()).collect()
     }
 
     #[test]

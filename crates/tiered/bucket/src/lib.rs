@@ -29,7 +29,9 @@ use ottla_config::StoreConfig;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-pub use self::{buffers::Buffers, error::BucketError, probe::Abilities, upload::Upload, write::Verification};
+pub use self::{
+    buffers::Buffers, error::BucketError, gate::Pass, probe::Abilities, upload::Upload, write::Verification,
+};
 use self::{client::Target, error::Cause, store::Store};
 
 /// An object in a listing.
@@ -79,13 +81,19 @@ impl Bucket {
 
     /// Limits the memory of all uploads together, in bytes. One part is always allowed.
     pub fn limit_uploads(&self, bytes: u64) {
-        self.store.memory.set_limit((bytes / self.store.part_bytes() as u64) as usize);
+        self.store.memory.set_limit(bytes as usize);
+    }
+
+    /// Waits for a share of the uploads' memory, for the caller's own buffer. The caller must not wait for
+    /// another share or for an [`Upload`] meanwhile.
+    pub fn reserve(&self, bytes: usize) -> BoxFuture<'_, Pass> {
+        Box::pin(self.store.memory.enter(bytes))
     }
 
     /// Returns the memory that uploads have reserved, in bytes.
     #[must_use]
     pub fn upload_bytes(&self) -> u64 {
-        (self.store.memory.held() * self.store.part_bytes()) as u64
+        self.store.memory.held() as u64
     }
 
     /// Returns the number of writes that were repeated after damage, or after a failure of a large request.

@@ -156,7 +156,7 @@ impl Upload {
 
     async fn open_part(&mut self) -> Result<(), BucketError> {
         self.wait_for_parts(MAX_IN_FLIGHT - 1).await?;
-        let memory = self.store.memory.enter().await;
+        let memory = self.store.memory.enter(self.store.part_bytes()).await;
         let buffer = self.buffers.take(self.store.part_bytes()).map_err(|error| self.error(error))?;
         self.part = Some((buffer, memory));
         Ok(())

@@ -114,7 +114,7 @@ impl Store {
         bytes: &Bytes,
         write: Write,
     ) -> (Result<String, Cause>, Option<StatusCode>) {
-        let pass = if bytes.len() < LARGE_BYTES { None } else { Some(self.link.enter().await) };
+        let pass = if bytes.len() < LARGE_BYTES { None } else { Some(self.link.enter(1).await) };
         let write = Arc::new(write);
         let result = WRITE.scope(Arc::clone(&write), self.client.write(name, target, bytes.clone())).await;
         match (&pass, &result) {

@@ -9,12 +9,14 @@ use ottla_tiered_manager::owner::Takeover;
 use ottla_types::TopicId;
 use tokio::runtime::Runtime;
 
+use crate::cli::RestoreArgs;
+
 /// Refuses a live owner, reads the plan, and claims the bucket for the new `incarnation`. A plan that is
-/// refused fences no cluster. `from` is the chosen backup.
+/// refused fences no cluster.
 pub(super) fn take(
     runtime: &Runtime,
     bucket: &Bucket,
-    from: Option<TopicId>,
+    args: &RestoreArgs,
     incarnation: TopicId,
     read_plan: &dyn Fn() -> Result<Plan, String>,
 ) -> Result<Plan, String> {
@@ -23,9 +25,15 @@ pub(super) fn take(
         runtime.block_on(takeover.refuse_live_owner(bucket, takeover.silence()))
     })?;
     let plan = read_plan()?;
+    if !args.kafka_is_stopped && plan.last_unowned_copy().is_some_and(|at| takeover.was_silent_at(at)) {
+        return Err(format!(
+            "Kafka has copied segments to {bucket} after Ottla's last heartbeat, and may still run. Stop its \
+             brokers, and add --kafka-is-stopped. To try a restore beside them, add --drill"
+        ));
+    }
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
     let identity = Identity { cluster_id: plan.cluster_id().to_owned(), incarnation };
-    runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(from)))?;
+    runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(args.from)))?;
     // A broker finishes no copy without a recent heartbeat. So the plan is complete unless one has returned.
     if runtime.block_on(takeover.live_broker(bucket))?.is_none() {
         return Ok(plan);

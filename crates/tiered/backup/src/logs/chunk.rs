@@ -12,7 +12,7 @@ use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
 const VERSION: u8 = 1;
 /// Size in bytes of the version and the checksum.
-const TRAILER_BYTES: usize = 5;
+pub(super) const TRAILER_BYTES: usize = 5;
 /// Greatest offset in a name. Objects with greater ones are ignored, so that no sum overflows.
 const MAX_OFFSET: Offset = Offset::MAX / 2;
 

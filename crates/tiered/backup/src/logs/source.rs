@@ -5,10 +5,17 @@ use std::ops::Range;
 use ottla_replica_manager::{ReadAs, Replica};
 use ottla_types::{ErrorCode, Offset};
 
+use super::chunk::TRAILER_BYTES;
+
 /// Bytes of the log after which a chunk ends, unless its first batch is larger.
 const CHUNK_BYTES: usize = 4 << 20;
 /// Bytes of the log that are read at a time, unless one batch is larger.
 const STEP_BYTES: usize = 512 << 10;
+
+/// Returns the memory in bytes that a chunk needs, for a log of this size.
+pub(super) fn memory(log_bytes: u64) -> usize {
+    log_bytes.min(CHUNK_BYTES as u64) as usize
+}
 
 /// The contents of a chunk.
 pub(super) struct Contents {
@@ -22,7 +29,9 @@ pub(super) struct Contents {
 
 /// Reads the beginning of `offsets`, which are stable. Waits for the disk.
 pub(super) fn read(replica: &Replica, offsets: Range<Offset>) -> Result<Contents, ErrorCode> {
-    let mut contents = Contents { batches: Vec::new(), end: offsets.start, is_compacted: false };
+    // A growing buffer could take twice the reserved memory.
+    let batches = Vec::with_capacity(memory(replica.size()) + TRAILER_BYTES);
+    let mut contents = Contents { batches, end: offsets.start, is_compacted: false };
     let mut bytes = 0;
     while contents.end < offsets.end {
         let mut batches = replica.read_batches(contents.end, STEP_BYTES, ReadAs::Committed)?;

@@ -25,7 +25,7 @@ impl Plan {
             others.remove(&compacted_prefix(prefix, topic.id));
         }
         self.left_out.extend(others.iter().map(|directory| {
-            format!("{directory}, whose topic is deleted, newer than the backup, or no longer compacted")
+            format!("{directory}, whose topic is deleted, unknown, or no longer compacted")
         }));
         Ok(())
     }

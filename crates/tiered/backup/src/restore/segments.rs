@@ -7,7 +7,7 @@ use ottla_bucket::{Bucket, BucketError};
 use ottla_metadata::Topic;
 use ottla_tiered_core::{RemoteSegment, names::topic_prefix, owner::History};
 use ottla_tiered_manager::scan::{self, Chain};
-use ottla_types::{Offset, TopicId, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
     PARALLEL_READS, Plan, Progress, partitions_of,
@@ -37,6 +37,7 @@ struct Found {
     deleted: Vec<RemoteSegment>,
     given_up: Vec<RemoteSegment>,
     foreign: usize,
+    last_unowned_copy: Option<Millis>,
     damage: Vec<String>,
 }
 
@@ -107,7 +108,9 @@ impl Plan {
         Ok(wanted)
     }
 
-    fn add_partition(&mut self, wanted: &Wanted, Found { chain, deleted, given_up, foreign, damage }: Found) {
+    fn add_partition(&mut self, wanted: &Wanted, found: Found) {
+        let Found { chain, deleted, given_up, foreign, last_unowned_copy, damage } = found;
+        self.last_unowned_copy = self.last_unowned_copy.max(last_unowned_copy);
         let name = format!("{}-{}", wanted.topic.name, wanted.id.partition);
         let replaced = chain.replaced();
         for (count, why) in [
@@ -171,6 +174,7 @@ impl Wanted {
             chain: if with_deleted && chain.bytes > 0 { chain.with_deleted_records() } else { chain },
             deleted: found.marked,
             foreign: found.foreign.len(),
+            last_unowned_copy: found.last_unowned_copy,
             damage: found.damaged.into_iter().map(|(_, why)| why).chain(problems).collect(),
         })
     }

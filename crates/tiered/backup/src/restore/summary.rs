@@ -48,7 +48,7 @@ impl Plan {
             None => String::new(),
         };
         vec![
-            format!("Records:   {topics} topics, {} partitions, {bytes} bytes{records}", self.chains.len()),
+            format!("Tiered:    {topics} topics, {} partitions, {bytes} bytes{records}", self.chains.len()),
             format!(
                 "Metadata:  configs, {} ACLs, {} users, {} quotas{metadata_until}",
                 security.acls.len(),
@@ -88,6 +88,12 @@ impl Plan {
         if lines.len() == 1 {
             lines.push("  no remote records".to_owned());
         }
+        let seconds = self.config.remote.delete_grace_ms / 1000;
+        if seconds > 0 && !tiered.is_empty() {
+            lines.push(format!(
+                "  retention of tiered topics first waits {seconds} s. Start all consumers until then"
+            ));
+        }
         lines
     }
 
@@ -99,7 +105,10 @@ impl Plan {
                 .push(format!("records of topics without tiering, which start empty: {}", names.join(", ")));
         }
         if self.backup.source.is_none() {
-            losses.push("all but the tiered topics, because the bucket has no backup of the metadata".into());
+            losses.push(
+                "all but tiered and compacted topics, because the bucket has no backup of the metadata"
+                    .into(),
+            );
         }
         losses.extend(self.logs.losses());
         losses.extend(self.left_out.iter().cloned());
