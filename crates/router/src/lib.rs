@@ -27,6 +27,7 @@
 
 mod access;
 pub mod api;
+mod aside;
 mod authentication;
 mod client;
 mod configs;

@@ -11,6 +11,7 @@ use ottla_codec::{api, header};
 use ottla_config::Endpoint;
 use ottla_metrics::{Metrics, SoftwareCounts};
 use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, Work};
+use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
@@ -22,7 +23,7 @@ use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Authenticator, AuthorizerCell, RequestContext, Session, Table, api::api_versions, client::Purpose,
+    Authenticator, AuthorizerCell, RequestContext, Session, Table, api::api_versions, aside, client::Purpose,
     erased::Encoded, handler::Reply, loopback::LoopbackListeners, quotas::Meter, request_log::Logged,
     unsupported::UnsupportedVersions,
 };
@@ -38,6 +39,8 @@ pub struct Router {
     authenticator: Authenticator,
     meter: Arc<Meter>,
     unsupported: UnsupportedVersions,
+    /// Tells whether the broker has stepped aside. `None` on the listeners of a controller.
+    replicas: Option<Arc<ReplicaManager>>,
 }
 
 impl Router {
@@ -63,6 +66,7 @@ impl Router {
             authorizer,
             authenticator,
             unsupported: UnsupportedVersions::new(metrics.unsupported_versions.clone()),
+            replicas: None,
         }
     }
 
@@ -72,6 +76,28 @@ impl Router {
     pub fn advertising(mut self, advertised: &[Endpoint]) -> Self {
         self.loopback = LoopbackListeners::among(advertised);
         self
+    }
+
+    /// Closes the connections of clients while the broker of these replicas has stepped aside (ADR 0048).
+    #[must_use]
+    pub fn stepping_aside_with(self, replicas: Arc<ReplicaManager>) -> Self {
+        Self { replicas: Some(replicas), ..self }
+    }
+
+    /// Routes a request, unless the broker has stepped aside and refuses it.
+    fn route_unless_aside(&self, session: &mut Session, frame: Bytes) -> Result<Outcome, String> {
+        if !self.replicas.as_ref().is_some_and(|replicas| replicas.is_aside()) {
+            return self.route(session, frame);
+        }
+        let (key, ..) = header::peek(&frame).map_err(|e| e.to_string())?;
+        // The handler of ApiVersions learns the client's software.
+        if key == api::API_VERSIONS || aside::is_served(key, &session.client) {
+            let outcome = self.route(session, frame);
+            if aside::is_served(key, &session.client) {
+                return outcome;
+            }
+        }
+        Err("this broker is cut off from the cluster, and has stepped aside".into())
     }
 
     /// True if the frame belongs to the authentication of a listener with SASL.
@@ -244,7 +270,7 @@ impl FrameService for Router {
         }
         let outcome = match self.authenticates(session, &frame) {
             Ok(true) => Ok(self.authenticator.serve(session, frame)),
-            Ok(false) => self.route(session, frame),
+            Ok(false) => self.route_unless_aside(session, frame),
             Err(why) => Err(why),
         };
         outcome.unwrap_or_else(|why| {

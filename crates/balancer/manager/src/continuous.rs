@@ -8,7 +8,7 @@ use ottla_balancer_core::{Continuous, Limits, Policy, Report, Throttled, Traffic
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig};
 use ottla_metadata::ImageCell;
-use ottla_service::{Task, Thread};
+use ottla_service::{Task, Thread, run_while};
 use ottla_types::{Clock, NodeId};
 use tokio::{
     runtime::Handle,
@@ -28,6 +28,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub struct BalancerParts {
     /// Id of this broker.
     pub node_id: NodeId,
+    /// Returns false after the end of the session with the controller. The next broker then takes over.
+    pub has_session: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The configuration, with its dynamic values.
     pub configs: watch::Receiver<Arc<BrokerConfig>>,
     /// The metadata that this broker has applied.
@@ -89,14 +91,30 @@ async fn run(mut parts: BalancerParts) {
         }
         counts.active.set(active.is_some().into());
         let rest = match &mut active {
-            Some(active) => active.turn(&parts, &policy(&config)).await,
+            Some(running) => {
+                let policy = policy(&config);
+                let rest = run_while(&*parts.has_session, Box::pin(running.turn(&parts, &policy))).await;
+                rest.unwrap_or_else(|| {
+                    running.rules.failed();
+                    Some(Duration::ZERO)
+                })
+            }
             None => {
                 show(counts, &Report::default());
                 has_work.then_some(RETRY)
             }
         };
         let Some(rest) = rest else { return };
-        let _ = timeout(rest, parts.configs.wait_for(|new| new.balance != config)).await;
+        tokio::select! {
+            _ = timeout(rest, parts.configs.wait_for(|new| new.balance != config)) => {}
+            () = session_ends(&*parts.has_session), if active.is_some() => {}
+        }
+    }
+}
+
+async fn session_ends(has_session: &(dyn Fn() -> bool + Send + Sync)) {
+    while has_session() {
+        sleep(RETRY).await;
     }
 }
 
@@ -110,6 +128,9 @@ impl BalancerParts {
 
     /// Returns the settings of the balancer's client, if this broker must run the balancer.
     fn own_turn(&self) -> Option<ClientOptions> {
+        if !(self.has_session)() {
+            return None;
+        }
         let image = self.image.get();
         let lowest = image.brokers.values().find(|broker| broker.is_active());
         let own = lowest.filter(|broker| broker.id == self.node_id)?.listener(&self.listener)?;

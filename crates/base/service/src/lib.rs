@@ -5,6 +5,7 @@
 //!
 //! A service retries the errors that may pass. After any other error, it calls [`halt`].
 
+mod condition;
 mod failure;
 mod running;
 mod task;
@@ -13,6 +14,7 @@ mod tests;
 mod thread;
 mod worker;
 
+pub use condition::run_while;
 pub use failure::{abort_on_panic, halt, shut_down};
 pub use running::running;
 pub use task::{Task, spawn_job, spawn_job_on};

@@ -111,3 +111,19 @@ fn exits_cleanly_when_a_timer_outlives_the_runtime() {
     let child = run_child("exits_cleanly_when_a_timer_outlives_the_runtime");
     assert!(child.status.success() && child.stderr.is_empty(), "{child:?}");
 }
+
+#[tokio::test]
+async fn takes_no_further_step_when_the_condition_fails() {
+    let steps = std::cell::Cell::new(0);
+    let work = || {
+        Box::pin(async {
+            for _ in 0..5 {
+                steps.set(steps.get() + 1);
+                tokio::task::yield_now().await;
+            }
+        })
+    };
+    assert_eq!(run_while(|| steps.get() < 2, work()).await, None);
+    assert_eq!(steps.get(), 2);
+    assert_eq!(run_while(|| true, work()).await, Some(()));
+}

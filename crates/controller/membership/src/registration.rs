@@ -295,11 +295,14 @@ impl Registration {
                     standing.rules.lock().renew(sent, standing.now(), grant);
                     Ok(answer)
                 }
-                code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => bail!(
-                    "The controller no longer knows this process as broker {}: another one was started with this \
-                     node.id, or the broker was unregistered ({code})",
-                    self.node_id
-                ),
+                code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => {
+                    standing.rules.lock().seen_replaced();
+                    bail!(
+                        "The controller no longer knows this process as broker {}: another one was started with this \
+                         node.id, or the broker was unregistered ({code})",
+                        self.node_id
+                    )
+                }
                 code => bail!("The controller refused a heartbeat: {code}"),
             },
             Err(code) => bail!("The controller did not answer a heartbeat: {code}"),

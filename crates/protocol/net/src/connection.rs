@@ -25,7 +25,7 @@ use crate::{
     frame_reader::{Arrived, FrameReader, SLOW_AFTER},
     outbox::{Answer, Answers, Outbox, Queued, send_ready},
     response_memory::ResponseKind,
-    shared::{ServerState, Turn, drain_begins},
+    shared::{ServerState, Turn, drain_begins, interruption},
     transport::Transport,
 };
 
@@ -44,6 +44,7 @@ pub(crate) async fn serve(
     mut session: Box<dyn AnySession>,
 ) -> End {
     let mut draining = shared.draining.clone();
+    draining.mark_unchanged();
     let login_ends = Instant::now() + shared.limits.login;
     loop {
         if let Err(end) = pause(shared, &transport, &mut *session, &mut draining).await {
@@ -376,7 +377,10 @@ impl<'a> ActiveConnection<'a> {
                 true
             }
             () = sleep_until(check), if unfinished || !may_read || several => false,
-            () = drain_begins(draining), if !self.closing => {
+            drains = interruption(draining), if !self.closing => {
+                if !drains {
+                    return Err(End::Refused);
+                }
                 self.closing = true;
                 let is_idle = self.answers.is_empty() && self.arrived.is_empty();
                 return if is_idle { Err(End::Drained) } else { Ok(false) };

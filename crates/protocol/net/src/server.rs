@@ -101,6 +101,13 @@ impl Server {
         }
     }
 
+    /// Closes the connections whose requests wait for a response. The listeners stay open.
+    pub fn end_waiting_requests(&self) {
+        for listener in self.open.lock().iter().flat_map(HashMap::values) {
+            listener.draining.send_modify(|_| {});
+        }
+    }
+
     /// Closes all listeners like [`close`](Self::close), at the same time.
     pub async fn stop(&self) {
         let listeners = self.open.lock().take().unwrap_or_default();

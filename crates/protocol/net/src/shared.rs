@@ -34,7 +34,8 @@ pub(crate) struct ServerState {
     pub(crate) memory: Memory,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) turns: Turns,
-    /// True once the shutdown has begun.
+    /// True once the shutdown has begun. A notification with the value false ends the waiting requests. One
+    /// channel serves both, so that a waiting request registers only once.
     pub(crate) draining: watch::Receiver<bool>,
 }
 
@@ -142,4 +143,10 @@ async fn finish_in_turns(
 /// Returns when the shutdown begins.
 pub(crate) async fn drain_begins(draining: &mut watch::Receiver<bool>) {
     let _ = draining.wait_for(|draining| *draining).await;
+}
+
+/// Returns true when the shutdown has begun, or false when the waiting requests must end.
+pub(crate) async fn interruption(draining: &mut watch::Receiver<bool>) -> bool {
+    let has_begun = *draining.borrow();
+    has_begun || draining.changed().await.is_err() || *draining.borrow()
 }

@@ -123,6 +123,7 @@ pub struct Core {
     /// True if the current request lacks a partition that is worth an interruption.
     left_out: bool,
     interrupted: Millis,
+    last_response: Millis,
 }
 
 impl Core {
@@ -140,6 +141,7 @@ impl Core {
             failures: 0,
             left_out: false,
             interrupted: Millis(i64::MIN / 2),
+            last_response: Millis(i64::MIN / 2),
         }
     }
 
@@ -255,6 +257,11 @@ impl Core {
         self.partitions.values().map(|partition| partition.lag).fold(0, i64::max)
     }
 
+    /// Returns the time of the leader's last response, or a time long ago. `None` without any partition.
+    pub fn last_response(&self) -> Option<Millis> {
+        (!self.is_empty()).then_some(self.last_response)
+    }
+
     /// Returns the next step.
     pub fn next(&mut self, now: Millis) -> Step {
         if let Some(until) = self.wait_until {
@@ -316,6 +323,7 @@ impl Core {
 
     /// Processes the session fields of a response. False if its partitions must be ignored.
     pub fn answered(&mut self, now: Millis, error: ErrorCode, session_id: i32) -> bool {
+        self.last_response = now;
         if !self.session.is_in_flight() {
             return false;
         }

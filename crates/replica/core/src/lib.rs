@@ -16,6 +16,7 @@ pub mod recovery;
 pub mod repair;
 mod replication;
 pub mod retention;
+pub mod standing;
 mod tiers;
 mod verifications;
 mod view;

@@ -62,6 +62,7 @@ mod replica;
 mod retention;
 mod scrub;
 mod settings;
+mod standing;
 mod sync;
 mod throttle;
 mod ticket;
@@ -86,6 +87,7 @@ pub use ottla_replica_core::{
     AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
     ProducerState, RemoteReplica, TransactionEnd, View,
     recovery::{REPORTS_TAG, encode_reports},
+    standing::{OtherBroker, ReachReport, STANDING_TAG, SessionGrant},
 };
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};
@@ -96,5 +98,6 @@ pub use remote::{
 };
 pub use repair::REPAIR_TAG;
 pub use replica::Replica;
+pub use standing::SharedStanding;
 pub use ticket::Ticket;
 pub use transactions::{Verification, abort_markers, marker};

@@ -1,6 +1,6 @@
 //! The interface of this broker's replicas. It connects the parts and has no rules of its own.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::{
     AppendOptions, Appended, DescribedDir, DirStatus, HostedTopic, ProduceRefusal, Replica, ReplicaOptions,
-    ReplicationParts, Ticket,
+    ReplicationParts, SharedStanding, Ticket,
     cleaner::{Cleaner, CleanerStatus},
     deletion,
     describe::describe,
@@ -152,6 +152,31 @@ impl ReplicaManager {
     /// Waits until [`log_reports`](Self::log_reports) has a new report. Only one task may wait.
     pub async fn new_log_report(&self) {
         self.parts.leaderless.added().await;
+    }
+
+    /// True if this broker may run the jobs that only one node may do. After its session with the controller,
+    /// another broker may have taken them over. The only broker of a cluster needs no session.
+    #[must_use]
+    pub fn has_session(&self) -> bool {
+        self.parts.standing.has_session()
+    }
+
+    /// True if this broker is cut off from the cluster, and sends its clients elsewhere (ADR 0048).
+    #[must_use]
+    pub fn is_aside(&self) -> bool {
+        self.parts.standing.is_aside()
+    }
+
+    /// Returns the state behind [`has_session`](Self::has_session) and [`is_aside`](Self::is_aside).
+    #[must_use]
+    pub fn standing(&self) -> &SharedStanding {
+        &self.parts.standing
+    }
+
+    /// Returns each broker that this one follows, with the monotonic time of its last Fetch response.
+    #[must_use]
+    pub fn leader_responses(&self) -> HashMap<NodeId, Millis> {
+        self.parts.replication.leader_responses()
     }
 
     /// Returns the state of the log cleaner.

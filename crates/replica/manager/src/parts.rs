@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_types::Clock;
 
 use crate::{
-    ReplicaOptions,
+    ReplicaOptions, SharedStanding,
     assignments::Assignments,
     dirs::{Dir, Dirs},
     fetcher::Replication,
@@ -24,6 +24,7 @@ pub(crate) struct Parts {
     pub(crate) registry: Arc<Registry>,
     pub(crate) dirs: Arc<Dirs>,
     pub(crate) throttles: Arc<Throttles>,
+    pub(crate) standing: Arc<SharedStanding>,
     /// Proposals of in-sync sets.
     pub(crate) in_sync: Arc<InSync>,
     /// Reports of logs without a leader.
@@ -45,6 +46,7 @@ impl Parts {
         Self {
             dirs: Arc::new(Dirs::new(dirs, options.offline_dirs.clone())),
 
+            standing: Arc::new(SharedStanding::new(Arc::clone(&registry))),
             in_sync: Arc::new(InSync::new(Arc::clone(&registry), Arc::clone(&options.metrics))),
             leaderless: Arc::new(Leaderless::new(Arc::clone(&registry))),
             moves: Arc::new(Moves::new(Arc::clone(&registry), Arc::clone(&assignments))),

@@ -54,6 +54,12 @@ impl OpenListeners {
         Self { server, following: Task::start("listener-changes", follower.run()) }
     }
 
+    /// Returns a function that closes the connections whose requests wait for a response.
+    pub(crate) fn request_ender(&self) -> Box<dyn Fn() + Send + Sync> {
+        let server = self.server.clone();
+        Box::new(move || server.end_waiting_requests())
+    }
+
     /// Closes all listeners, after the requests in flight are answered.
     pub(crate) async fn stop(self) {
         self.following.stop();

@@ -112,7 +112,8 @@ impl Driver {
             let is_tiered = one.is_hosted && one.replica.tiering().is_some();
             let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
             unready += i64::from(is_tiered && !is_ready);
-            if !is_ready || !one.replica.view().is_leader || shared.owner.is_drill() {
+            let leads = one.replica.view().is_leader && !shared.replicas.is_aside();
+            if !is_ready || !leads || shared.owner.is_drill() {
                 return one.rest(shared);
             }
             for kind in one.look_if_due(shared, now) {

@@ -10,6 +10,7 @@ mod untiered;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use ottla_service::run_while;
 use ottla_types::{WarnEachMinute, millis};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -35,8 +36,14 @@ pub(crate) async fn run(shared: &JobContext) {
     let mut topics = Topics::default();
     let mut untiered = Untiered::default();
     loop {
-        let swept = topics.sweep(shared).boxed().await;
-        let swept = swept.and(untiered.sweep(shared).boxed().await);
+        let both = async { topics.sweep(shared).boxed().await.and(untiered.sweep(shared).boxed().await) };
+        let Some(swept) = run_while(|| shared.replicas.has_session(), both.boxed()).await else {
+            // Another broker may sweep meanwhile, so the last decisions are void.
+            topics = Topics::default();
+            untiered = Untiered::default();
+            sleep(PAUSE).await;
+            continue;
+        };
         let gauge = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         shared.counts.deleted_topics.set(gauge(topics.deleted()));
         shared.counts.orphaned_topics.set(gauge(topics.orphaned() + untiered.orphaned()));

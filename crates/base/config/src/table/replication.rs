@@ -53,7 +53,8 @@ keys! { REPLICATION: Broker;
     done "replica.high.watermark.checkpoint.interval.ms": Long = "5000", Any, High, ReadOnly;
         "Interval between checkpoints of the high watermarks."
     done "replica.lag.time.max.ms": Long = "30000", Any, High, ReadOnly;
-        "Time after which a follower leaves the in-sync set if it has not caught up."
+        "Time after which a follower leaves the in-sync set if it has not caught up. Unless this key is set, \
+         a follower that cannot reach its leader leaves after broker.session.timeout.ms."
     done "replica.selector.class": String = null, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, ReadOnly;
         "Java class that chooses the replica for a consumer. By default, consumers read from the leader; with this class, from a replica in their rack (KIP-392)."
     done "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;

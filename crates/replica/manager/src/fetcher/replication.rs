@@ -7,7 +7,9 @@ use std::{
 
 use ottla_metadata::Image;
 use ottla_service::spawn_job_on;
-use ottla_types::{LeaderEpoch, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash};
+use ottla_types::{
+    LeaderEpoch, Millis, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash,
+};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -233,6 +235,17 @@ impl Replication {
     /// Returns the largest lag of a replica behind its leader's high watermark, in records.
     pub(crate) fn max_lag(&self) -> i64 {
         self.fetchers.lock().tasks.values().map(|task| task.core.lock().max_lag()).fold(0, i64::max)
+    }
+
+    /// Returns each followed leader, with the time of its last response to any fetcher.
+    pub(crate) fn leader_responses(&self) -> HashMap<NodeId, Millis> {
+        let mut responses: HashMap<NodeId, Millis> = HashMap::new();
+        for task in self.fetchers.lock().tasks.values() {
+            if let Some(at) = task.core.lock().last_response() {
+                responses.entry(task.leader).and_modify(|last| *last = at.max(*last)).or_insert(at);
+            }
+        }
+        responses
     }
 
     /// Wakes the tasks, because the broker has registered.

@@ -1,0 +1,168 @@
+//! Drives this broker's standing: probes silent brokers, and steps aside when it is cut off (ADR 0048).
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use ottla_codec::{
+    messages::{ApiVersionsRequest, DescribeClusterRequest},
+    text::wire,
+};
+use ottla_metadata::{Image, ImageCell};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
+use ottla_replica_manager::{OtherBroker, ReachReport, ReplicaManager, SharedStanding};
+use ottla_service::Task;
+use ottla_types::{NodeId, Offset, millis};
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::{debug, info, warn};
+
+use crate::Losses;
+
+/// Longest time that a probe waits without progress. Then the next probe opens a new connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Parts of a broker that its standing depends on.
+pub struct StandingParts {
+    /// This broker's replicas, which share the standing.
+    pub replicas: Arc<ReplicaManager>,
+    /// The metadata image that this node has applied.
+    pub image: Arc<ImageCell>,
+    /// Knows the brokers whose processes have ended.
+    pub losses: Arc<Losses>,
+    /// Settings of connections to the inter-broker listener.
+    pub peers: PeerOptions,
+    /// Ends the requests that wait. Called when this broker has stepped aside.
+    pub end_requests: Box<dyn Fn() + Send + Sync>,
+}
+
+/// Starts to keep the standing up to date. The task sleeps until the cluster has a second broker.
+pub fn start(parts: StandingParts) -> Task {
+    Task::start("standing", async move {
+        parts.image.watch().until(|image| image.brokers.len() > 1).await;
+        let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
+        let connections = Connections::new(options, 0);
+        let (asked, probes, report) = Default::default();
+        Driver { parts, connections, asked, probes, report }.run().await;
+    })
+}
+
+/// The result of [`probe`].
+type Probed = Result<bool, PeerError>;
+
+struct Driver {
+    parts: StandingParts,
+    connections: Connections<NodeId>,
+    /// The brokers with a probe in flight.
+    asked: BTreeSet<NodeId>,
+    probes: FuturesUnordered<BoxFuture<'static, (NodeId, Probed)>>,
+    /// The last report that the heartbeats were told of.
+    report: ReachReport,
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let mut ticks = interval(millis(SharedStanding::TICK_MS));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => self.tick(),
+                Some((id, probed)) = self.probes.next() => self.note(id, probed),
+            }
+            self.publish();
+        }
+    }
+
+    fn tick(&mut self) {
+        let image = self.parts.image.get();
+        let others = self.others(&image);
+        let replicas = &self.parts.replicas;
+        let node = replicas.node();
+        let mut rules = replicas.standing().rules.lock();
+        let due = rules.tick(replicas.standing().now(), image.position.offset, &others);
+        if is_left_out(node, image.alive_brokers().map(|broker| broker.id).collect()) {
+            rules.seen_fenced(node);
+        }
+        let newer_than = if rules.is_in_doubt() { image.position.offset } else { Offset::MAX };
+        drop(rules);
+        self.connections.retain(|id| due.contains(id) || self.asked.contains(id));
+        let config = replicas.config();
+        for id in due {
+            if let Some(peer) = self.connections.to_broker(&image, id, config.listeners.to_brokers.as_str())
+                && self.asked.insert(id)
+            {
+                self.probes.push(probe(peer, node, newer_than).map(move |probed| (id, probed)).boxed());
+            }
+        }
+    }
+
+    fn others(&self, image: &Image) -> Vec<OtherBroker> {
+        let StandingParts { replicas, losses, .. } = &self.parts;
+        let responses = replicas.leader_responses();
+        let others = image.brokers.values().filter(|broker| broker.id != replicas.node());
+        others
+            .map(|broker| OtherBroker {
+                id: broker.id,
+                epoch: broker.epoch,
+                is_fenced: broker.fenced,
+                has_ended: losses.has_ended(broker.id, broker.epoch),
+                fetched: responses.get(&broker.id).copied(),
+            })
+            .collect()
+    }
+
+    fn note(&mut self, id: NodeId, probed: Probed) {
+        self.asked.remove(&id);
+        match probed {
+            Ok(shows_fenced) => {
+                let mut rules = self.parts.replicas.standing().rules.lock();
+                rules.answered(id);
+                if shows_fenced {
+                    rules.seen_fenced(id);
+                }
+            }
+            Err(error) => debug!("Broker {id} did not answer a probe: {error}"),
+        }
+    }
+
+    /// Puts the decisions of the rules into effect.
+    fn publish(&mut self) {
+        let standing = self.parts.replicas.standing();
+        let report = standing.rules.lock().report();
+        if report.unreachable != self.report.unreachable {
+            self.report = report;
+            standing.report_changed.notify_one();
+        }
+        let node = self.parts.replicas.node();
+        let aside = standing.rules.lock().aside();
+        match (aside, standing.set_aside(aside.is_some())) {
+            (Some(why), false) => {
+                warn!(
+                    "Broker {node} steps aside: it has no session with the controller, and {why}. It is not ready, \
+                     and closes the connections of clients. Check the network between this node and the others"
+                );
+                (self.parts.end_requests)();
+            }
+            (None, true) => info!("Broker {node} serves clients again"),
+            _ => {}
+        }
+    }
+}
+
+/// Asks a broker for a sign of life. Returns true if its metadata has an offset above `newer_than`, and shows
+/// `node` as fenced. Kafka's brokers answer both requests, too.
+async fn probe(peer: Peer, node: NodeId, newer_than: Offset) -> Probed {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(wire("ottla"))
+        .with_client_software_version(wire(env!("CARGO_PKG_VERSION")));
+    let (_, versions) = peer.ask(3..=3, |_| request).await?;
+    // The epoch of the features is the offset of the broker's image.
+    if versions.finalized_features_epoch <= newer_than {
+        return Ok(false);
+    }
+    let cluster = peer.ask(0..=0, |_| DescribeClusterRequest::default()).await;
+    Ok(cluster.is_ok_and(|(_, it)| is_left_out(node, it.brokers.iter().map(|one| one.broker_id.0).collect())))
+}
+
+/// True if clients can go to unfenced brokers, and `node` is none of them.
+fn is_left_out(node: NodeId, unfenced: Vec<NodeId>) -> bool {
+    !unfenced.is_empty() && !unfenced.contains(&node)
+}

@@ -1,0 +1,162 @@
+//! Tests of a broker's standing.
+
+use super::*;
+
+/// Broker 0, which follows all other brokers.
+struct Scene {
+    standing: Standing,
+    now: Millis,
+    offset: Offset,
+    others: Vec<OtherBroker>,
+    /// The controller's answer to heartbeats. `None` if there is no answer.
+    grant: Option<SessionGrant>,
+    silent: Vec<NodeId>,
+    probes: usize,
+}
+
+const GRANT: SessionGrant = SessionGrant { timeout_ms: 9_000, metadata_offset: 5 };
+
+impl Scene {
+    fn new(brokers: NodeId) -> Self {
+        let now = Millis(0);
+        let settings = StandingSettings { session_ms: 1_000, explicit_lag_ms: None, tick_ms: 500 };
+        let other = |id| OtherBroker { id, epoch: 1, is_fenced: false, has_ended: false, fetched: Some(now) };
+        let others = (1..brokers).map(other).collect();
+        let standing = Standing::new(settings, now);
+        let mut scene =
+            Self { standing, now, offset: 5, others, grant: Some(GRANT), silent: vec![], probes: 0 };
+        scene.run(1_000);
+        scene
+    }
+
+    fn cut_off(brokers: NodeId, silent: &[NodeId]) -> Self {
+        Self { grant: None, silent: silent.to_vec(), ..Self::new(brokers) }
+    }
+
+    fn run(&mut self, ms: i64) -> &Standing {
+        for _ in 0..ms / 500 {
+            self.now = self.now.plus(500);
+            if self.grant.is_some() {
+                self.standing.renew(self.now, self.now, self.grant);
+            }
+            for other in self.others.iter_mut().filter(|other| !self.silent.contains(&other.id)) {
+                other.fetched = other.fetched.and(Some(self.now));
+            }
+            for id in self.standing.tick(self.now, self.offset, &self.others) {
+                self.probes += 1;
+                if !self.silent.contains(&id) {
+                    self.standing.answered(id);
+                }
+            }
+        }
+        &self.standing
+    }
+
+    fn has_session(&self) -> bool {
+        self.standing.has_session(self.now, self.offset)
+    }
+}
+
+#[test]
+fn sends_no_probe_when_cluster_is_healthy() {
+    let mut scene = Scene::new(3);
+    scene.others[0].fetched = None;
+    assert_eq!(scene.run(60_000).report(), ReachReport::default());
+    assert_eq!(scene.probes, 0);
+}
+
+#[test]
+fn steps_aside_when_session_ends_in_isolation() {
+    let mut scene = Scene::cut_off(3, &[1, 2]);
+    scene.others[0].fetched = None;
+    assert_eq!(scene.run(8_500).aside(), None);
+    assert!(scene.has_session());
+    assert_eq!(scene.run(500).aside(), Some(Aside::Minority { silent: 2, all: 3 }));
+    assert!(!scene.has_session());
+    scene.silent.clear();
+    assert_eq!(scene.run(500).aside(), None, "brokers that reach each other need no quorum");
+}
+
+#[test]
+fn steps_aside_only_when_half_of_brokers_are_silent() {
+    let is_aside = |brokers, silent| Scene::cut_off(brokers, silent).run(60_000).aside().is_some();
+    assert!(is_aside(2, &[1]) && is_aside(4, &[2, 3]) && is_aside(5, &[2, 3, 4]));
+    assert!(!is_aside(1, &[]) && !is_aside(3, &[]) && !is_aside(3, &[2]) && !is_aside(5, &[3, 4]));
+}
+
+#[test]
+fn stays_aside_when_only_a_fetch_is_answered() {
+    let mut scene = Scene::cut_off(3, &[1, 2]);
+    scene.run(20_000);
+    scene.others[0].fetched = Some(scene.now);
+    assert!(scene.run(500).aside().is_some());
+}
+
+#[test]
+fn goes_on_when_it_is_the_last_survivor() {
+    let mut scene = Scene::cut_off(3, &[1, 2]);
+    scene.others[0].is_fenced = true;
+    scene.others[1].has_ended = true;
+    assert_eq!(scene.run(60_000).aside(), None);
+}
+
+#[test]
+fn stays_aside_when_fenced_until_image_is_current() {
+    let mut scene = Scene::cut_off(3, &[]);
+    scene.run(9_000);
+    scene.standing.seen_fenced(2);
+    scene.grant = Some(SessionGrant { metadata_offset: 8, ..GRANT });
+    assert_eq!(scene.run(5_000).aside(), Some(Aside::Fenced(2)));
+    assert!(!scene.has_session());
+    scene.offset = 8;
+    assert_eq!(scene.run(500).aside(), None);
+    assert!(scene.has_session());
+    scene.grant = None;
+    assert_eq!(scene.run(60_000).aside(), None, "the old evidence is void");
+}
+
+#[test]
+fn ends_only_its_jobs_when_process_was_paused() {
+    let mut scene = Scene::cut_off(3, &[1, 2]);
+    scene.now = scene.now.plus(60_000);
+    assert!(!scene.has_session());
+    assert_eq!(scene.run(2_000).aside(), None);
+    assert_eq!(scene.standing.report(), ReachReport::default());
+}
+
+#[test]
+fn reports_former_leader_until_it_answers() {
+    let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
+    assert!(scene.run(8_500).report().unreachable.is_empty());
+    assert_eq!(scene.run(500).report().unreachable, [1].into());
+    scene.others[0].fetched = None;
+    assert_eq!(scene.run(600_000).report().unreachable, [1].into());
+    scene.silent.clear();
+    assert!(scene.run(500).report().unreachable.is_empty());
+}
+
+#[test]
+fn reports_earlier_when_lag_limit_is_short() {
+    let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
+    scene.standing.settings.explicit_lag_ms = Some(10_000);
+    assert_eq!(scene.run(6_000).report(), ReachReport { unreachable: [1].into(), keeps_followers: true });
+}
+
+#[test]
+fn blames_no_leader_when_it_returns_from_isolation() {
+    let mut scene = Scene::cut_off(3, &[1, 2]);
+    assert!(scene.run(60_000).report().unreachable.is_empty());
+    scene.grant = Some(GRANT);
+    assert!(scene.run(4_000).report().unreachable.is_empty());
+}
+
+#[test]
+fn decodes_fields_and_rejects_cut_bytes() {
+    let report = ReachReport { unreachable: [1, 7].into(), keeps_followers: true };
+    let bytes = report.encode();
+    assert_eq!(ReachReport::decode(&bytes), Some(report));
+    assert!((0..bytes.len()).all(|len| ReachReport::decode(&bytes[..len]).is_none()));
+    let bytes = GRANT.encode();
+    assert_eq!(SessionGrant::decode(&bytes), Some(GRANT));
+    assert!((0..bytes.len()).all(|len| SessionGrant::decode(&bytes[..len]).is_none()));
+}

@@ -1,0 +1,63 @@
+//! This broker's standing in the cluster, for all parts that depend on it. `ottla-membership` updates it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use ottla_replica_core::standing::{Standing, StandingSettings};
+use ottla_types::Millis;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::registry::Registry;
+
+/// The shared [`Standing`] of this broker.
+pub struct SharedStanding {
+    /// The rules.
+    pub rules: Mutex<Standing>,
+    /// Notified when the report for heartbeats has changed.
+    pub report_changed: Notify,
+    /// A copy of the rules' decision, so that requests take no lock.
+    is_aside: AtomicBool,
+    registry: Arc<Registry>,
+}
+
+impl SharedStanding {
+    /// Time between two ticks of the rules, in ms.
+    pub const TICK_MS: i64 = 500;
+
+    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+        let config = Arc::clone(&registry.config());
+        let is_lag_set = config.layers.set_text("replica.lag.time.max.ms").is_some();
+        // Kafka's controllers do not tell their timeout, and only their files may have a longer one.
+        let heartbeats_ms = 3 * i64::from(config.broker_heartbeat_interval_ms);
+        let settings = StandingSettings {
+            session_ms: heartbeats_ms.max(config.broker_session_timeout_ms.into()),
+            explicit_lag_ms: is_lag_set.then_some(config.replica_lag_time_max_ms),
+            tick_ms: Self::TICK_MS,
+        };
+        let rules = Mutex::new(Standing::new(settings, registry.clock.ticks()));
+        Self { rules, report_changed: Notify::new(), is_aside: AtomicBool::new(false), registry }
+    }
+
+    /// Returns the monotonic time for the rules.
+    pub fn now(&self) -> Millis {
+        self.registry.clock.ticks()
+    }
+
+    /// Publishes whether this broker steps aside. Returns the previous value.
+    pub fn set_aside(&self, is_aside: bool) -> bool {
+        self.is_aside.swap(is_aside, Ordering::AcqRel)
+    }
+
+    pub(crate) fn is_aside(&self) -> bool {
+        self.is_aside.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_session(&self) -> bool {
+        let image = self.registry.image();
+        let is_alone = image.brokers.keys().all(|id| *id == self.registry.node);
+        is_alone || self.rules.lock().has_session(self.now(), image.position.offset)
+    }
+}
