@@ -95,7 +95,7 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    /// Returns the record of a new partition. Active replicas are in sync, and the first of them leads.
+    /// Returns the record of a new partition. Active replicas are in sync, and the first reachable one leads.
     fn new_partition(
         &self,
         topic: TopicId,
@@ -103,7 +103,8 @@ impl DecisionBuilder<'_, '_> {
         replicas: Vec<NodeId>,
     ) -> Result<PartitionRecord, ApiError> {
         let isr: Vec<NodeId> = replicas.iter().filter(|node| self.state.is_active(**node)).copied().collect();
-        let Some(leader) = isr.first().copied() else {
+        let cuts = |node: &NodeId| self.soft.reach.cuts(self.state, &replicas, *node);
+        let Some(leader) = isr.iter().copied().min_by_key(cuts) else {
             let message = format!(
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
                  controlled shutdown."

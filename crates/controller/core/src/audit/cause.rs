@@ -106,6 +106,9 @@ impl Cause {
                 format!("broker {id} reported its cordoned.log.dirs")
             }
             (Reason::Broker(id, _), Event::DirFailed) => format!("broker {id} {FAILED_DIRS}"),
+            (Reason::Broker(id, PLAIN_HEARTBEAT), Event::Election | Event::IsrShrunk) => {
+                format!("followers cannot reach broker {id}")
+            }
             (Reason::Broker(id, text) | Reason::Noticed(id, text), _) => format!("broker {id} {text}"),
             (Reason::InSync(id), _) => format!("leader {id} reported its in-sync replicas"),
             (Reason::Rule(text), _) => text.to_owned(),
@@ -124,6 +127,7 @@ impl Cause {
     }
 }
 
+const PLAIN_HEARTBEAT: &str = "sent a heartbeat";
 const FAILED_DIRS: &str = "reported failed log dirs";
 
 /// Returns the part of a heartbeat that can change the broker's state or its partitions.
@@ -135,7 +139,7 @@ fn wish(image: &Image, request: &BrokerHeartbeatRequest) -> &'static str {
     } else if image.broker(request.broker_id.0).is_some_and(|broker| broker.fenced) {
         "sends heartbeats and has caught up with the metadata"
     } else if request.offline_log_dirs.is_empty() {
-        "sent a heartbeat"
+        PLAIN_HEARTBEAT
     } else {
         FAILED_DIRS
     }
