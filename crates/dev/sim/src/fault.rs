@@ -176,7 +176,7 @@ faults! {
     /// Each node believes the wall clock of its machine.
     BelieveMachine = "believe-machine", seed 0;
     /// Heartbeats do not name the leaders that a broker cannot reach.
-    HideUnreachable = "hide-unreachable", seed 0;
+    HideUnreachable = "hide-unreachable", seed 1;
     /// A broker that is cut off takes itself for the last survivor.
     TakeSilentForDead = "take-silent-for-dead", seed 0;
 }

@@ -2,6 +2,7 @@
 //! mostly network faults.
 
 mod brokers;
+mod gray;
 mod rot;
 
 use ottla_types::NodeId;
@@ -13,6 +14,7 @@ use crate::{
     world::{End, World},
 };
 
+pub(crate) use gray::hold_one_cut;
 pub(crate) use rot::restore_deleted;
 
 /// Relative probability of each kind of fault.
@@ -102,6 +104,9 @@ pub(crate) fn cause_fault(world: &mut World) {
     });
     let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
     let node = nodes[world.rng.index(nodes.len())];
+    if world.variant.cuts && world.rng.permille(250) {
+        gray::close_port(world, node);
+    }
     if world.variant.rots {
         rot::rot(world, node);
     }

@@ -56,6 +56,7 @@ impl Node {
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, from: Addr, message: Message) {
         if let (Some(balancer), Some(broker)) = (&mut self.balancer, &self.broker)
             && balancer.awaits(&message)
+            && broker.has_session(env.now)
         {
             return balancer.answered(env, broker, from, message);
         }
@@ -87,7 +88,7 @@ impl Node {
         }
         if let Some(broker) = &mut self.broker {
             broker.on_time(env, &mut self.disk);
-            if env.variant.balances && balancer::is_host(broker) {
+            if env.variant.balances && balancer::is_host(broker) && broker.has_session(env.now) {
                 self.balancer.get_or_insert_with(|| Balancer::new(env.now)).on_time(env, broker);
             } else {
                 self.balancer = None;

@@ -7,8 +7,10 @@ use crate::{PlantedFault, rng::Rng};
 pub const FIRST_SHARE_SEED: u64 = 1_000_000;
 /// Runs from this seed up to [`FIRST_BALANCE_SEED`] have tiered topics.
 pub const FIRST_TIERED_SEED: u64 = 2_000_000;
-/// Runs with this seed or a higher one have the continuous balancer.
+/// Runs from this seed up to [`FIRST_CUT_SEED`] have the continuous balancer.
 pub const FIRST_BALANCE_SEED: u64 = 3_000_000;
+/// Runs with this seed or a higher one have the rules for brokers that are cut off.
+pub const FIRST_CUT_SEED: u64 = 4_000_000;
 
 /// The optional behaviour of one run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -69,6 +71,9 @@ pub(crate) struct Variant {
     pub(crate) tiers: bool,
     /// The continuous balancer runs. Brokers join, get cordoned and die for good.
     pub(crate) balances: bool,
+    /// Ports of brokers get cut off. Brokers step aside, and report unreachable leaders (ADR 0048). The other
+    /// runs lack these rules, as Kafka's brokers do: no promise may depend on them.
+    pub(crate) cuts: bool,
 }
 
 impl Variant {
@@ -76,6 +81,7 @@ impl Variant {
     /// the fault needs. Other options would make the fault rarer.
     pub(crate) fn of(seed: u64, fault: Option<PlantedFault>) -> Self {
         match fault {
+            None if seed >= FIRST_CUT_SEED => Self::draw_with_cuts(seed),
             None if seed >= FIRST_BALANCE_SEED => Self::draw_with_balancer(seed),
             None if seed >= FIRST_TIERED_SEED => Self::draw_with_tiers(seed),
             None if seed >= FIRST_SHARE_SEED => Self::draw_with_share_group(seed),
@@ -143,6 +149,9 @@ impl Variant {
             Some(PlantedFault::KeepThrottles | PlantedFault::MissCordon | PlantedFault::MoveToOneReplica) => {
                 Self { balances: true, ..Self::default() }
             }
+            Some(PlantedFault::HideUnreachable | PlantedFault::TakeSilentForDead) => {
+                Self { cuts: true, ..Self::default() }
+            }
             Some(_) => Self::default(),
         }
     }
@@ -201,6 +210,12 @@ impl Variant {
             rots: false,
             ..Self::draw(seed)
         }
+    }
+
+    fn draw_with_cuts(seed: u64) -> Self {
+        let drawn = if seed % 4 == 3 { Self::draw_with_balancer(seed) } else { Self::draw(seed) };
+        // The first cut must be the only fault, and must leave a quorum.
+        Self { cuts: true, single: false, hides_decisions: false, joiners: 0, ..drawn }
     }
 
     fn draw(seed: u64) -> Self {

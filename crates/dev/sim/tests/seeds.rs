@@ -1,5 +1,5 @@
-//! Runs fifty seeds, eight with a share group, eight with tiered topics, and 16 with the balancer. Each
-//! one is a cluster with faults.
+//! Runs fifty seeds, eight with a share group, eight with tiered topics, 16 with the balancer, and 12 with
+//! cuts. Each one is a cluster with faults.
 
 use std::{
     ops::Range,
@@ -7,8 +7,8 @@ use std::{
 };
 
 use ottla_sim::{
-    BalanceCounts, FIRST_BALANCE_SEED, FIRST_SHARE_SEED, FIRST_TIERED_SEED, Options, Report, ShareCounts,
-    TierCounts, run,
+    BalanceCounts, FIRST_BALANCE_SEED, FIRST_CUT_SEED, FIRST_SHARE_SEED, FIRST_TIERED_SEED, Options, Report,
+    ShareCounts, TierCounts, run,
 };
 
 /// Number of seeds. `scripts/test seeds` runs later ones.
@@ -19,6 +19,8 @@ const SHARE_SEEDS: u64 = 8;
 const TIERED_SEEDS: u64 = 8;
 /// Number of seeds with the balancer.
 const BALANCE_SEEDS: u64 = 16;
+/// Number of seeds with brokers that are cut off.
+const CUT_SEEDS: u64 = 12;
 
 /// Runs the seeds on all processors. Panics if one fails.
 fn run_all(seeds: Range<u64>) -> Vec<Report> {
@@ -105,6 +107,13 @@ fn balances_and_stops_when_the_faults_end() {
     assert!(sum(|it| it.takeovers) > 1, "few balancers followed another one: {counts:?}");
     assert!(sum(|it| it.cordoned) > 1, "few brokers were cordoned: {counts:?}");
     assert!(sum(|it| it.dead) > 1, "few brokers died: {counts:?}");
+}
+
+#[test]
+fn keeps_all_promises_when_brokers_are_cut_off() {
+    let reports = run_all(FIRST_CUT_SEED..FIRST_CUT_SEED + CUT_SEEDS);
+    let committed: usize = reports.iter().map(|report| report.committed).sum();
+    assert!(committed > 3_000, "only {committed} records were committed");
 }
 
 #[test]

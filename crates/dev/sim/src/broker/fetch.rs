@@ -44,6 +44,10 @@ enum Activity {
 }
 
 impl Fetcher {
+    pub(super) fn last_response(&self) -> Option<Millis> {
+        self.core.last_response()
+    }
+
     pub(super) fn disconnected(&mut self, now: Millis) {
         if let Activity::Fetching(asked) | Activity::Locating(asked) = &mut self.activity {
             asked.deadline = now;

@@ -10,10 +10,12 @@ use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::{TopicPartitionId, is_internal_topic};
 
 use super::{Broker, lifecycle::log_dir};
-use crate::{PlantedFault, disk::Disk, env::Env, replica::Replica};
+use crate::{PlantedFault, disk::Disk, env::Env, replica::Replica, variant::Variant};
 
 /// `replica.lag.time.max.ms`.
 pub(crate) const LAG_MS: i64 = 800;
+/// The same in runs with cut ports. As by default, it is longer than three sessions.
+const LONG_LAG_MS: i64 = 3_000;
 const MIN_ISR: &str = "min.insync.replicas";
 /// The configuration that allows unclean leader elections.
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
@@ -115,13 +117,15 @@ impl Broker {
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && disk.logs.contains_key(&tp);
                 let log = disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
-                let replica = Replica::open(self.id, tp, log, rules(image, &topic.name), unclean);
+                let replica =
+                    Replica::open(self.id, tp, log, run_rules(env.variant, image, &topic.name), unclean);
                 self.replicas.insert(tp, replica);
             }
             if assigned.directory_of(self.id) != Some(log_dir(self.id)) || self.repairs.contains_key(&tp) {
                 self.assignments.queued.insert(tp);
             }
-            self.assign(env, disk, (image, rules(image, &topic.name)), tp, assigned);
+            let rules = run_rules(env.variant, image, &topic.name);
+            self.assign(env, disk, (image, rules), tp, assigned);
         }
     }
 
@@ -176,7 +180,7 @@ impl Broker {
         let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
         for tp in tps {
             let Some(topic) = image.topic_by_id(tp.topic) else { continue };
-            let event = Event::RulesChanged(rules(image, &topic.name));
+            let event = Event::RulesChanged(run_rules(env.variant, image, &topic.name));
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
         }
     }
@@ -209,4 +213,9 @@ pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
     let set = own.or_else(|| default.get(MIN_ISR));
     let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
     Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS }
+}
+
+/// Returns the [`rules`] of a topic, with the lag that this run allows.
+fn run_rules(variant: &Variant, image: &Image, topic: &str) -> Rules {
+    Rules { replica_lag_time_max_ms: if variant.cuts { LONG_LAG_MS } else { LAG_MS }, ..rules(image, topic) }
 }

@@ -8,7 +8,10 @@ use ottla_codec::{
     },
 };
 use ottla_controller_core::{Answer, Command, supported_features};
-use ottla_replica_core::recovery::{REPORTS_TAG, encode_reports};
+use ottla_replica_core::{
+    recovery::{REPORTS_TAG, encode_reports},
+    standing::STANDING_TAG,
+};
 use ottla_types::{ErrorCode, NodeId};
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS};
@@ -69,6 +72,9 @@ impl Broker {
             .with_broker_epoch(self.epoch)
             .with_current_metadata_offset(self.image.position.offset)
             .with_want_shut_down(self.lifecycle == Lifecycle::Leaving);
+        if env.variant.cuts && !env.has(PlantedFault::HideUnreachable) {
+            heartbeat.unknown_tagged_fields.insert(STANDING_TAG, self.standing.report().encode());
+        }
         if env.has(PlantedFault::ElectLastLeader) {
             return heartbeat;
         }
@@ -120,10 +126,7 @@ impl Broker {
         if self.assignments.sent.as_ref().is_some_and(|(asked, _)| asked.id == id) {
             return self.dirs_answered(env.now, answer);
         }
-        if self.asked.as_ref().is_none_or(|asked| asked.id != id) {
-            return;
-        }
-        self.asked = None;
+        let Some(asked) = self.asked.take_if(|asked| asked.id == id) else { return };
         self.next_heartbeat = env.now.plus(HEARTBEAT_MS);
         match answer.map(|answer| *answer) {
             Err(leader) => {
@@ -139,6 +142,7 @@ impl Broker {
                 }
             }
             Ok(Answer::BrokerHeartbeat(answer)) => {
+                self.renew_session(env, asked.deadline.plus(-REQUEST_TIMEOUT_MS), &answer);
                 if answer.error_code != 0 {
                     let code = ErrorCode(answer.error_code);
                     env.trace_line(|| format!("heartbeat refused: {}", code.name()));

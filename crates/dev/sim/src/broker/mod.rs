@@ -18,6 +18,7 @@ mod repair;
 mod serve;
 mod sessions;
 mod share_states;
+mod standing;
 mod tiers;
 mod transactions;
 mod withdrawal;
@@ -27,7 +28,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
-use ottla_replica_core::IsrProposal;
+use ottla_replica_core::{IsrProposal, standing::Standing};
 use ottla_share_core::state::ShareStates;
 use ottla_transactions::Transactions;
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartitionId};
@@ -73,6 +74,9 @@ pub(crate) struct Broker {
     pub(crate) hint: NodeId,
     asked: Option<Asked>,
     next_heartbeat: Millis,
+    standing: Standing,
+    /// Time of the next tick of the standing. `None` in runs without its rules.
+    next_tick: Option<Millis>,
     /// `None` if this process is also a controller, which passes on its metadata.
     feed: Option<feed::Feed>,
     /// This broker's epoch in the latest metadata, perhaps that of an earlier run.
@@ -126,6 +130,8 @@ impl Broker {
             hint,
             asked: None,
             next_heartbeat: env.now,
+            standing: standing::new(env.now),
+            next_tick: env.variant.cuts.then_some(env.now),
             feed: (!combined).then(|| feed::Feed::new(env, controllers)),
             last_epoch: -1,
             image: Arc::new(Image::new()),
@@ -217,6 +223,7 @@ impl Broker {
                 let image = Arc::clone(&self.image);
                 env.send(from, Message::MetadataIs { id, image });
             }
+            Message::MetadataIs { image, .. } => self.probe_answered(from, &image),
             // A broker listens only when it has its metadata.
             Message::Describe { id } if self.image.position.offset >= 0 => {
                 let described = Described::new(disk, self.image.configs.broker(self.id));
@@ -250,6 +257,7 @@ impl Broker {
     /// Runs everything that is due.
     pub(crate) fn on_time(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         self.watch_disk(env, disk);
+        self.tick_standing(env);
         let tps: Vec<TopicPartitionId> =
             if env.hangs { Vec::new() } else { self.replicas.keys().copied().collect() };
         for tp in tps {
@@ -376,9 +384,10 @@ impl Broker {
         let shards = shards.chain(self.group_work.iter().map(|running| running.done_at));
         let shards = shards.chain(self.share_states.values().filter_map(coordinator::Led::deadline));
         let shards = shards.chain(self.queues.values().filter_map(queues::Queue::deadline));
-        let own = [heartbeat, feed, alter, self.state_store.deadline(), Some(self.next_checkpoint)]
-            .into_iter()
-            .flatten();
+        let own =
+            [heartbeat, self.next_tick, feed, alter, self.state_store.deadline(), Some(self.next_checkpoint)]
+                .into_iter()
+                .flatten();
         let on_disk = if self.hang.is_none() { fetchers.chain(replicas).min() } else { None };
         let all = asked.chain(own).chain(on_disk).chain(parked).chain(shards);
         all.min().expect("the next checkpoint is always planned")

@@ -41,7 +41,12 @@ impl World {
             self.after(left, Event::Deliver { from, to, incarnation, sent, message });
             return Ok(());
         }
-        let down = self.nodes.get(&to).is_some_and(|node| !node.up);
+        let broker = self.nodes.get(&to).and_then(|node| node.broker.as_ref());
+        // The commands of the operator go to the controller's listener, which stays open.
+        let is_client = self.clients.contains_key(&from) && !matches!(*message, Message::Command { .. });
+        let is_refused = (is_client || matches!(*message, Message::Replicate { .. }))
+            && broker.is_some_and(|broker| broker.is_aside());
+        let down = is_refused || self.nodes.get(&to).is_some_and(|node| !node.up);
         if (down || self.incarnation(to) != incarnation) && !matches!(*message, Message::Disconnected) {
             // A response to a process that has ended is dropped. The sender of a request learns that the port
             // refuses connections.
@@ -67,6 +72,11 @@ impl World {
         let incarnation = self.incarnation(to);
         let sent = self.now;
         self.membership_requests.extend(message.membership_request().map(|id| (from, id)));
+        let is_for_port =
+            matches!(message, Message::Replicate { .. } | Message::Locate { .. } | Message::Metadata { .. });
+        if is_for_port && self.network.closed_ports.contains(&(from, to)) {
+            return;
+        }
         if self.hides_decision(&message) {
             return self.delay_metadata(to, HIDDEN_US);
         }

@@ -1,0 +1,60 @@
+//! Faults that heartbeats do not show, and the check that the cluster works around a lasting cut (ADR 0048).
+
+use ottla_types::NodeId;
+
+use super::isolate;
+use crate::{oracle::Violation, quorum::SESSION_MS, world::World};
+
+/// Longest time in microseconds until the cluster has worked around a cut. After that, the run fails. It is
+/// shorter than `replica.lag.time.max.ms` of these runs.
+const REACTION_US: u64 = 3 * SESSION_MS.unsigned_abs() * 1000;
+
+/// Keeps one other broker, or all others, from a broker's port. Returns those brokers.
+pub(super) fn close_port(world: &mut World, node: NodeId) -> Vec<NodeId> {
+    let mut others: Vec<NodeId> =
+        world.known.brokers.iter().copied().filter(|other| *other != node).collect();
+    if world.rng.permille(400) {
+        others = world.rng.pick(&others).into_iter().collect();
+    }
+    world.network.closed_ports.extend(others.iter().map(|other| (*other, node)));
+    world.trace_line(node, &format!("has a port that {others:?} cannot reach"));
+    others
+}
+
+/// Causes one fault in a healthy cluster, and keeps it until the cluster has worked around it.
+pub(crate) fn hold_one_cut(world: &mut World) -> Result<(), Violation> {
+    let settled = world.now + 500_000;
+    while world.now < settled {
+        world.step()?;
+    }
+    let victim = world.known.brokers[world.rng.index(world.known.brokers.len())];
+    if world.rng.permille(350) {
+        let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
+        isolate(world, victim, &nodes);
+        return wait_for(world, "steps-aside", victim, &|world| {
+            let node = &world.nodes[&victim];
+            node.balancer.is_none() && node.broker.as_ref().is_some_and(|broker| broker.is_aside())
+        });
+    }
+    let cut = close_port(world, victim);
+    wait_for(world, "leader-is-reachable", victim, &|world| {
+        let mut partitions = world.oracle.image.topics.iter().flat_map(|topic| &topic.partitions);
+        !partitions.any(|it| it.leader == victim && it.isr.iter().any(|member| cut.contains(member)))
+    })
+}
+
+fn wait_for(
+    world: &mut World,
+    check: &'static str,
+    victim: NodeId,
+    holds: &dyn Fn(&World) -> bool,
+) -> Result<(), Violation> {
+    let deadline = world.now + REACTION_US;
+    while !holds(world) {
+        if world.now > deadline {
+            return Err(Violation { check, what: format!("broker {victim} is cut off, and keeps its work") });
+        }
+        world.step()?;
+    }
+    Ok(())
+}
