@@ -36,6 +36,7 @@ def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
     machines.watch(seconds=2 * int(QUICK["broker.session.timeout.ms"]) / 1000)
     machines.kill(leader)
     machines.boot(*followers)
+    machines.until("the end of its session", lambda: numbers.leader(followers[0]) != leader.number)
     numbers.assert_no_election(followers[0])
     machines.boot()
     numbers.assert_everywhere(28)
