@@ -70,6 +70,11 @@ def test_reconnects_to_known_addresses_when_dns_fails(new_cluster):
     for number in cluster.nodes:
         cluster.network.reset(number)
     until_healthy(cluster)
+    node, peer, _ = cluster.brokers
+    until("a warning", lambda: lines(node, f"Cannot resolve {peer.host}"))
+    cluster.network.heal()
+    until("the end of the fault", lambda: lines(node, f"Resolved {peer.host} again"))
+    assert len(lines(node, f"Cannot resolve {peer.host}")) == 1
 
 
 @pytest.mark.parametrize("hosts", ["ipv4", pytest.param("dual", marks=pytest.mark.long)])
@@ -100,6 +105,16 @@ def test_heals_when_two_nodes_swap_their_addresses(new_cluster, layout, role):
     ids = [node.number for node in cluster.brokers]
     writes.create(cluster, "later", [[ids[0], ids[2]], [ids[1], ids[2]]], {"min.insync.replicas": "2"})
     until("writes", lambda: all(writes.working_leader(cluster, "later", index) for index in range(2)))
+
+
+@pytest.mark.long
+def test_finds_a_leader_when_kafka_has_its_first_address(new_cluster):
+    cluster = new_cluster("1+3", hosts="ipv4", kinds=dict.fromkeys((1, 2), ("kafka", settings.KAFKA_BROKER_VERSION)))
+    net = cluster.network
+    net.publish(3, [net.address(2), net.address(3)])
+    cluster.start()
+    writes.create(cluster, TOPIC, [[3, 4], [2, 4]], {"min.insync.replicas": "2"})
+    until("writes", lambda: writes.accepts(cluster.nodes[3], TOPIC, 0) and writes.accepts(cluster.nodes[2], TOPIC, 1))
 
 
 def test_warns_once_when_a_leader_is_unreachable(new_cluster):

@@ -13,6 +13,7 @@ mod contact;
 mod erased;
 mod link;
 mod login;
+mod lost_name;
 mod names;
 mod network;
 mod patience;
@@ -24,13 +25,7 @@ mod socket;
 mod target;
 mod versions;
 
-use std::{
-    io,
-    net::{IpAddr, SocketAddr},
-    ops::RangeInclusive,
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, net::SocketAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{DecodeError, EncodeError, ErrorCodes, Request, messages::OttlaActAsRequest};
@@ -313,7 +308,7 @@ impl Peer {
         if options.network.cluster_id.is_none() {
             return;
         }
-        if target.address.0.parse::<IpAddr>().is_err() {
+        if target.has_name() {
             options.network.names.refresh(&target.address.0);
         }
         if link.refused() {

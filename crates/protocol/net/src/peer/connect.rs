@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{Inner, Peer, PeerError, link::Link, setup::Setup};
+use super::{Inner, Peer, PeerError, link::Link, lost_name, setup::Setup};
 
 /// Maximum of the growing time limit for a setup, unless the options have another one.
 const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
@@ -59,6 +59,10 @@ impl Inner {
         *attempts = Attempts::default();
         options.security.succeeded();
         target.succeeded();
+        // A shortcut needs no name.
+        if options.shortcut.is_none() {
+            lost_name::check(&options.network, target);
+        }
         if let Some(before) = self.link.lock().replace(link.clone()) {
             link.replaces(before);
         }

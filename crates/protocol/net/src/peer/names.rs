@@ -107,6 +107,11 @@ impl Names {
         Err(io::Error::new(io::ErrorKind::NotFound, cause))
     }
 
+    /// Waits for a current lookup, and returns its error.
+    pub(super) async fn error(&self, host: &Arc<str>) -> Option<String> {
+        self.refresh(host).wait_for(|found| !found.is_running).await.ok()?.error.clone()
+    }
+
     /// Begins a lookup, unless one runs or has just ended.
     pub(super) fn refresh(&self, host: &Arc<str>) -> watch::Receiver<Found> {
         let mut known = self.known.lock();

@@ -1,6 +1,11 @@
 //! The knowledge that all connections of a node share: addresses of names, and the state of each peer.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_metadata::{BrokerRegistration, ImageCell};
 use ottla_metrics::{Labels, Source, Text};
@@ -69,6 +74,8 @@ type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
 #[derive(Default)]
 pub struct Network {
     pub(super) names: Names,
+    /// The names whose lookups a task checks now.
+    pub(super) watched_names: Mutex<BTreeSet<Arc<str>>>,
     /// `None` if this process is not a node.
     pub(super) cluster_id: Option<Arc<str>>,
     image: Arc<ImageCell>,
@@ -84,7 +91,7 @@ impl fmt::Debug for Network {
 impl Network {
     /// Creates the network of a node. `image` tells which brokers are fenced or have stopped.
     pub fn new(cluster_id: Arc<str>, image: Arc<ImageCell>) -> Self {
-        Self { names: Names::default(), cluster_id: Some(cluster_id), image, targets: Mutex::default() }
+        Self { cluster_id: Some(cluster_id), image, ..Self::default() }
     }
 
     /// Returns the peers that this node has tried to reach, sorted by id and address.

@@ -1,6 +1,12 @@
 //! The state that all connections to one peer share. After a failure, probes watch the peer until it answers.
 
-use std::{fmt, io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    io::ErrorKind,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_service::Task;
 use parking_lot::Mutex;
@@ -43,6 +49,11 @@ pub(super) fn host_and_port((host, port): &Address) -> String {
 impl Target {
     pub(super) fn new(id: Option<PeerId>, address: Address) -> Arc<Self> {
         Arc::new(Self { id, address, reach: Mutex::default(), suspect: Mutex::default() })
+    }
+
+    /// True if the host is not an IP address.
+    pub(super) fn has_name(&self) -> bool {
+        self.address.0.parse::<IpAddr>().is_err()
     }
 
     /// Records a response.
