@@ -62,6 +62,7 @@ def test_survives_a_restart_when_dns_is_slow(new_cluster, fault):
     until_healthy(cluster)
 
 
+@pytest.mark.long
 def test_reconnects_to_known_addresses_when_dns_fails(new_cluster):
     cluster = new_cluster("3", hosts="ipv4")
     start(cluster)
