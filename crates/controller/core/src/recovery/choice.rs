@@ -206,6 +206,12 @@ mod tests {
     }
 
     #[test]
+    fn elects_longest_log_when_its_report_omits_epochs() {
+        let last_eight: Vec<_> = (1..=8).map(|epoch| (epoch, 50 * Offset::from(epoch))).collect();
+        assert_eq!(winner([&log(&[(0, 0)], 14), &log(&last_eight, 475), &log(&[(0, 0)], 9)]), Some(2));
+    }
+
+    #[test]
     fn keeps_records_of_last_leader_when_their_epoch_is_old() {
         // Broker 1 wrote in epoch 2. Broker 3 then led, and committed offsets 10 and 11 of epoch 1.
         let last = |end| LogReport { history: vec![(1, 0), (3, 12)], ..log(&[(1, 0)], end) };

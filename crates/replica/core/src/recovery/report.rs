@@ -46,7 +46,7 @@ impl LogReport {
     }
 
     /// Returns the offset up to which this log has the records of a leader's [`history`](Self::history).
-    /// Records before the first epoch of `history` count as the same.
+    /// Records before the first epoch of `history` count as the same, and so do those of omitted epochs.
     pub fn shared_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
         let end_in = |epochs: &[(LeaderEpoch, Offset)], epoch, end| {
             let place = epochs.iter().position(|(known, _)| *known == epoch)?;
@@ -55,7 +55,20 @@ impl LogReport {
         let shared = history.iter().filter_map(|(epoch, _)| {
             Some(end_in(&self.epochs, *epoch, self.end)?.min(end_in(history, *epoch, Offset::MAX)?))
         });
-        shared.max().unwrap_or_else(|| history.first().map_or(0, |(_, first)| self.end.min(*first)))
+        let before_history = history.first().map_or(0, |(_, first)| self.end.min(*first));
+        shared.max().unwrap_or_else(|| before_history.max(self.omitted_end(history)))
+    }
+
+    /// Returns the offset up to which both this log and `history` have only epochs that are too old for this
+    /// report. It is 0 if the report has all epochs of the log.
+    fn omitted_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
+        match self.epochs.first() {
+            Some(&(oldest, first)) if self.epochs.len() >= Self::MAX_EPOCHS && first > self.start => {
+                let later = history.iter().find(|(epoch, _)| *epoch >= oldest);
+                later.map_or(first, |(_, start)| first.min(*start))
+            }
+            _ => 0,
+        }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
