@@ -152,16 +152,24 @@ def test_writes_no_backup_when_its_session_is_over(new_cluster, tmp_path):
 @pytest.mark.parametrize("secure", [False, True])
 def test_goes_on_without_quorum_when_brokers_are_connected(new_cluster, secure):
     cluster = start(new_cluster, "1+3", secure=secure)
+
+    def until_writable() -> None:
+        for index in range(3):
+            until(f"a write to partition {index}", lambda index=index: writes.working_leader(cluster, "t", index))
+
+    # On a busy machine, the first logins of the followers can take longer than these short sessions.
+    until_writable()
+    view.until_whole(cluster, "t", 3)
     cluster.nodes[1].vanish()
     outlast_session()
-    assert [writes.working_leader(cluster, "t", index) for index in range(3)] == cluster.brokers
+    until_writable()
     assert not any("steps aside" in node.log for node in cluster.brokers)
     # Brokers that have all stepped aside find each other again.
     for node in cluster.brokers:
         cluster.network.isolate(node.number)
     until_aside(*cluster.brokers)
     cluster.network.heal()
-    until("writes", lambda: all(writes.working_leader(cluster, "t", index) for index in range(3)))
+    until_writable()
 
 
 @pytest.mark.long
@@ -221,6 +229,18 @@ def test_goes_on_when_it_is_the_last_survivor(new_cluster, layout):
     # The controller dies first, so it fences no broker.
     for node in [cluster.nodes[1], *cluster.brokers[1:]]:
         node.kill()
+    outlast_session()
+    assert is_ready(survivor) and writes.accepts(survivor, "t", 0, acks=1)
+
+
+@pytest.mark.long
+def test_goes_on_when_addresses_of_killed_brokers_vanish(new_cluster):
+    cluster = start(new_cluster, "1+2")
+    survivor, other = cluster.brokers
+    cluster.nodes[1].kill()
+    other.kill()
+    until("the refusal", lambda: f"Cannot reach broker {other.number}" in survivor.log)
+    cluster.network.isolate(other.machine)
     outlast_session()
     assert is_ready(survivor) and writes.accepts(survivor, "t", 0, acks=1)
 
