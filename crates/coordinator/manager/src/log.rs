@@ -42,6 +42,12 @@ pub trait TopicLog: Send + Sync + 'static {
     /// If this broker does not lead the partition in that epoch.
     fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode>;
 
+    /// True if other brokers may lead this broker's partitions without its knowledge, because its session
+    /// has ended.
+    fn may_be_outdated(&self) -> bool {
+        false
+    }
+
     /// True if this broker leads a partition in `epoch`, and its records are durable without other brokers.
     fn commits_alone(&self, _partition: i32, _epoch: LeaderEpoch) -> bool {
         false

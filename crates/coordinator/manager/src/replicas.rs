@@ -55,6 +55,10 @@ impl TopicLog for ReplicasLog {
         Ok(durable(self.replica(partition)?.durable_to_end(epoch)?))
     }
 
+    fn may_be_outdated(&self) -> bool {
+        !self.replicas.has_session()
+    }
+
     fn commits_alone(&self, partition: i32, epoch: LeaderEpoch) -> bool {
         self.replica(partition).is_ok_and(|replica| replica.commits_alone(epoch))
     }

@@ -120,6 +120,10 @@ impl Coordinators<Transactions> {
             }
         };
         let errors = answer.unwrap_or_else(|error| vec![error; count]);
+        // The producer may have gone on with another coordinator. An outdated refusal could be fatal for it.
+        if errors.iter().any(|error| *error != ErrorCode::NONE) && self.world.log.may_be_outdated() {
+            return vec![ErrorCode::COORDINATOR_NOT_AVAILABLE; count];
+        }
         errors.into_iter().map(error_for_producer).collect()
     }
 
