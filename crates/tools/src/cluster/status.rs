@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::{Output, UNHEALTHY, count, few, look, plan::table, size};
 use crate::java::join;
 
-pub(super) const NO_CONTROLLER: &str =
-    "No active controller answers. Start a majority of the quorum's voters.";
+pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a majority of the quorum's voters. \
+     If they run, check the network, and name another broker in --bootstrap-server.";
 /// Use of a disk in percent from which it is a problem.
 const NEARLY_FULL: u8 = 95;
 /// Number of moves that the text shows.
@@ -67,7 +67,11 @@ impl Status {
             }
         }
         for Broker { id, running, dirs, .. } in &self.survey.cluster.brokers {
-            if !running {
+            if !running && self.network.iter().any(|view| view.id == *id) {
+                found.push(format!(
+                    "Broker {id} runs, but is fenced or stalled. Check its log and its network."
+                ));
+            } else if !running {
                 found.push(format!(
                     "Broker {id} is down. Start it, or remove it with: ottla cluster drain {id} --unregister"
                 ));

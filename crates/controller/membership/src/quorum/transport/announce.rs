@@ -43,7 +43,7 @@ impl LeaderlessWarning {
         self.next = now + WARNING_INTERVAL;
         let unreachable = if unreachable.is_empty() { "none".to_owned() } else { unreachable.join(", ") };
         warn!(
-            "No controller has been active for {} s, so nothing in the cluster can change. A majority of the voters must run \
+            "No controller has been active for {} s, as far as this node knows. A majority of the voters must run \
              and reach each other. This node cannot reach these controllers: {unreachable}",
             (now - self.since).as_secs()
         );
