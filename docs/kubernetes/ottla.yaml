@@ -9,7 +9,7 @@ metadata:
   labels: {app: ottla}
 spec:
   clusterIP: None
-  # The nodes must find each other before they are ready.
+  # The nodes must find each other while they are not ready: at their start, and after a network cut.
   publishNotReadyAddresses: true
   selector: {app: ottla}
   ports:
@@ -111,8 +111,9 @@ spec:
           readinessProbe:
             httpGet: {path: /health/ready, port: metrics}
             periodSeconds: 5
+          # A broker that is cut off is not ready, but a restart would not help it.
           livenessProbe:
-            tcpSocket: {port: clients}
+            httpGet: {path: /health/live, port: metrics}
             periodSeconds: 10
             failureThreshold: 6
           resources:
@@ -206,8 +207,9 @@ spec:
           readinessProbe:
             httpGet: {path: /health/ready, port: metrics}
             periodSeconds: 5
+          # A broker that is cut off is not ready, but a restart would not help it.
           livenessProbe:
-            tcpSocket: {port: clients}
+            httpGet: {path: /health/live, port: metrics}
             periodSeconds: 10
             failureThreshold: 6
           resources:
