@@ -222,6 +222,10 @@ class Network:
         """Drops a share of the packets in each direction, between all nodes or between one node and the others."""
         self._rule(self._links(node), f"numgen random mod 10000 < {round(percent * 100)} drop")
 
+    def drop_large(self, node: int) -> None:
+        """Drops packets of over 1000 bytes between a node and the others, as a wrong MTU does."""
+        self._rule(self._links(node), "meta length > 1000 drop")
+
     def delay(self, ms: float, jitter_ms: float = 0, node: int | None = None) -> None:
         """Delays each packet by `ms` plus or minus `jitter_ms`, between all nodes or between one node and the others.
         This replaces an earlier delay, and holds for the present addresses."""

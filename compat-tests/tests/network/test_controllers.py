@@ -9,6 +9,7 @@ from harness.disks.machines import CAUGHT_UP
 from harness.nodes import view
 from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 pytestmark = [
     pytest.mark.root("each node has its own network namespace"),
@@ -226,3 +227,15 @@ def test_voter_catches_up_when_its_link_is_slow(new_cluster, is_needed):
         other.kill()
     slow.begin()
     until("the voter to catch up", lambda: quorum(cluster).voters[slow.number] >= end)
+
+
+def test_replaces_leader_when_its_large_packets_are_lost(new_cluster):
+    cluster = with_topic(new_cluster("3+1", hosts="ipv4"))
+    others = standbys(cluster)
+    cluster.network.drop_large(active(cluster).number)
+    # The request is small, but its records are so large that heartbeats overtake them.
+    large = {"Name": "large", "NumPartitions": 800, "ReplicationFactor": 1}
+    with Connection(cluster.brokers[0]) as connection:
+        connection.ask("CreateTopics", 7, {"Topics": [large], "timeoutMs": 1000})
+    until("another active controller", lambda: any(view.quorum_of(node) for node in others))
+    writes.create(cluster, "later", [[4]])

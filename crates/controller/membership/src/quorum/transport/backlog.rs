@@ -29,9 +29,26 @@ pub(super) fn is_snapshot(message: &Message) -> bool {
     message.msg_type == MessageType::MsgSnapshot as i32
 }
 
-/// Sizes of the payloads that are queued or being sent, in bytes.
+/// The evidence about a link since it has last delivered a payload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Link {
+    /// Nothing speaks against the link.
+    #[default]
+    Healthy,
+    /// A small message has overtaken a transfer.
+    Slow,
+    /// That transfer has then failed, as with a wrong MTU. Nothing overtakes now, because heartbeats would
+    /// keep a leader that cannot commit.
+    Stuck,
+}
+
+/// The payloads that are queued or being sent.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(HashMap<Payload, usize>);
+pub(super) struct Backlog {
+    /// Their sizes in bytes.
+    sizes: HashMap<Payload, usize>,
+    link: Link,
+}
 
 impl Backlog {
     /// Returns the connection for a message. `None` if its payload is on its way already: raft repeats
@@ -39,17 +56,33 @@ impl Backlog {
     pub(super) fn admit(&mut self, message: &Message) -> Option<Lane> {
         let Some(payload) = payload(message) else {
             let keeps_order = message.msg_type == MessageType::MsgAppend as i32;
-            let overtakes = !keeps_order && self.0.values().sum::<usize>() > MAX_BYTES_AHEAD;
+            let overtakes = !keeps_order && self.is_long() && self.link != Link::Stuck;
             return Some(if overtakes { Lane::Bypass } else { Lane::Main });
         };
         let entries: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         let snapshot = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len());
-        self.0.insert(payload, entries + snapshot).is_none().then_some(Lane::Main)
+        self.sizes.insert(payload, entries + snapshot).is_none().then_some(Lane::Main)
+    }
+
+    fn is_long(&self) -> bool {
+        self.sizes.values().sum::<usize>() > MAX_BYTES_AHEAD
+    }
+
+    /// Records that the member has answered on [`Lane::Bypass`].
+    pub(super) fn overtaken(&mut self) {
+        if self.link == Link::Healthy && self.is_long() {
+            self.link = Link::Slow;
+        }
     }
 
     /// Records that a payload was delivered or dropped.
-    pub(super) fn remove(&mut self, payload: Payload) {
-        self.0.remove(&payload);
+    pub(super) fn remove(&mut self, payload: Payload, delivered: bool) {
+        self.sizes.remove(&payload);
+        if delivered {
+            self.link = Link::Healthy;
+        } else if self.link == Link::Slow {
+            self.link = Link::Stuck;
+        }
     }
 }
 
@@ -80,12 +113,33 @@ mod tests {
     }
 
     #[test]
+    fn holds_heartbeats_when_only_small_messages_arrive() {
+        let mut backlog = Backlog::default();
+        let entries = append(1, MAX_BYTES_AHEAD + 1);
+        // Each row is one transfer: the lane of its heartbeat, and whether heartbeat and entries arrive.
+        for (lane, is_overtaken, delivered) in [
+            (Lane::Bypass, false, false),
+            (Lane::Bypass, true, false),
+            (Lane::Main, false, false),
+            (Lane::Main, false, true),
+            (Lane::Bypass, true, true),
+        ] {
+            backlog.admit(&entries);
+            assert_eq!(backlog.admit(&message(MessageType::MsgHeartbeat)), Some(lane));
+            if is_overtaken {
+                backlog.overtaken();
+            }
+            backlog.remove(payload(&entries).expect("has entries"), delivered);
+        }
+    }
+
+    #[test]
     fn drops_entries_when_they_are_on_their_way() {
         let mut backlog = Backlog::default();
         let entries = append(1, 10);
         assert_eq!(backlog.admit(&entries), Some(Lane::Main));
         assert_eq!(backlog.admit(&entries), None);
-        backlog.remove(payload(&entries).expect("has entries"));
+        backlog.remove(payload(&entries).expect("has entries"), true);
         assert_eq!(backlog.admit(&entries), Some(Lane::Main));
     }
 }

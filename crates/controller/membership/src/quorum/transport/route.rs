@@ -98,6 +98,8 @@ impl Member {
             if !delivered {
                 // The messages that waited meanwhile are outdated.
                 messages.extend(std::iter::from_fn(|| queue.try_recv().ok()).flatten());
+            } else if lane == Lane::Bypass {
+                self.backlog.lock().overtaken();
             }
             self.finish(&sender, &messages, delivered);
         }
@@ -129,7 +131,9 @@ impl Member {
 
     /// Reports the fate of messages that are no longer on their way.
     fn finish(&self, sender: &Inner, messages: &[Message], delivered: bool) {
-        messages.iter().filter_map(payload).for_each(|payload| self.backlog.lock().remove(payload));
+        for payload in messages.iter().filter_map(payload) {
+            self.backlog.lock().remove(payload, delivered);
+        }
         let Some(quorum) = sender.quorum.get() else { return };
         if messages.iter().any(is_snapshot) {
             quorum.snapshot_sent(self.raft_id, delivered);
