@@ -24,6 +24,7 @@ MONTH = 30 * DAY
 QUICK = {"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "0"}
 FRESH = "fresh"
 STALE = "stale"
+INVALID_TIMESTAMP = 32
 WARNING = "The clock of this machine is 30 days"
 
 
@@ -178,3 +179,19 @@ def test_deletes_by_kafkas_clock_when_its_own_is_ahead(new_cluster):
     until_retention_ran(cluster, node)
     assert first_offset(node, FRESH) == 0
     assert "api key" not in kafka.log.lower(), "Kafka has got a private request"
+
+
+def test_accepts_timestamps_when_a_step_is_not_confirmed(new_cluster):
+    """After a laptop's suspend, clients have the new time before the nodes have compared their clocks."""
+    cluster = started(new_cluster)
+    leader = cluster.brokers[0]
+    until_retention_ran(cluster, leader)
+    cluster.network.set_clock(leader.number, MONTH)
+
+    def error(seconds_ahead: int) -> int:
+        batch = raw.build_batch([b"x"], timestamp=int(time.time() + seconds_ahead) * 1000)
+        with Connection(leader) as connection:
+            answer = connection.ask(*requests.produce(8, STALE, batch))
+        return requests.only_partition(answer, STALE, 0)["ErrorCode"]
+
+    assert [error(0), error(MONTH), error(MONTH + DAY)] == [0, 0, INVALID_TIMESTAMP]

@@ -60,6 +60,10 @@ impl Clock for NodeClock {
         self.keeper.load().earliest(self.ticks(), self.machine.wall())
     }
 
+    fn uncorrected(&self) -> Millis {
+        self.machine.wall()
+    }
+
     fn file_time(&self, modified: Millis) -> Millis {
         // The machine may have stepped back a moment ago.
         let mut keeper = self.keeper();

@@ -40,6 +40,10 @@ pub trait Clock: Send + Sync + 'static {
     fn earliest(&self) -> Millis {
         self.wall()
     }
+    /// Returns the machine's wall clock time, also after a step that no other node has confirmed yet.
+    fn uncorrected(&self) -> Millis {
+        self.wall()
+    }
     /// Returns the latest wall clock time at which a file with this modification time may have been written.
     fn file_time(&self, modified: Millis) -> Millis {
         modified

@@ -174,7 +174,7 @@ impl Replica {
     ) -> Result<Appended, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
-        let validated = check(records, self.rules(&settings, options, wall)).map_err(|refusal| {
+        let validated = self.validate(records, &settings, options, wall).map_err(|refusal| {
             debug!("{}: refused a batch: {}", self.name, refusal.message);
             ProduceRefusal::of_batch(refusal, self.view().log_start)
         })?;
@@ -362,6 +362,26 @@ impl Replica {
             } else {
                 ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)
             }
+        })
+    }
+
+    /// Validates a batch, whose timestamps may also follow the machine's clock. After a suspend, that clock
+    /// is right before other nodes confirm it, and clients do not retry `INVALID_TIMESTAMP`.
+    fn validate(
+        &self,
+        records: &Bytes,
+        settings: &TopicConfig,
+        options: &AppendOptions<'_>,
+        wall: Millis,
+    ) -> Result<Validated, Refusal> {
+        check(records, self.rules(settings, options, wall)).or_else(|refusal| {
+            let step_ms = self.clock.uncorrected().since(wall);
+            if refusal.code != ErrorCode::INVALID_TIMESTAMP || step_ms <= 0 {
+                return Err(refusal);
+            }
+            let mut rules = self.rules(settings, options, wall);
+            rules.timestamp_after_max_ms = rules.timestamp_after_max_ms.saturating_add(step_ms);
+            check(records, rules)
         })
     }
 
