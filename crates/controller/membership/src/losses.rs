@@ -90,15 +90,12 @@ impl Losses {
         }
     }
 
-    /// Notes whether the process of a missing broker has ended: it has closed its connection in order, and
-    /// its port refuses since. A firewall can refuse connections, too, but it resets the open ones.
-    pub(crate) fn set_ended(&self, start: Start, has_ended: bool) {
-        let ended = &mut self.known.lock().ended;
-        if has_ended {
-            ended.insert(start);
-        } else {
-            ended.remove(&start);
-        }
+    /// Notes that the process of a missing broker has ended: it has closed its connection in order, and its
+    /// port has then refused. A firewall can refuse connections, too, but it resets the open ones.
+    ///
+    /// Later silence changes nothing, because a container's address vanishes soon after its process.
+    pub(crate) fn ended(&self, start: Start) {
+        self.known.lock().ended.insert(start);
     }
 
     /// True if the process of the broker with this epoch has ended, and the controller has not fenced it.

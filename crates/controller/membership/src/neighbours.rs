@@ -175,12 +175,11 @@ async fn keep_connected(
             // No process listens, or the process is ending.
             Err(e) if matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
                 losses.missing(id, epoch);
-                losses.set_ended(start, has_closed);
+                if has_closed {
+                    losses.ended(start);
+                }
             }
-            Err(e) => {
-                losses.set_ended(start, false);
-                debug!("Broker {id} cannot be reached: {e}");
-            }
+            Err(e) => debug!("Broker {id} cannot be reached: {e}"),
         }
         sleep(RETRY).await;
     }
