@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use ottla_metadata::Partition;
+use ottla_metadata::{Image, Partition};
 use ottla_replica_core::standing::{ReachReport, STANDING_TAG, SessionGrant};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, Offset};
 
 use crate::{
     DecisionBuilder, State,
@@ -16,9 +16,15 @@ use crate::{
     partitions::{dir_online, topics_with},
 };
 
-/// For each broker with a cut link, the brokers that it cannot reach.
+/// The cut links between brokers.
 #[derive(Debug, Default)]
-pub(crate) struct Reach(BTreeMap<NodeId, BTreeSet<NodeId>>);
+pub(crate) struct Reach {
+    /// For each broker with a cut link, the brokers that it cannot reach.
+    reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// The leaders that an in-sync follower cannot reach, as of this metadata offset. One report can name
+    /// hundreds of brokers, and their heartbeats must not each scan all partitions.
+    cut_leaders: Option<(Offset, BTreeSet<NodeId>)>,
+}
 
 /// A change that lets a partition take writes again.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,11 +37,34 @@ enum Remedy {
 
 impl Reach {
     pub(crate) fn forget(&mut self, id: NodeId) {
-        self.0.remove(&id);
+        self.report(id, BTreeSet::new());
+    }
+
+    fn report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>) {
+        if self.reports.remove(&id).unwrap_or_default() != unreachable {
+            self.cut_leaders = None;
+        }
+        if !unreachable.is_empty() {
+            self.reports.insert(id, unreachable);
+        }
+    }
+
+    /// True if an in-sync follower cannot reach `leader`. `offset` identifies the image.
+    fn is_cut_leader(&mut self, leader: NodeId, image: &Image, offset: Offset) -> bool {
+        let is_alive = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
+        if !self.reports.iter().any(|(from, cut)| cut.contains(&leader) && is_alive(from)) {
+            return false;
+        }
+        if self.cut_leaders.as_ref().is_none_or(|(at, _)| *at != offset) {
+            let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+            let cut = partitions.filter(|it| it.isr.iter().any(|from| self.is_cut(*from, it.leader)));
+            self.cut_leaders = Some((offset, cut.map(|it| it.leader).collect()));
+        }
+        self.cut_leaders.as_ref().is_some_and(|(_, leaders)| leaders.contains(&leader))
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        from != to && self.0.get(&from).is_some_and(|unreachable| unreachable.contains(&to))
+        from != to && self.reports.get(&from).is_some_and(|unreachable| unreachable.contains(&to))
     }
 
     /// Returns the number of active `replicas` that cannot reach the broker `to`.
@@ -76,13 +105,15 @@ impl DecisionBuilder<'_, '_> {
     ) {
         let id = request.broker_id.0;
         let report = request.unknown_tagged_fields.get(&STANDING_TAG).and_then(|it| ReachReport::decode(it));
-        self.soft.reach.forget(id);
-        let Some(ReachReport { unreachable, keeps_followers }) = report else { return };
-        if !unreachable.is_empty() {
-            self.soft.reach.0.insert(id, unreachable);
-        }
+        let Some(ReachReport { unreachable, keeps_followers }) = report else {
+            return self.soft.reach.forget(id);
+        };
+        self.soft.reach.report(id, unreachable);
         // The image does not show the other changes of this decision yet.
-        if is_steady && self.facts.is_empty() && self.soft.reach.0.values().any(|cut| cut.contains(&id)) {
+        if is_steady
+            && self.facts.is_empty()
+            && self.soft.reach.is_cut_leader(id, &self.state.image, self.state.next_offset())
+        {
             self.mend_partitions_of(id, keeps_followers);
         }
         let grant = SessionGrant {
@@ -126,6 +157,9 @@ impl DecisionBuilder<'_, '_> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_codec::persisted::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
+    use ottla_metadata::Fact;
+
     use super::{Remedy::*, *};
 
     const ALL: [NodeId; 3] = [1, 2, 3];
@@ -133,9 +167,37 @@ mod tests {
     fn reach(cuts: &[(NodeId, NodeId)]) -> Reach {
         let mut reach = Reach::default();
         for (from, to) in cuts {
-            reach.0.entry(*from).or_default().insert(*to);
+            reach.reports.entry(*from).or_default().insert(*to);
         }
         reach
+    }
+
+    /// Returns an image with one partition, which broker 1 leads.
+    fn image(isr: &[NodeId]) -> Image {
+        let mut image = Image::new();
+        for id in ALL {
+            let broker = RegisterBrokerRecord::default().with_broker_id(id).with_fenced(false);
+            image.apply(&Fact::at_level(broker, i16::MAX));
+        }
+        let topic_id = uuid::Uuid::from_u128(500);
+        let topic = TopicRecord { name: "t".into(), topic_id, ..Default::default() };
+        image.apply(&Fact::at_level(topic, i16::MAX));
+        let partition = PartitionRecord::default().with_topic_id(topic_id).with_partition_id(0);
+        image.apply(&Fact::at_level(partition.with_leader(1).with_isr(isr.to_vec()), i16::MAX));
+        image
+    }
+
+    #[test]
+    fn scans_again_only_when_reports_or_metadata_change() {
+        let mut reach = reach(&[(2, 1)]);
+        assert!(reach.is_cut_leader(1, &image(&ALL), 7));
+        let shrunk = image(&[1, 3]);
+        reach.report(2, [1].into());
+        reach.forget(3);
+        assert!(reach.is_cut_leader(1, &shrunk, 7), "the result for this offset is known");
+        assert!(!reach.is_cut_leader(1, &shrunk, 8));
+        reach.report(3, [1].into());
+        assert!(reach.is_cut_leader(1, &shrunk, 8));
     }
 
     #[test]
