@@ -243,8 +243,11 @@ impl Peer {
                 },
             };
             let Some(version) = link.version(key, &versions) else {
-                // A broker may have taken a controller's address, or the other way round.
-                self.doubt(&link);
+                // A broker may have taken a controller's address, or the other way round. The lack of a
+                // private API only shows that the peer runs Kafka.
+                if key < PRIVATE_KEYS {
+                    self.doubt(&link);
+                }
                 return Err(PeerError::Unsupported { api: key });
             };
             let encoded = encode(&link, version, &options.client_id)?;

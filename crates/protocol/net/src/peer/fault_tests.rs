@@ -8,7 +8,7 @@ use std::sync::{
 use bytes::Bytes;
 use ottla_codec::{
     api, decode, encode_response, header,
-    messages::{ApiVersionsRequest, HeartbeatRequest},
+    messages::{ApiVersionsRequest, HeartbeatRequest, OttlaNetworkRequest},
     persisted::metadata::RegisterBrokerRecord,
 };
 use ottla_metadata::{Fact, Image, ImageCell};
@@ -162,6 +162,19 @@ async fn leaves_a_node_without_identity_when_refusals_last() {
     let port =
         start(vec![Node { code: ErrorCode::NOT_CONTROLLER.0, ..Node::default() }, Node::default()]).await;
     until_served(&named(port, |_| vec![address(0), address(1)])).await;
+}
+
+#[tokio::test]
+async fn keeps_the_connection_when_a_private_api_is_missing() {
+    let peer = named(start(vec![Node::default()]).await, |_| vec![address(0)]);
+    let link = peer.link().await.expect("it connects");
+    tokio::time::pause();
+    for _ in 0..2 {
+        let answer = peer.ask(0..=0, |_| OttlaNetworkRequest::default()).await;
+        assert!(matches!(answer, Err(PeerError::Unsupported { .. })));
+        sleep(refusals::LASTING).await;
+    }
+    assert!(link.is_open());
 }
 
 fn image(epoch: i64, fenced: bool) -> Arc<Image> {
