@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use ottla_metadata::Image;
@@ -53,6 +54,9 @@ struct Endpoint {
 
 /// Leader and number of a fetcher.
 type FetcherId = (NodeId, u32);
+
+/// Longest wait for the fetchers' lock by a caller that can do without it.
+const LOCK_WAIT: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 struct Fetchers {
@@ -237,10 +241,12 @@ impl Replication {
         self.fetchers.lock().tasks.values().map(|task| task.core.lock().max_lag()).fold(0, i64::max)
     }
 
-    /// Returns each followed leader, with the time of its last response to any fetcher.
+    /// Returns each followed leader, with the time of its last response to any fetcher. Empty while the
+    /// fetchers are locked: the holder of the lock may wait for a disk, and the caller must not.
     pub(crate) fn leader_responses(&self) -> HashMap<NodeId, Millis> {
         let mut responses: HashMap<NodeId, Millis> = HashMap::new();
-        for task in self.fetchers.lock().tasks.values() {
+        let Some(fetchers) = self.fetchers.try_lock_for(LOCK_WAIT) else { return responses };
+        for task in fetchers.tasks.values() {
             if let Some(at) = task.core.lock().last_response() {
                 responses.entry(task.leader).and_modify(|last| *last = at.max(*last)).or_insert(at);
             }
