@@ -93,6 +93,8 @@ class Run:
         one = site.play(Fault(noise), self.noise)
         if one.elections:
             self.found.append(Anomaly("election", None, f"the quorum's epoch grew by {one.elections}"))
+        if one.outage > BUDGET:
+            self.found.append(Anomaly("late", None, f"{one.outage:.1f} s without a leader during the noise"))
         return one
 
     def _note(self, name: str, one: Round) -> None:

@@ -9,7 +9,7 @@ from harness.nodes import view
 from harness.nodes.cluster import Cluster
 
 #: The metrics that must return to 0 after a fault.
-_ALARMS = ("ottla_peer_unreachable", "ottla_broker_aside")
+_ALARMS = ("ottla_peer_unreachable", "ottla_broker_aside", "ottla_clock_expiry_paused")
 
 
 def of_nodes(cluster: Cluster) -> Iterator[str]:
@@ -21,6 +21,8 @@ def of_nodes(cluster: Cluster) -> Iterator[str]:
         if status != 200:
             yield f"node {node.number} is not ready: {status} {reason.strip()}"
         alarms = [line for line in node.page("/metrics")[1].splitlines() if line.startswith(_ALARMS)]
+        if not alarms:
+            yield f"node {node.number} has no metrics of alarms"
         yield from (f"node {node.number} reports {line}" for line in alarms if any(metrics.parse(line).values()))
 
 
