@@ -4,15 +4,17 @@ import pytest
 
 from harness import tiering
 from harness.disks.client import error_in
+from harness.nodes import acls
 from harness.nodes.view import TOPIC_CONFIGS
 from harness.tiering import EARLIEST, INVALID_CONFIG, METADATA_TOPIC
+from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka accepts these requests")
 
-UNKNOWN_TOPIC, INVALID_TOPIC = 3, 17
+UNKNOWN_TOPIC, INVALID_TOPIC, TOPIC_AUTHORIZATION_FAILED = 3, 17, 29
 #: For each internal topic, the configs that would delete its state.
 HARMFUL = {
     METADATA_TOPIC: {"retention.ms": "1", "retention.bytes": "1", "cleanup.policy": "compact"},
@@ -54,3 +56,20 @@ def test_keeps_the_catalog_when_defaults_expire_records(new_broker, store):
     assert tiering.offset(broker, METADATA_TOPIC, EARLIEST) == 0
     broker.terminate()
     tiering.check(broker.start(), "orders", 0, 35)
+
+
+def test_refuses_catalog_records_without_cluster_action(new_broker, store):
+    broker = new_broker(tiering.properties(store) | acls.PROPERTIES).start()
+    tiering.offloaded(broker, "orders")
+
+    def write(topic: str, client_id: str) -> int:
+        with Connection(broker, source=acls.CLIENT, client_id=client_id) as connection:
+            return error_in(connection.ask(*requests.produce(8, topic, build_batch([b"forged"]), 0)))
+
+    with acls.protect(broker) as administrator:
+        administrator.ask("CreateAcls", 3, {"Creations": [acls.acl("write", "topic", "*")]})
+        until("the permission to write", lambda: write("orders", "1") == 0)
+        for client_id in ("1", "__admin_client", "__remote_log_metadata_client_1"):
+            assert write(METADATA_TOPIC, client_id) == TOPIC_AUTHORIZATION_FAILED
+        administrator.ask("CreateAcls", 3, {"Creations": [acls.acl("cluster-action", "cluster", "kafka-cluster")]})
+        until("a broker's permission", lambda: write(METADATA_TOPIC, "1") == 0)

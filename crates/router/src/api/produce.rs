@@ -354,9 +354,7 @@ impl Appending<'_> {
         if !matches!(self.acks, -1..=1) {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
         }
-        if !protected::may_write(self.ctx.client_id(), &replica.name().topic) {
-            return Err(ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION));
-        }
+        protected::check(self.ctx, &replica.name().topic).map_err(ProduceRefusal::code)?;
         if let Some(Err(error)) = self.joined.get(replica.name()) {
             return Err(transaction::refusal(*error, self.ctx.api_version));
         }
