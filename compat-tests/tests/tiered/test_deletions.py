@@ -269,3 +269,16 @@ def test_keeps_records_when_the_consent_is_outdated(node, tmp_path):
     node.start()
     until("the refused deletion", lambda: "stay in the bucket for now: the cluster's metadata went back" in node.log)
     tiering.check(node, "orders", 0, 35)
+
+
+def test_deletes_upload_when_it_lands_after_the_purge(node, store):
+    tiering.offloaded(node.start(), "orders")
+    late = next(file for file in tiering.objects(store, "orders") if file.suffix == ".log")
+    set_grace(node, 0)
+    delete(node, "orders")
+    until("the end of the purge", lambda: not list(store.glob("ottla-topics/*")))
+    late.parent.mkdir(parents=True, exist_ok=True)
+    late.write_bytes(b"records")
+    # Each deletion causes a sweep. Otherwise, the next one is ten minutes away.
+    delete(node, tiering.create(node, "other"))
+    tiering.until_segments(store, "orders", [])

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_bucket::BucketError;
 use ottla_net::blocking::TimeSlice;
 use ottla_tiered_core::{
     SegmentState, metadata_partition,
@@ -13,7 +14,7 @@ use ottla_types::{Millis, NodeId, REMOTE_METADATA_TOPIC, TopicId, TopicPartition
 use tracing::{info, warn};
 
 use super::{confirm_image, interval_ms, purge::purge};
-use crate::{notices, shared::JobContext};
+use crate::{notices, scan, shared::JobContext};
 
 /// Maximum number of steps for one topic in one sweep: two notices, and the purge.
 const MAX_STEPS: usize = 3;
@@ -71,6 +72,9 @@ impl Topics {
         let mut listed = notices::list(&shared.bucket).await.map_err(|error| error.to_string())?;
         for id in occasion.missing.keys() {
             listed.entry(*id).or_default();
+        }
+        if occasion.removals > 0 {
+            add_late_uploads(shared, &mut listed).await.map_err(|error| error.to_string())?;
         }
         listed.retain(|id, kinds| {
             let is_noticed = kinds.iter().any(|kind| *kind != NoticeKind::Undeleted);
@@ -136,6 +140,25 @@ impl Topics {
         }
         Ok(true)
     }
+}
+
+/// Adds the deleted topics that have objects of segments again, because an upload has landed after the purge.
+async fn add_late_uploads(shared: &JobContext, listed: &mut notices::Listing) -> Result<(), BucketError> {
+    let bucket = &shared.bucket;
+    for (topic, name) in notices::tiered_topics(bucket).await? {
+        let is_removed = matches!(presence(shared, topic), Presence::Removed(_));
+        if !is_removed || listed.contains_key(&topic) || !is_responsible(shared, topic) {
+            continue;
+        }
+        // Some stores list empty directories, and a purge leaves foreign objects.
+        for partition in scan::partitions(bucket, &name, topic).await? {
+            if !scan::list(bucket, &name, TopicPartitionId { topic, partition }).await?.is_empty() {
+                listed.entry(topic).or_default();
+                break;
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn perform(shared: &JobContext, id: TopicId, fate: Fate) -> Result<(), String> {
