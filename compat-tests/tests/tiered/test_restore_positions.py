@@ -10,7 +10,16 @@ from harness import settings, tiering
 from harness.clients import rdkafka
 from harness.nodes import view
 from harness.nodes.broker import Broker
-from harness.restores import BACKUPS, lose, metric, refusal, restore, until_backed_up, with_metrics
+from harness.restores import (
+    BACKUPS,
+    lose,
+    metric,
+    refusal,
+    restore,
+    until_backed_up,
+    until_compacted_backed_up,
+    with_metrics,
+)
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.groups import Client
@@ -295,3 +304,32 @@ def test_keeps_restored_position_until_the_grace_is_over(node):
     assert (committed(node, "app"), tiering.offset(node, "input", tiering.EARLIEST)) == (3, 0)
     view.configure(node, view.BROKER_CONFIGS, "", {GRACE: "1"})
     tiering.until_offset(node, "input", tiering.EARLIEST, 40)
+
+
+@pytest.mark.long
+def test_spares_compacted_topic_until_the_grace_is_over(node):
+    topic = rdkafka.create_topic(node.bootstrap, "windows", config={"cleanup.policy": "compact,delete"})
+    rdkafka.produce(node.bootstrap, topic, [{"key": b"%d" % at, "value": b"v"} for at in range(5)])
+    until_compacted_backed_up(node)
+    lose(node)
+    node.properties[GRACE] = "3600000"
+    node.write_config()
+    assert "share groups that began to read a topic after the last backup" in restore(node)
+    tiering.configure(node.start(), topic, {"retention.ms": "1"})
+    tiering.let_tasks_run(node, topic)
+    assert tiering.offset(node, topic, tiering.EARLIEST) == 0
+    view.configure(node, view.BROKER_CONFIGS, "", {GRACE: "1"})
+    tiering.until_offset(node, topic, tiering.EARLIEST, 5)
+
+
+@pytest.mark.long
+def test_finds_source_offsets_by_the_configs_of_connect(node):
+    keys = {"settings": b"connector-files", "progress": b'["files",{"name":"a"}]', "alike": b'["ann",{"id":1}]'}
+    for topic, key in keys.items():
+        rdkafka.create_topic(node.bootstrap, topic, config={"cleanup.policy": "compact"})
+        rdkafka.produce(node.bootstrap, topic, [{"key": key, "value": b"{}"}])
+    until_compacted_backed_up(node)
+    lose(node)
+    summary = restore(node, "--offsets", "earliest")
+    assert "source offsets in progress-0 from offset 0" in summary and "older positions in alike-0" in summary, summary
+    assert tiering.consume(node.start(), "alike") == [(0, b"{}")]

@@ -2,13 +2,14 @@
 
 import json
 import shutil
+import subprocess
 from urllib.parse import parse_qs
 
 import pytest
 
-from harness import tiering
+from harness import settings, tiering
 from harness.clients import rdkafka
-from harness.nodes import acls, sasl, view
+from harness.nodes import acls, certificates, sasl, view
 from harness.nodes.broker import Broker
 from harness.ports import free_port
 from harness.restores import BACKUPS, lose, metric, refusal, restore, until_backed_up, with_metrics
@@ -246,3 +247,48 @@ def test_goes_on_when_a_description_is_too_large(node, store):
     restore(node)
     tiering.fill(node.start(), "orders", 15)
     tiering.until_remote(node, "orders", 40)
+
+
+def test_refuses_further_node_when_it_is_more_open(node, new_broker, store):
+    tiering.offloaded(edit(node, acls.PROPERTIES).start(), "orders")
+    lose(node)
+    voters = {"controller.quorum.voters": node.properties["controller.quorum.voters"]}
+    further = new_broker(tiering.properties(store) | voters | {"node.id": "2", "process.roles": "broker"})
+    edit(further, {"listeners": further.properties["advertised.listeners"]})
+
+    def formatted(*options: str) -> subprocess.CompletedProcess:
+        shutil.rmtree(further.data, ignore_errors=True)
+        return further.storage("format", "-c", str(further.config), "-t", node.cluster_id, *options)
+
+    assert formatted().returncode == 0
+    restore(node)
+    assert formatted("--accept-settings").returncode == 0
+    by_hand = formatted()
+    command, variables = [*further.binary, "--auto-format", further.config], {"CLUSTER_ID": node.cluster_id}
+    at_start = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=settings.PATIENCE)
+    for done in (by_hand, at_start):
+        assert done.returncode and "authorizer.class.name is not set" in done.stdout + done.stderr, done
+    assert not (further.data / "meta.properties").exists()
+    edit(further, acls.PROPERTIES)
+    assert formatted().returncode == 0
+
+    unreachable = s3.properties(f"http://127.0.0.1:{free_port()}", "cluster")
+    edit(further, unreachable)
+    assert (done := formatted()).returncode == 0 and "The bucket cannot be read" in done.stderr, done
+
+
+def test_refuses_when_users_or_trust_stores_are_new(node, tmp_path):
+    address, protocols = f"CLIENTS://{node.host}:{free_port()}", "listener.security.protocol.map"
+    edit(node, {key: f"{node.properties[key]},{address}" for key in ("listeners", "advertised.listeners")})
+    edit(node, {protocols: f"{node.properties[protocols]},CLIENTS:SASL_SSL"})
+    ca = certificates.CA(tmp_path / "ca")
+    edit(node, certificates.key_store(ca.issue("node")) | certificates.trust_store(ca))
+    users = lambda *names: sasl.listener("CLIENTS", ("ann", "hush"), dict.fromkeys(names, "hush"), ("PLAIN",))
+    edit(node, users("ann", "bob") | {"listener.name.clients.ssl.client.auth": "required"})
+    tiering.offloaded(node.start(), "orders")
+    lose(node)
+
+    assert "the PLAIN user eve" in refusal(edit(node, users("ann", "eve")), "--dry-run")
+    assert "ACCEPTED" not in restore(edit(node, users("ann")), "--dry-run")
+    shutil.copy(certificates.CA(tmp_path / "other").certificate, ca.certificate)
+    assert "the trust store" in refusal(node, "--dry-run")

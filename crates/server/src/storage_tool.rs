@@ -5,6 +5,7 @@ pub mod check;
 mod format;
 mod identity;
 mod info;
+mod joining;
 pub mod restore;
 mod scram;
 

@@ -30,6 +30,9 @@ pub trait RemoteLogs: Send + Sync + 'static {
     /// Starts a check of the others, after which retention runs again.
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset;
 
+    /// True while retention must spare compacted logs, because consumers may not be back after a restore.
+    fn spares_restored(&self) -> bool;
+
     /// Reads verified batches, from the one that contains the first offset.
     ///
     /// # Errors

@@ -250,7 +250,9 @@ impl Replica {
             log_end: partition.log_end(),
             high_watermark: partition.high_watermark(),
         };
-        let mut limits = limits(&self.settings.load());
+        let settings = self.settings.load();
+        let is_spared = settings.cleanup_compact && self.remote().is_some_and(|it| it.spares_restored());
+        let mut limits = if is_spared { RetentionLimits::NONE } else { limits(&settings) };
         let due = match self.tiering().filter(|tiering| tiering.copies) {
             Some(tiering) => {
                 limits =

@@ -123,6 +123,9 @@ pub struct FormatArgs {
     /// The first voters, as ID@HOST:PORT:DIRECTORY,ID@HOST:PORT:DIRECTORY
     #[arg(short = 'I', long, group = "quorum", value_name = "LIST")]
     pub initial_controllers: Option<String>,
+    /// Joins a restored cluster although this node's settings guard the data less
+    #[arg(long)]
+    pub accept_settings: bool,
 }
 
 impl FormatArgs {

@@ -121,6 +121,12 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
         outcome.say("All of the log directories are already formatted.");
         return outcome;
     }
+    if formatted.is_none() && !args.standalone && !args.accept_settings {
+        match super::joining::check(config, &args.cluster_id) {
+            Ok(warning) => outcome.err.extend(warning.map(|text| text + "\n")),
+            Err(message) => return fail(outcome, message),
+        }
+    }
     let dynamic = matches!(args.quorum(), Quorum::Standalone | Quorum::InitialControllers(_));
     for (dir, _) in dirs.iter().zip(&found).filter(|(_, meta)| meta.is_none()) {
         let is_metadata = *dir == config.dirs.metadata_log_dir;

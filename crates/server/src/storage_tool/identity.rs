@@ -39,7 +39,8 @@ pub struct Identity {
 ///
 /// # Errors
 /// One line. A directory is not formatted, belongs to another cluster or node, or is listed twice, or the
-/// metadata directory cannot be read. Or a restore is unfinished, or the cluster id is unknown.
+/// metadata directory cannot be read. Or a restore is unfinished, the cluster id is unknown, or a new node
+/// would guard a restored cluster less.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
@@ -114,6 +115,11 @@ pub fn ensure_formatted(
             ));
         }
     };
+    if found[0].is_none()
+        && let Some(warning) = super::joining::check(config, &cluster_id)?
+    {
+        tracing::warn!("{warning}");
+    }
     add_missing_ids(&dirs, &mut found, rng)?;
     let mut formatted = Vec::new();
     for (at, dir) in dirs.iter().enumerate() {

@@ -9,6 +9,8 @@ use ottla_metadata::{Fact, Image, ResourceType, feature};
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
+use crate::admitted;
+
 /// The offsets of tiered partitions from the log start to the local start. The bucket must have them.
 pub(crate) type Starts = BTreeMap<TopicPartitionId, Range<Offset>>;
 
@@ -22,7 +24,14 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn of(config: &BrokerConfig) -> Self {
-        Self { inherited: kept::inherited(&config.layers), guards: guards::of(config) }
+        let mut guards = guards::of(config);
+        guards.extend([admitted::entry(config)]);
+        Self { inherited: kept::inherited(&config.layers), guards }
+    }
+
+    /// Returns a sentence for each way in which a node with this configuration guards the data less.
+    pub(crate) fn weakened_by(&self, config: &BrokerConfig) -> Vec<String> {
+        [guards::weakened(&self.guards, &guards::of(config)), admitted::added(&self.guards, config)].concat()
     }
 
     fn encode(&self) -> Bytes {

@@ -7,6 +7,7 @@
 //! which is new after each format and each restore. So an empty cluster never overwrites the backup of a lost
 //! one.
 
+mod admitted;
 mod contents;
 mod counts;
 mod health;

@@ -5,6 +5,7 @@
 
 mod backup;
 mod compacted;
+mod joining;
 mod node;
 mod positions;
 mod segments;
@@ -25,8 +26,11 @@ use ottla_replica_core::retention::RetentionLimits;
 use ottla_tiered_core::{RemoteSegment, scan::Chain};
 use ottla_types::{LeaderEpoch, Millis, TRANSACTIONS_TOPIC, TopicId, TopicPartitionId};
 
-pub use self::node::{BROKER_EPOCH, Target};
 use self::{backup::Backup, topics::Described};
+pub use self::{
+    joining::risks_of_joining,
+    node::{BROKER_EPOCH, Target},
+};
 pub use crate::positions::OffsetChoice;
 use crate::{logs::Logs, positions::Positions};
 

@@ -278,7 +278,7 @@ impl<'a> Round<'a> {
         if let Some(reason) = self.parts.owner.hold() {
             return Err(format!("the backup keeps its metadata, because {reason}"));
         }
-        let settings = contents::Settings::of(&self.parts.replicas.config());
+        let settings = block_in_place(|| contents::Settings::of(&self.parts.replicas.config()));
         let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, image, &settings))?;
         for part in [Part::MetadataCopy, Part::Metadata] {
             memory.written.insert(part, self.store(part, epoch, entries.clone()).await?);

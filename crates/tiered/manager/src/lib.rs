@@ -111,6 +111,7 @@ impl Tiering {
             bucket.clone(),
             metadata.clone(),
             offloads.clone(),
+            owner.clone(),
             replicas.clone(),
             counts.clone(),
             clock.clone(),

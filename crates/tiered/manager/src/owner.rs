@@ -18,7 +18,10 @@ use std::{
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
 use ottla_metadata::ImageCell;
-use ottla_tiered_core::owner::{Clones, Generation, History, Identity};
+use ottla_tiered_core::{
+    owner::{Clones, Generation, History, Identity},
+    sweep::Grace,
+};
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC};
 use tokio::{
     sync::{Notify, watch},
@@ -124,6 +127,19 @@ impl Owner {
     /// Returns the store's time of the restore that has made the owner. It is known after a confirmation.
     pub(crate) fn restored_at(&self) -> Option<Millis> {
         self.last.borrow().restored_at
+    }
+
+    /// True if a restore has made this cluster within the last `grace_ms`, or if that is not known yet.
+    pub(crate) fn may_be_newly_restored(&self, grace_ms: i64) -> bool {
+        let last = self.last.borrow();
+        let grace = Grace { ms: grace_ms, store_now: last.store_now };
+        if grace.is_off() || self.is_drill() || matches!(last.verdict, Verdict::Refused(_)) {
+            return false;
+        }
+        match last.restored_at {
+            Some(at) => !grace.is_over(at),
+            None => last.store_now.is_none() && self.identity().is_some(),
+        }
     }
 
     /// Returns this cluster's generation, if the last round has confirmed it. Makes no request.

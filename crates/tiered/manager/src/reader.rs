@@ -39,7 +39,7 @@ use self::{
     caches::{Answer, Caches, version},
     problems::{Problems, Subject},
 };
-use crate::{counts::Counts, metadata::MetadataLog, offload::Offloads, quota::Quota};
+use crate::{counts::Counts, metadata::MetadataLog, offload::Offloads, owner::Owner, quota::Quota};
 
 /// Approximate size of a chunk in bytes, which is the smallest download. A chunk ends with a whole batch.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -68,6 +68,7 @@ pub(crate) struct Reader {
     bucket: Arc<Bucket>,
     metadata: Arc<MetadataLog>,
     offloads: Arc<Offloads>,
+    owner: Arc<Owner>,
     replicas: Arc<ReplicaManager>,
     counts: Arc<Counts>,
     clock: Arc<dyn Clock>,
@@ -114,6 +115,7 @@ impl Reader {
         bucket: Arc<Bucket>,
         metadata: Arc<MetadataLog>,
         offloads: Arc<Offloads>,
+        owner: Arc<Owner>,
         replicas: Arc<ReplicaManager>,
         counts: Arc<Counts>,
         clock: Arc<dyn Clock>,
@@ -124,6 +126,7 @@ impl Reader {
             bucket,
             metadata,
             offloads,
+            owner,
             replicas,
             counts,
             clock,
@@ -225,6 +228,10 @@ impl RemoteLogs for Reader {
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset {
         let verified = |all: &Segments| self.offloads.verified_end(all, log, wanted, self.clock.ticks());
         self.metadata.with(replica.id(), verified).unwrap_or(log.local_start)
+    }
+
+    fn spares_restored(&self) -> bool {
+        self.owner.may_be_newly_restored(self.replicas.config().remote.delete_grace_ms)
     }
 
     fn read(

@@ -1,10 +1,15 @@
 //! The compacted partitions that a restore brings back.
 
+mod connect;
 mod refill;
 mod verify;
 mod write;
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
@@ -12,6 +17,7 @@ use ottla_metadata::Topic;
 use ottla_tiered_core::owner::History;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
 
+use self::connect::Connectors;
 pub use self::refill::Refills;
 pub(super) use self::verify::download;
 use super::{chunk::Chunk, series::Stored};
@@ -31,6 +37,7 @@ struct Verified {
     name: TopicPartition,
     /// Chains that end with a whole chunk. The first one is restored. Only source offsets have older ones.
     chains: Vec<Vec<Stored>>,
+    connectors: Connectors,
     /// True if the partition has the source offsets of Kafka Connect.
     has_source_offsets: bool,
     /// Records from this offset on are left out.
@@ -81,7 +88,19 @@ impl Logs {
             damage.append(&mut verified.damage);
             logs.partitions.insert(id, verified);
         }
+        logs.find_source_offsets();
         Ok(logs)
+    }
+
+    /// Marks the partitions with source offsets. They lose their newest records, so the form of their keys
+    /// is not enough: the topic's name or Connect's configs must agree.
+    fn find_source_offsets(&mut self) {
+        let configured: BTreeSet<String> =
+            self.partitions.values().flat_map(|log| log.connectors.configured.iter().cloned()).collect();
+        for log in self.partitions.values_mut().filter(|log| !log.connectors.with_offsets.is_empty()) {
+            log.has_source_offsets = log.name.topic.to_ascii_lowercase().contains("offset")
+                || !log.connectors.with_offsets.is_disjoint(&configured);
+        }
     }
 
     /// Returns the log start and the log end of each partition. Both are 0 without a backup.
@@ -124,7 +143,14 @@ impl Logs {
     /// Returns the summary's lines about records and objects that are left out.
     pub(crate) fn losses(&self) -> Vec<String> {
         let mut losses = Vec::new();
-        for log in self.partitions.values() {
+        for (id, log) in &self.partitions {
+            if !log.connectors.with_offsets.is_empty() && !self.has_source_offsets(id.topic) {
+                losses.push(format!(
+                    "older positions in {}, whose keys look like source offsets of unknown connectors. If \
+                     they are, set these connectors back",
+                    log.name
+                ));
+            }
             if log.chains.is_empty() {
                 losses.push(format!("records of the compacted partition {}, which has no backup", log.name));
             }

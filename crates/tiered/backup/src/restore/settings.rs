@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use ottla_config::guards;
 use ottla_metadata::Topic;
 use ottla_replica_core::retention::RetentionLimits;
 use ottla_types::{Millis, Offset};
@@ -15,7 +14,7 @@ impl Plan {
     #[must_use]
     pub fn risks(&self, now: Millis) -> Vec<String> {
         let mut risks = match &self.backup.settings {
-            Some(lost) => guards::weakened(&lost.guards, &guards::of(&self.config)),
+            Some(lost) => lost.weakened_by(&self.config),
             None => self.guessed_risks(now),
         };
         let authorizer = &self.config.authorizer;

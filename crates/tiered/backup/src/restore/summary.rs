@@ -89,9 +89,9 @@ impl Plan {
             lines.push("  no remote records".to_owned());
         }
         let seconds = self.config.remote.delete_grace_ms / 1000;
-        if seconds > 0 && !tiered.is_empty() {
+        if seconds > 0 {
             lines.push(format!(
-                "  retention of tiered topics first waits {seconds} s. Start all consumers until then"
+                "  retention of restored records first waits {seconds} s. Start all consumers until then"
             ));
         }
         lines
@@ -110,6 +110,12 @@ impl Plan {
                     .into(),
             );
         }
+        losses.push(
+            "positions of groups and share groups that began to read a topic after the last backup. The \
+             bucket cannot name them. They skip input unless auto.offset.reset or share.auto.offset.reset \
+             is earliest"
+                .into(),
+        );
         losses.extend(self.logs.losses());
         losses.extend(self.left_out.iter().cloned());
         let brokers = target.others.len() + 1;

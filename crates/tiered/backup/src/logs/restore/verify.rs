@@ -6,7 +6,7 @@ use ottla_records::Batch;
 use ottla_tiered_core::owner::History;
 use ottla_types::{Millis, TopicPartition, TopicPartitionId};
 
-use super::{PARALLEL, Verified};
+use super::{Connectors, PARALLEL, Verified};
 use crate::logs::{
     chunk::directory,
     series::{Series, Stored, restorable},
@@ -47,6 +47,7 @@ impl Verified {
         let mut log = Self {
             name,
             chains: Vec::new(),
+            connectors: Connectors::default(),
             has_source_offsets: false,
             cut: None,
             oldest: None,
@@ -59,7 +60,7 @@ impl Verified {
                     .push(format!("an object of series {} in {directory} is missing", series.id.number));
             }
             log.add_intact(bucket, id, restorable(&series.chain)).await?;
-            if !log.chains.is_empty() && !log.has_source_offsets {
+            if !log.chains.is_empty() && log.connectors.with_offsets.is_empty() {
                 break;
             }
         }
@@ -74,13 +75,14 @@ impl Verified {
         id: TopicPartitionId,
         chain: &[Stored],
     ) -> Result<(), String> {
-        let may_have_offsets = self.name.topic.to_ascii_lowercase().contains("offset");
         let downloads = (0..chain.len()).map(|index| download(bucket, id, &chain[index]));
         let mut chunks = stream::iter(downloads).buffered(PARALLEL);
         let mut count = 0;
         while let Some(chunk) = chunks.next().await {
             let Ok(batches) = chunk?.map_err(|damage| self.damage.push(damage)) else { break };
-            self.has_source_offsets |= may_have_offsets && batches.iter().any(has_key_of_connect);
+            for batch in &batches {
+                self.connectors.note(batch);
+            }
             let times = batches.iter().map(|batch| Millis(batch.header.max_timestamp));
             self.oldest = times.chain(self.oldest).min();
             count += 1;
@@ -107,11 +109,4 @@ impl Verified {
                 .push(format!("an older copy of {name} up to offset {last}, which the cluster had lost"));
         }
     }
-}
-
-/// True if the batch begins with the key of a source offset: a JSON array of connector and source partition.
-fn has_key_of_connect(batch: &Batch) -> bool {
-    let Ok(mut records) = batch.records() else { return false };
-    let key = records.try_next().ok().flatten().and_then(|record| record.key).unwrap_or_default();
-    key.starts_with(b"[\"") && (key.ends_with(b"}]") || key.ends_with(b",null]"))
 }

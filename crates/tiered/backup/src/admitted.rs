@@ -1,0 +1,50 @@
+//! The users and trust stores that a node's own files admit. No metadata record has them.
+
+use std::{collections::BTreeSet, fs};
+
+use ottla_config::{BrokerConfig, ClientAuth, KeyStoreConfig, SaslMechanism, SecurityProtocol, kept::Values};
+
+/// The key among a backup's guards. Its value has one line for each user and trust store.
+const KEY: &str = "admitted";
+
+/// Returns the entry for a backup's guards. It has no passwords. Reads the trust stores' files.
+pub(crate) fn entry(config: &BrokerConfig) -> (String, String) {
+    (KEY.to_owned(), Vec::from_iter(lines(config)).join("\n"))
+}
+
+/// Returns a sentence for each user and trust store that the `lost` guards lack. None if they have no entry.
+pub(crate) fn added(lost: &Values, config: &BrokerConfig) -> Vec<String> {
+    let Some(known) = lost.get(KEY) else { return Vec::new() };
+    let new = lines(config).into_iter().filter(|line| !known.lines().any(|old| old == line));
+    new.map(|line| format!("the lost cluster did not have {line}")).collect()
+}
+
+fn lines(config: &BrokerConfig) -> BTreeSet<String> {
+    let mechanisms = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
+    let plain = mechanisms.filter(|rules| rules.mechanism == SaslMechanism::Plain);
+    let users = plain.flat_map(|rules| rules.users.keys());
+    let mut lines: BTreeSet<_> =
+        users.map(|user| format!("the PLAIN user {}", user.escape_debug())).collect();
+    for listener in &config.listeners.listeners {
+        if matches!(listener.protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
+            let tls = config.layers.tls_config(&listener.endpoint.name, listener.protocol);
+            if tls.client_auth != ClientAuth::None {
+                lines.insert(describe(&tls.trust_store));
+            }
+        }
+    }
+    lines
+}
+
+/// Names a trust store by its contents. A checksum is enough, because it only has to reveal a mistake.
+fn describe(store: &KeyStoreConfig) -> String {
+    let bytes = match (&store.certificates, &store.location) {
+        (Some(text), _) => Ok(text.clone().into_bytes()),
+        (None, Some(path)) => fs::read(path),
+        (None, None) => return "the system's trust store for clients".to_owned(),
+    };
+    match bytes {
+        Ok(bytes) => format!("the trust store with the CRC-32C {:08x}", crc32c::crc32c(&bytes)),
+        Err(_) => "an unreadable trust store".to_owned(),
+    }
+}
