@@ -86,7 +86,9 @@ class Run:
         seconds = site.dice.uniform(0.5, 12) if brief else site.dice.uniform(12, 18)
         one = site.play(FAULTS[name], seconds, outlast=bounded and not brief)
         if bounded and one.outage > BUDGET:
-            self.found.append(Anomaly("late", None, f"{one.outage:.1f} s without a leader: {name} {one.note}"))
+            # Nodes that wait for a processor react later, because they do not count their own pauses.
+            load = f"load average {os.getloadavg()[0]:.0f}"
+            self.found.append(Anomaly("late", None, f"{one.outage:.1f} s without a leader: {name} {one.note}, {load}"))
         return one
 
     def _make_noise(self, site: Site) -> Round:
@@ -177,6 +179,9 @@ def main(arguments: list[str], build: Callable[[], None]) -> int | str:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with multiprocessing.get_context("fork").Pool(args.jobs, os.setpgrp, maxtasksperchild=1) as pool:
         runs = pool.map(Run.carry_out, _plan(args, directory), chunksize=1)
+        # A process that the pool has just forked can miss SIGTERM.
+        pool.close()
+        pool.join()
     print("", _table(runs), *(run.evidence() for run in runs if run.found), sep="\n")
     found = sum(len(run.found) for run in runs)
     print(f"{sum(len(run.rounds) for run in runs)} faults, {found} anomalies, {time.monotonic() - began:.0f} s")

@@ -14,6 +14,7 @@ import select
 import struct
 import sys
 import time
+from contextlib import suppress
 
 _TUNSETIFF = 0x400454CA
 _IFF_TUN = 0x1
@@ -27,6 +28,9 @@ def _create(name: str) -> int:
 
 
 def _serve(ms: float, jitter_ms: float, names: list[str]) -> None:
+    # A wait for a processor would add to the delay of all packets.
+    with suppress(PermissionError):
+        os.nice(-20)
     sources = [sys.stdin, *map(_create, names)]
     print("ready", flush=True)
     waiting: list[tuple[float, int, bytes]] = []
