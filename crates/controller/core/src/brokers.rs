@@ -3,6 +3,7 @@
 mod heartbeat;
 mod refusal;
 mod registration;
+mod replaced;
 mod soft;
 
 use ottla_codec::{
@@ -18,6 +19,7 @@ use ottla_types::{ErrorCode, Millis, NodeId};
 
 pub use refusal::registration_refusal;
 pub use registration::check_features;
+pub(crate) use replaced::ReplacedDirs;
 pub use soft::SoftState;
 pub(crate) use soft::Timer;
 

@@ -64,6 +64,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, show_id};
 use std::sync::Arc;
 use uuid::Uuid;
 
+use brokers::ReplacedDirs;
 use partitions::ChangedPartitions;
 
 pub use audit::Asker;
@@ -84,13 +85,14 @@ pub struct State {
     pub image: Image,
     /// Constants that this node was started with.
     pub settings: Arc<Settings>,
+    replaced_dirs: ReplacedDirs,
 }
 
 impl State {
     /// Returns the state before the first record.
     #[must_use]
     pub fn new(settings: Arc<Settings>) -> Self {
-        Self { image: Image::new(), settings }
+        Self { image: Image::new(), settings, replaced_dirs: ReplacedDirs::default() }
     }
 
     /// Returns the state before the first record, with this node's settings.
@@ -108,7 +110,9 @@ impl State {
     /// Returns the records that rebuild this state from [`State::emptied`].
     #[must_use]
     pub fn snapshot(&self) -> Vec<Fact> {
-        self.image.snapshot()
+        let mut facts = self.image.snapshot();
+        facts.extend(self.replaced_dirs.record().map(|record| self.fact(record)));
+        facts
     }
 
     /// Returns a number that changes with each record that a snapshot must follow at once.
@@ -179,7 +183,7 @@ impl Machine for Controller {
     }
 
     fn apply(state: &mut State, record: &Fact) {
-        state.image.apply(record);
+        state.replaced_dirs.apply(&mut state.image, record);
     }
 
     fn paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {

@@ -135,7 +135,8 @@ fn explain(config: &BrokerConfig, cluster_id: &str, code: ErrorCode) -> String {
         ),
         ErrorCode::DUPLICATE_BROKER_REGISTRATION => format!(
             "The controllers refused broker {node_id}: another process with this node.id is alive, or was until a \
-             moment ago ({code})"
+             moment ago, or has replaced these log directories ({code}). To put a replaced disk back, stop \
+             its successor and run `kafka-cluster.sh unregister --id {node_id}`"
         ),
         ErrorCode::UNSUPPORTED_VERSION => format!(
             "The controllers refused broker {node_id}: the cluster uses features that this release does not know \

@@ -10,11 +10,14 @@ use ottla_codec::{
 };
 use ottla_records::{Batch, BatchBuilder};
 use ottla_types::{Millis, NodeId, Offset};
+use uuid::Uuid;
 
-use crate::{Membership, Voter, VoterEndpoint};
+use crate::{Membership, Voter, VoterEndpoint, membership::MAX_REPLACED};
 
 /// Newest supported `kraft.version`. From 1 on, the voters are in the log.
 pub(crate) const KRAFT_VERSION: i16 = 1;
+/// Tag of the field of a snapshot's voters record that has the replaced directories. Kafka ignores it.
+const REPLACED_TAG: i32 = 10_000;
 
 fn append<T: ottla_codec::Encodable>(
     batch: &mut BatchBuilder,
@@ -52,14 +55,14 @@ pub(crate) fn election(leader: NodeId, quorum: &Membership, first: bool, at: Mil
 /// Returns the batch that records new voters.
 pub(crate) fn voters(voters: &[Voter], at: Millis) -> Bytes {
     let mut batch = BatchBuilder::new(0).control(true);
-    append_voters(&mut batch, voters, at);
+    append_voters(&mut batch, voters, &[], at);
     batch.build()
 }
 
 /// Returns the batch that moves static voters into the log.
 pub(crate) fn upgrade(version: i16, voters: &[Voter], at: Millis) -> Bytes {
     let mut batch = BatchBuilder::new(0).control(true);
-    append_quorum(&mut batch, &Membership { kraft_version: version, voters: voters.to_vec() }, at);
+    append_quorum(&mut batch, &Membership::new(version, voters.to_vec()), at);
     batch.build()
 }
 
@@ -72,12 +75,12 @@ fn append_quorum(batch: &mut BatchBuilder, quorum: &Membership, at: Millis) {
         KRaftVersionRecord { version: 0, k_raft_version: quorum.kraft_version, ..Default::default() };
     append(batch, at, ControlType::KRaftVersion, 0, &version);
     if !quorum.voters.is_empty() {
-        append_voters(batch, &quorum.voters, at);
+        append_voters(batch, &quorum.voters, &quorum.replaced, at);
     }
 }
 
 /// Appends a voters record. Every Ottla controller supports all versions of `kraft.version` up to the newest.
-fn append_voters(batch: &mut BatchBuilder, voters: &[Voter], at: Millis) {
+fn append_voters(batch: &mut BatchBuilder, voters: &[Voter], replaced: &[Uuid], at: Millis) {
     let voters = voters.iter().map(|voter| voters_record::Voter {
         voter_id: voter.id,
         voter_directory_id: voter.directory_id,
@@ -89,7 +92,11 @@ fn append_voters(batch: &mut BatchBuilder, voters: &[Voter], at: Millis) {
         },
         ..Default::default()
     });
-    let voters = VotersRecord { version: 0, voters: voters.collect(), ..Default::default() };
+    let mut voters = VotersRecord { version: 0, voters: voters.collect(), ..Default::default() };
+    if !replaced.is_empty() {
+        let field = replaced.iter().flat_map(|directory| directory.into_bytes()).collect();
+        voters.unknown_tagged_fields.insert(REPLACED_TAG, field);
+    }
     append(batch, at, ControlType::KRaftVoters, 0, &voters);
 }
 
@@ -158,7 +165,11 @@ impl Membership {
                 }
                 Some(ControlType::KRaftVoters) => {
                     let record: VotersRecord = decode_value(value).map_err(|error| wrong(&error))?;
-                    self.voters = record.voters.iter().map(voter).collect();
+                    self.set_voters(record.voters.iter().map(voter).collect());
+                    if let Some(field) = record.unknown_tagged_fields.get(&REPLACED_TAG) {
+                        let directories = field.as_chunks().0.iter().take(MAX_REPLACED);
+                        self.replaced = directories.copied().map(Uuid::from_bytes).collect();
+                    }
                 }
                 _ => {}
             }
@@ -182,9 +193,20 @@ fn voter(record: &voters_record::Voter) -> Voter {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
+
+    #[test]
+    fn keeps_replaced_directories_in_a_snapshot() {
+        let with = |id| vec![Voter { id: 1, directory_id: Uuid::from_u128(id), endpoints: Vec::new() }];
+        let mut quorum = Membership::new(1, with(7));
+        for directory in [8, 9, 9, 7] {
+            quorum.set_voters(with(directory));
+        }
+        let header = snapshot_header(&quorum, Millis(1), Millis(5));
+        let mut found = Membership::default();
+        found.learn(&Batch::parse(&header, 0).expect("just built")).expect("valid batch");
+        assert_eq!(found.replaced, [9, 8].map(Uuid::from_u128));
+    }
 
     #[test]
     fn reads_voters_from_every_control_batch() {
@@ -193,7 +215,7 @@ mod tests {
             directory_id: Uuid::from_u128(100 + u128::from(id.unsigned_abs())),
             endpoints: vec![VoterEndpoint { name: "CONTROLLER".into(), host: "there".into(), port: 9093 }],
         };
-        let quorum = Membership { kraft_version: 1, voters: vec![voter(1), voter(2)] };
+        let quorum = Membership::new(1, vec![voter(1), voter(2)]);
         let parse = |bytes: &Bytes| Batch::parse(bytes, 0).expect("just built");
         for batch in [
             election(1, &quorum, true, Millis(5)),
@@ -206,8 +228,8 @@ mod tests {
         }
         let mut found = quorum;
         found.learn(&parse(&voters(&[voter(3)], Millis(9)))).expect("valid batch");
-        assert_eq!(found, Membership { kraft_version: 1, voters: vec![voter(3)] });
-        let fixed = Membership { kraft_version: 0, voters: vec![voter(1)] };
+        assert_eq!(found, Membership::new(1, vec![voter(3)]));
+        let fixed = Membership::new(0, vec![voter(1)]);
         let mut found = Membership::default();
         found.learn(&parse(&election(1, &fixed, true, Millis(5)))).expect("valid batch");
         assert_eq!(found, Membership::default(), "static voters must not be recorded");

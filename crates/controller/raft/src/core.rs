@@ -95,8 +95,6 @@ pub struct Core<M: Machine> {
     stranded: Stranded,
     /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
     next_handover: Millis,
-    /// Directories of the voters that were replaced lately, newest first.
-    replaced: VecDeque<uuid::Uuid>,
     /// True once this member is about to stop. It must not lead any more.
     leaving: bool,
     noted_leader: (Option<NodeId>, LeaderEpoch),
@@ -169,7 +167,6 @@ impl<M: Machine> Core<M> {
             rejoining,
             own_messages: Vec::new(),
             next_handover: Millis(0),
-            replaced: VecDeque::new(),
             leaving: false,
             noted_leader: (None, 0),
             last_refusal: None,

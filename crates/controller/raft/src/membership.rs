@@ -8,6 +8,9 @@ use uuid::Uuid;
 
 use crate::raft_id;
 
+/// Maximum number of replaced directories to remember. The oldest one is forgotten.
+pub(crate) const MAX_REPLACED: usize = 64;
+
 /// A controller listener of a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterEndpoint {
@@ -38,9 +41,27 @@ pub struct Membership {
     pub kraft_version: i16,
     /// Current voters.
     pub voters: Vec<Voter>,
+    /// Directories that have lost their vote to another one, newest first. Their machines may return.
+    pub replaced: Vec<Uuid>,
 }
 
 impl Membership {
+    /// Returns a quorum in which no voter was replaced.
+    pub fn new(kraft_version: i16, voters: Vec<Voter>) -> Self {
+        Self { kraft_version, voters, replaced: Vec::new() }
+    }
+
+    /// Sets the voters, and remembers the directories that they replace.
+    pub(crate) fn set_voters(&mut self, voters: Vec<Voter>) {
+        for old in std::mem::replace(&mut self.voters, voters) {
+            if self.voter(old.id).is_some() && !old.directory_id.is_nil() {
+                self.replaced.insert(0, old.directory_id);
+            }
+        }
+        self.replaced.retain(|old| self.voters.iter().all(|voter| voter.directory_id != *old));
+        self.replaced.truncate(MAX_REPLACED);
+    }
+
     /// Returns the voter with this node id.
     pub fn voter(&self, id: NodeId) -> Option<&Voter> {
         self.voters.iter().find(|voter| voter.id == id)
@@ -64,9 +85,9 @@ impl InitialVoters {
         match self {
             Self::Static(voters) => {
                 let without_directory = |voter: &Voter| Voter { directory_id: Uuid::nil(), ..voter.clone() };
-                Membership { kraft_version: 0, voters: voters.iter().map(without_directory).collect() }
+                Membership::new(0, voters.iter().map(without_directory).collect())
             }
-            Self::Dynamic(voters) => Membership { kraft_version: 1, voters: voters.clone() },
+            Self::Dynamic(voters) => Membership::new(1, voters.clone()),
             Self::Join => Membership::default(),
         }
     }

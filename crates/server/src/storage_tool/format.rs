@@ -238,7 +238,7 @@ pub(super) fn quorum(
     rng: &mut dyn RngCore,
 ) -> Result<(Uuid, Membership), String> {
     let is_static = !config.quorum.voters.is_empty();
-    let dynamic = |voters| Membership { kraft_version: 1, voters };
+    let dynamic = |voters| Membership::new(1, voters);
     match first {
         Quorum::Standalone | Quorum::InitialControllers(_) if is_static => {
             Err("You cannot specify controller.quorum.voters and format the node with --initial-controllers or \

@@ -16,7 +16,7 @@ pub fn registration_refusal(image: &Image, request: &BrokerRegistrationRequest, 
             Some(format!("its log dirs are formatted for cluster {}", request.cluster_id.as_str()))
         }
         ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
-            Some("another process with this node.id is registered, and its session has not expired".into())
+            Some("another process with this node.id still has a session, or has replaced its log dirs".into())
         }
         ErrorCode::INVALID_REGISTRATION | ErrorCode::UNSUPPORTED_VERSION => {
             foreign_dir(image, request).or_else(|| registration_fault(image, request))

@@ -73,8 +73,7 @@ impl DecisionBuilder<'_, '_> {
         let same = existing.as_ref().filter(|old| old.incarnation_id == request.incarnation_id).cloned();
         if let Some(old) = &existing
             && same.is_none()
-            && self.may_be_running(old, request)
-            && !old.in_controlled_shutdown
+            && self.keeps_its_id(old, request)
         {
             return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
         }
@@ -100,16 +99,18 @@ impl DecisionBuilder<'_, '_> {
         Ok(epoch)
     }
 
-    /// True if the registered process may still run beside the one that sends `request`.
+    /// True if the registered process may still run, or has replaced the machine that sends `request`.
     ///
     /// A new controller has no heartbeats yet. It believes in a restart only if the request has one of the
     /// old log dirs, or is for its own node. Otherwise each election would let a replaced process take the id
     /// back.
-    fn may_be_running(&self, old: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
+    fn keeps_its_id(&self, old: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
         let is_restart = old.id == self.state.settings.node_id
             || old.log_dirs.is_empty()
             || old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
-        self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart)
+        let may_be_running = self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart);
+        let is_replaced = !is_restart && self.state.replaced_dirs.has_any(old.id, &request.log_dirs);
+        is_replaced || (may_be_running && !old.in_controlled_shutdown)
     }
 
     /// Checks that each log dir has its own id, and that no other broker has the same id.

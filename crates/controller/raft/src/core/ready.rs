@@ -65,9 +65,7 @@ impl<M: Machine> Core<M> {
                     self.machine.commit(&fact);
                 }
                 if batch.header.is_control() {
-                    let before = self.quorum.voters.clone();
                     self.quorum.learn(&batch).map_err(bad)?;
-                    self.note_replaced(&before);
                     self.changes.addresses_changed = true;
                 }
                 opened |= entry.term == self.opened_term;

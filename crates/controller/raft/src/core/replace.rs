@@ -14,8 +14,6 @@ use crate::{Voter, control, node_of};
 /// Number of election timeouts for which a voter must be silent before it is replaced. A second process with
 /// the same node id must not take the vote of a running one.
 const SILENT_TIMEOUTS: i64 = 10;
-/// Maximum number of replaced directories to remember. The oldest one is forgotten.
-const MAX_REPLACED: usize = 64;
 
 impl<M: Machine> Core<M> {
     /// Proposes the next step of a replacement. Returns true if one is due. A failed proposal is repeated in
@@ -46,16 +44,6 @@ impl<M: Machine> Core<M> {
         false
     }
 
-    /// Remembers the voters of `before` that now have another directory. Their processes may still run.
-    pub(super) fn note_replaced(&mut self, before: &[Voter]) {
-        for old in before {
-            if self.quorum.voter(old.id).is_some_and(|new| new.directory_id != old.directory_id) {
-                self.replaced.push_front(old.directory_id);
-            }
-        }
-        self.replaced.truncate(MAX_REPLACED);
-    }
-
     /// Returns the member that replaces a voter, with its raft id. `old` is the voter's raft id.
     fn successor_of(&self, voter: &Voter, old: u64) -> Option<(u64, Voter)> {
         let patience = (SILENT_TIMEOUTS * self.options.election_ms).max(self.timers.fetch_timeout_ms);
@@ -66,7 +54,8 @@ impl<M: Machine> Core<M> {
             let peer = self.changes.peer(*new)?;
             let differs = *new != old || peer.directory_id != voter.directory_id;
             // At the voter's own address, the operator has put the old disk back.
-            let is_outdated = self.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
+            let is_outdated =
+                self.quorum.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
             (differs && !is_outdated && !peer.endpoints.is_empty() && self.has_caught_up(*new)).then(|| {
                 let endpoints = peer.endpoints.clone();
                 (*new, Voter { id: voter.id, directory_id: peer.directory_id, endpoints })

@@ -476,7 +476,7 @@ fn upgrades_static_voters_to_kraft_version_1() {
     world.until(1000, |world| world.changed.contains_key(&token));
     assert_eq!(world.changed[&token], Ok(()));
     world.agree();
-    let upgraded = Membership { kraft_version: 1, voters: (1..=3).map(voter).collect() };
+    let upgraded = Membership::new(1, (1..=3).map(voter).collect());
     assert!((1..=3).all(|id| known(&world, id) == upgraded));
     for (version, code) in [(0, 95), (2, 95)] {
         let token = world.change(leader, upgrade(version, false));

@@ -97,6 +97,16 @@ fn keeps_the_successor_when_the_replaced_voter_returns() {
     world.until(10_000, |world| recorded(world) == Some(new));
     world.run(1000);
 
+    // The other voters restart from snapshots.
+    world.kill(id, false);
+    for other in (1..=3).filter(|other| *other != id) {
+        world.with(other, |core, _| core.snapshot());
+        world.run(100);
+        world.kill(other, false);
+        world.start(other);
+    }
+    let leader = world.elected();
+
     // The successor is silent, and the old process wakes at another address.
     let raft_id = old.core.as_ref().map(Core::raft_id);
     let seen = PeerInfo { id, directory_id: old.directory, endpoints: voter(50).endpoints };

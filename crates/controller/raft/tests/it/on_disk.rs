@@ -365,7 +365,7 @@ fn leads_without_store_only_when_alone_in_log() {
         endpoints: Vec::new(),
     };
     let start = |initial_voters, voters: &[NodeId]| {
-        let quorum = Membership { kraft_version: 1, voters: voters.iter().map(voter).collect() };
+        let quorum = Membership::new(1, voters.iter().map(voter).collect());
         let header = checkpoint::assemble(&quorum, [], Millis(0), Millis(0)).swap_remove(0);
         let batch = Batch::parse(&header, 0).expect("just built");
         let mut disk = MemoryDisk::default().open();

@@ -1,0 +1,72 @@
+//! The log dirs of brokers that have got a successor (ADR 0047).
+//!
+//! A machine with such dirs lacks the successor's records. With the broker's id, it would lock the successor
+//! out, and lead the partitions that have no other replica.
+
+use std::sync::Arc;
+
+use ottla_codec::persisted::metadata::{MetadataRecord, NoOpRecord};
+use ottla_metadata::{Fact, Image};
+use ottla_types::NodeId;
+use uuid::Uuid;
+
+/// Maximum number of dirs to remember. The oldest one is forgotten.
+const MAX_DIRS: usize = 4096;
+/// Tag of the field of a snapshot's `NoOpRecord` that has the dirs. Kafka ignores that record.
+const TAG: i32 = 10_001;
+
+/// Replaced log dirs with their brokers, newest first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplacedDirs(Arc<Vec<(NodeId, Uuid)>>);
+
+impl ReplacedDirs {
+    /// True if one of these dirs of the broker was replaced.
+    pub(crate) fn has_any(&self, broker: NodeId, dirs: &[Uuid]) -> bool {
+        self.0.iter().any(|(id, dir)| *id == broker && dirs.contains(dir))
+    }
+
+    /// Applies an element of the log to the image, and notes the dirs that it replaces.
+    pub(crate) fn apply(&mut self, image: &mut Image, fact: &Fact) {
+        match fact.record() {
+            Some(
+                MetadataRecord::RegisterBroker(_)
+                | MetadataRecord::UnregisterBroker(_)
+                | MetadataRecord::EndTransaction(_),
+            ) => self.change_brokers(image, fact),
+            Some(MetadataRecord::NoOp(record)) => {
+                self.load(record);
+                image.apply(fact);
+            }
+            _ => image.apply(fact),
+        }
+    }
+
+    fn change_brokers(&mut self, image: &mut Image, fact: &Fact) {
+        let before = image.brokers.clone();
+        image.apply(fact);
+        let dirs = Arc::make_mut(&mut self.0);
+        for old in before.values() {
+            let Some(new) = image.broker(old.id) else { continue };
+            if !old.log_dirs.iter().any(|dir| new.log_dirs.contains(dir)) {
+                dirs.splice(..0, old.log_dirs.iter().map(|dir| (old.id, *dir)));
+            }
+        }
+        dirs.retain(|(id, dir)| image.broker(*id).is_some_and(|broker| !broker.log_dirs.contains(dir)));
+        dirs.truncate(MAX_DIRS);
+    }
+
+    /// Returns the record for a snapshot. `None` without replaced dirs.
+    pub(crate) fn record(&self) -> Option<NoOpRecord> {
+        let field = self.0.iter().flat_map(|(id, dir)| id.to_be_bytes().into_iter().chain(dir.into_bytes()));
+        (!self.0.is_empty()).then(|| NoOpRecord { unknown_tagged_fields: [(TAG, field.collect())].into() })
+    }
+
+    fn load(&mut self, record: &NoOpRecord) {
+        let Some(field) = record.unknown_tagged_fields.get(&TAG) else { return };
+        let dirs = field.chunks(size_of::<NodeId>() + size_of::<Uuid>()).filter_map(|entry| {
+            let (id, dir) = entry.split_first_chunk()?;
+            Some((NodeId::from_be_bytes(*id), Uuid::from_slice(dir).ok()?))
+        });
+        self.0 = Arc::new(dirs.take(MAX_DIRS).collect());
+    }
+}
