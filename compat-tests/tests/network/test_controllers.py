@@ -1,10 +1,12 @@
 """Controllers keep their leader, accept successors and fence no healthy broker when the network fails (ADR 0047)."""
 
+import subprocess
 import time
 
 import pytest
 
-from harness.clients import writes
+from harness import settings
+from harness.clients import rdkafka, writes
 from harness.disks.machines import CAUGHT_UP
 from harness.nodes import view
 from harness.nodes.cluster import Cluster, Node
@@ -17,6 +19,7 @@ pytestmark = [
 ]
 
 TOPIC = "numbers"
+REGISTERED = "Successfully registered broker"
 SHORT_SESSIONS = {"broker.heartbeat.interval.ms": "300", "broker.session.timeout.ms": "4000"}
 #: No session ends during a test.
 ENDLESS_SESSIONS = {"broker.session.timeout.ms": "3600000"}
@@ -113,7 +116,57 @@ def test_successor_stays_when_the_replaced_process_wakes(new_cluster, kind):
     assert quorum(cluster).directories == directories
 
 
+def test_refuses_the_old_disk_until_the_id_is_unregistered(new_cluster):
+    snapshots = {"metadata.log.max.record.bytes.between.snapshots": "1"}
+    cluster = new_cluster("1+1", hosts="ipv4", overrides=SHORT_SESSIONS | snapshots).start()
+    controller, old = cluster.nodes.values()
+    old.terminate()
+    new = cluster.successor(old).start()
+    writes.create(cluster, TOPIC, [[new.number]])
+    rdkafka.produce(new.bootstrap, TOPIC, [{"value": b"kept"}])
+    end = quorum(cluster).high_watermark
+    new.terminate()
+    until("a snapshot", lambda: any(int(file.name[:20]) >= end for file in controller.data.glob("*/*.checkpoint")))
+    controller.terminate()
+    controller.start()
+
+    old.begin()
+    until("an answer", lambda: "DUPLICATE_BROKER_REGISTRATION" in old.log or old.log.count(REGISTERED) > 1)
+    assert old.log.count(REGISTERED) == 1
+    new.start()
+    assert [record.value() for record in rdkafka.read_all(new.bootstrap, TOPIC)] == [b"kept"]
+
+    new.terminate()
+    unregister = ["unregister", "--id", str(old.number)]
+    address = f"{controller.host}:{controller.controller_port}"
+    subprocess.run([settings.OTTLA_BIN, "kafka-cluster", *unregister, "--bootstrap-controller", address], check=True)
+    until("the old disk's return", lambda: old.log.count(REGISTERED) == 2)
+
+
 # ---- refused connections
+
+
+@pytest.mark.parametrize("layout", ["1+2", pytest.param("3", marks=pytest.mark.long)])
+def test_fences_no_broker_when_a_new_rule_resets_it(new_cluster, layout):
+    cluster = with_topic(new_cluster(layout, hosts="ipv4", overrides=ENDLESS_SESSIONS))
+    before, leader = current_partitions(cluster), active(cluster)
+    broker = next(node for node in cluster.brokers if node is not leader)
+    cluster.network.reject(leader.number, broker.number, broker.port)
+    cluster.network.reset(broker.number)
+    time.sleep(2)
+    assert current_partitions(cluster) == before
+    assert not any("is gone" in node.log for node in cluster.controllers)
+
+
+@pytest.mark.long
+def test_fences_a_killed_broker_when_its_port_has_tls(new_cluster):
+    cluster = new_cluster("1+1", hosts="ipv4", secure=True, overrides=ENDLESS_SESSIONS).start()
+    controller, broker = cluster.nodes.values()
+    # The listener closes a connection without a handshake after 30 s.
+    time.sleep(33)
+    broker.kill()
+    until("the controller's verdict", lambda: "is gone" in controller.log)
+    assert "Failed authentication" not in broker.log
 
 
 @pytest.mark.parametrize("is_new_rule", [True, pytest.param(False, marks=pytest.mark.long)])

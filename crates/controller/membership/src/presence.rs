@@ -1,13 +1,10 @@
 //! Detects killed brokers, so that the controller need not wait for the end of their sessions.
 //!
-//! The active controller knows over which connection a broker's last heartbeat came. When that connection
-//! closes, the controller connects to the address at which it has reached the broker before. If the port
-//! refuses the connection, the broker is lost. If the broker accepts the connection, the broker is fenced
-//! only if its session expires. The controller keeps this second connection open until the next heartbeat. If
-//! that connection closes, the controller checks the broker again.
+//! A broker is lost if three signs agree: the connection of its last heartbeat has ended, its machine has
+//! closed the controller's idle connection in order, and its port refuses a new one. A firewall can cause the
+//! first and the last sign, but it resets connections. Without all signs, the broker's session decides.
 //!
-//! A new active controller connects to all brokers, because some may have died together with its predecessor.
-//! A refusal without a closed connection may come from a new firewall rule, so a heartbeat gets time to come.
+//! A new active controller checks all brokers, because some may have died together with its predecessor.
 
 mod ports;
 
@@ -16,23 +13,21 @@ use std::{io, sync::Arc, time::Duration};
 use ottla_config::BrokerConfig;
 use ottla_controller_core::{Command, Controller, Evidence};
 use ottla_metadata::ImageCell;
-use ottla_net::peer::PeerOptions;
+use ottla_net::peer::{Contact, PeerOptions};
 use ottla_raft::{Handle, PeerConnections, SubmitError};
 use ottla_service::{Task, spawn_job};
-use ottla_types::{Clock, LeaderEpoch, Millis, NodeId, millis};
+use ottla_types::{Clock, LeaderEpoch, Millis, NodeId};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::{debug, info};
 
 use self::ports::ReachedPorts;
 
-/// Time between two checks for a new heartbeat while the connection to a broker lasts.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two checks for a new heartbeat while a broker is in doubt.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Wait before the next attempt after a connection has ended. A process that ends does not close all its
 /// sockets at once.
 const RETRY: Duration = Duration::from_millis(5);
-/// Number of steps in the wait for a heartbeat. A pause of this process uses up only one step.
-const GRACE_STEPS: u32 = 10;
 
 /// Records which connection each broker's heartbeats use. If that connection closes, the broker has probably
 /// stopped.
@@ -62,8 +57,6 @@ pub struct Presence {
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
     ports: Arc<ReachedPorts>,
-    /// Time in which each running broker sends a heartbeat: half of `broker.session.timeout.ms`.
-    grace: Duration,
     /// Connections of the last heartbeats, with the broker epochs.
     connections: Mutex<PeerConnections<i64>>,
 }
@@ -91,9 +84,7 @@ impl Presence {
         let node_id = config.node_id;
         let ports = Arc::new(ReachedPorts::new(config.listeners.inter_broker.clone(), peers));
         Task::start("broker-ports", ports.clone().follow(image.clone(), node_id)).detach();
-        let grace = millis(config.broker_session_timeout_ms / 2);
-        let presence =
-            Arc::new(Self { node_id, quorum, image, clock, ports, grace, connections: Mutex::default() });
+        let presence = Arc::new(Self { node_id, quorum, image, clock, ports, connections: Mutex::default() });
         Task::start("broker-presence", presence.clone().check_all_in_new_terms()).detach();
         presence
     }
@@ -105,7 +96,7 @@ impl Presence {
         let Some((id, epoch)) = self.connections.lock().closed(connection) else { return };
         debug!("The connection of the last heartbeat of broker {id} was closed");
         let term = self.quorum.status().borrow().epoch;
-        spawn_job(self.clone().check(Suspect { id, epoch, since: self.clock.ticks(), term }, true));
+        spawn_job(self.clone().check(Suspect { id, epoch, since: self.clock.ticks(), term }));
     }
 
     /// Checks every broker whenever this controller becomes the active one. Connections of an earlier term
@@ -124,41 +115,39 @@ impl Presence {
             let image = self.image.get();
             for known in image.alive_brokers().filter(|known| known.id != self.node_id) {
                 let suspect = Suspect { id: known.id, epoch: known.epoch, since, term };
-                spawn_job(self.clone().check(suspect, false));
+                spawn_job(self.clone().check(suspect));
             }
         }
     }
 
-    /// Reports the broker to the controller if its port refuses connections. Returns early after a new
-    /// heartbeat. `has_hung_up` is true if the broker has closed a connection.
-    async fn check(self: Arc<Self>, suspect: Suspect, mut has_hung_up: bool) {
-        let mut steps = 0;
-        let mut address = None;
+    /// Reports the broker to the controller if its process has ended. Returns early after a new heartbeat.
+    async fn check(self: Arc<Self>, suspect: Suspect) {
         while self.is_in_doubt(suspect) {
-            address = address.or_else(|| self.ports.get(suspect.id, suspect.epoch));
-            let Some(address) = address else {
-                // A controller that has just started may still reach the broker.
-                sleep(self.grace / GRACE_STEPS).await;
-                continue;
-            };
-            match self.ports.connect(address).await {
-                Ok(contact) => has_hung_up = timeout(CHECK_INTERVAL, contact.lost()).await.is_ok(),
+            let Some(closed) = self.closed_by_broker(suspect).await else { continue };
+            match self.ports.connect(closed.socket()).await {
                 // A process that is ending may accept a connection and reset it.
-                Err(e) if e.kind() == io::ErrorKind::ConnectionReset => has_hung_up = true,
-                Err(e) if e.kind() != io::ErrorKind::ConnectionRefused => {
+                Ok(contact) => drop(timeout(CHECK_INTERVAL, contact.lost()).await),
+                Err(e) if e.kind() == io::ErrorKind::ConnectionReset => {}
+                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => return self.report(suspect).await,
+                Err(e) => {
                     return debug!("Broker {} sends no heartbeats and cannot be reached: {e}", suspect.id);
-                }
-                Err(_) if has_hung_up || self.quorum.has_hung_up(suspect.id) || steps == GRACE_STEPS => {
-                    return self.report(suspect).await;
-                }
-                Err(_) => {
-                    steps += 1;
-                    self.ports.forget(suspect.id, suspect.epoch);
-                    sleep(self.grace / GRACE_STEPS).await;
                 }
             }
             sleep(RETRY).await;
         }
+    }
+
+    /// Returns the idle connection once the broker has closed it in order. `None` after [`CHECK_INTERVAL`].
+    async fn closed_by_broker(&self, suspect: Suspect) -> Option<Arc<Contact>> {
+        let deadline = Instant::now() + CHECK_INTERVAL;
+        if let Some(idle) = self.ports.get(suspect.id, suspect.epoch)
+            && timeout_at(deadline, idle.lost()).await.is_ok()
+            && idle.was_closed_by_peer()
+        {
+            return Some(idle);
+        }
+        sleep_until(deadline).await;
+        None
     }
 
     /// Lets the controller decide about the broker. The metadata shows the decision.

@@ -59,8 +59,6 @@ pub(crate) struct HandleState {
     observers: Mutex<HashMap<(NodeId, Uuid), Observer>>,
     /// Connection over which each peer was heard last.
     connections: Mutex<PeerConnections<PeerInfo>>,
-    /// Voters whose connection has closed after their last message.
-    hung_up: Mutex<HashSet<NodeId>>,
     claims: Mutex<Claims>,
     /// Observers whose requests the driver has learned of since this time.
     noticed: Mutex<(Millis, HashSet<NodeId>)>,
@@ -187,10 +185,7 @@ impl<M: Machine> Handle<M> {
         // The voter with this node id has another directory. This connection says nothing about that voter.
         let known = match recorded {
             Some(_) if !is_plain => None,
-            _ => {
-                self.shared.hung_up.lock().remove(&sender.id);
-                self.shared.connections.lock().heard(connection, sender.id, sender.clone())
-            }
+            _ => self.shared.connections.lock().heard(connection, sender.id, sender.clone()),
         };
         let own = raft_id(sender.id, sender.directory_id);
         let names = [if is_static { plain } else { own }, own];
@@ -220,15 +215,7 @@ impl<M: Machine> Handle<M> {
     pub fn connection_closed(&self, connection: u64) {
         let Some((node, _)) = self.shared.connections.lock().closed(connection) else { return };
         self.shared.claims.lock().fell_silent(node);
-        if self.shared.view.lock().voters.iter().any(|voter| voter.id == node) {
-            self.shared.hung_up.lock().insert(node);
-        }
         self.notify(Event::Lost(node));
-    }
-
-    /// True if the node is a voter, and the connection of its last message is closed.
-    pub fn has_hung_up(&self, node: NodeId) -> bool {
-        self.shared.hung_up.lock().contains(&node)
     }
 
     /// Reports that the process with this directory has answered at a member's address. `to` is its raft id.

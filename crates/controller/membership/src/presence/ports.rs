@@ -1,8 +1,8 @@
-//! The addresses at which this controller has reached the brokers' current processes.
+//! This controller's idle connections to the brokers' current processes.
 //!
-//! A refusal from any other address says nothing: a firewall may reject controllers, or a broker's name may
-//! mean another host on this machine. Standby controllers connect, too, because a broker can die together
-//! with the active controller.
+//! The end of such a connection tells a process that has ended from a firewall: only the broker's machine
+//! closes it in order. Standby controllers connect, too, because a broker can die together with the active
+//! controller.
 
 use std::{collections::HashMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,22 +11,26 @@ use ottla_net::peer::{Contact, PeerOptions, contact};
 use ottla_service::Task;
 use ottla_types::{Backoff, NodeId};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout for connecting to a broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after which a reached address is tried again, because firewalls change.
-const REFRESH: Duration = Duration::from_secs(60);
+/// Time after which a connection is replaced. A listener with TLS closes a silent connection after 30 s.
+const REFRESH: Duration = Duration::from_secs(20);
+/// Time in which a process that is ending closes all its sockets.
+const ENDING: Duration = Duration::from_millis(500);
+/// Minimum time for which a closed connection is kept, unless a new one succeeds. An election may come first.
+const KEEP_CLOSED: Duration = Duration::from_secs(10);
 /// Wait after a failed attempt.
 const BACKOFF: Backoff = Backoff::from_millis(500, 60_000);
 
-/// Connects to each unfenced broker, and remembers the address.
+/// Keeps a connection to each unfenced broker.
 pub(super) struct ReachedPorts {
     /// `inter.broker.listener.name`. If a broker has no such listener, all its listeners are tried.
     listener: Option<String>,
     options: PeerOptions,
-    /// Addresses by broker id and broker epoch.
-    reached: Mutex<HashMap<(NodeId, i64), SocketAddr>>,
+    /// The latest connections by broker id and broker epoch.
+    reached: Mutex<HashMap<(NodeId, i64), Arc<Contact>>>,
 }
 
 impl ReachedPorts {
@@ -36,12 +40,12 @@ impl ReachedPorts {
         Self { listener, options, reached: Mutex::default() }
     }
 
-    /// Returns the address at which the broker's process with this epoch was reached.
-    pub(super) fn get(&self, broker: NodeId, epoch: i64) -> Option<SocketAddr> {
-        self.reached.lock().get(&(broker, epoch)).copied()
+    /// Returns the latest connection to the broker's process with this epoch. It may have ended.
+    pub(super) fn get(&self, broker: NodeId, epoch: i64) -> Option<Arc<Contact>> {
+        self.reached.lock().get(&(broker, epoch)).cloned()
     }
 
-    /// Forgets an address until the broker is reached again.
+    /// Forgets a connection until the broker is reached again.
     pub(super) fn forget(&self, broker: NodeId, epoch: i64) {
         self.reached.lock().remove(&(broker, epoch));
     }
@@ -71,25 +75,38 @@ impl ReachedPorts {
 
     async fn keep_current(self: Arc<Self>, broker: Arc<BrokerRegistration>) {
         let mut backoff = BACKOFF;
+        let mut held_until = Instant::now();
         loop {
-            if let Some(address) = self.reach(&broker).await {
-                self.reached.lock().insert((broker.id, broker.epoch), address);
+            if let Some(contact) = self.reach(&broker).await {
+                self.hold(&broker, Arc::new(contact)).await;
+                held_until = Instant::now();
                 backoff.reset();
-                sleep(REFRESH).await;
             } else {
-                // The broker may have been killed just now. Its check still needs the address.
+                // An open connection that cannot be replaced would be closed for its silence.
+                let is_closed = self.get(broker.id, broker.epoch).is_some_and(|old| old.was_closed_by_peer());
+                if !is_closed || held_until.elapsed() > KEEP_CLOSED {
+                    self.forget(broker.id, broker.epoch);
+                }
                 sleep(backoff.next_wait()).await;
-                self.forget(broker.id, broker.epoch);
             }
         }
     }
 
-    /// Returns the address of the first listener that accepts a connection.
-    async fn reach(&self, broker: &BrokerRegistration) -> Option<SocketAddr> {
+    /// Replaces the broker's connection, and returns when the next one is due.
+    async fn hold(&self, broker: &BrokerRegistration, contact: Arc<Contact>) {
+        self.reached.lock().insert((broker.id, broker.epoch), contact.clone());
+        if timeout(REFRESH, contact.lost()).await.is_ok() {
+            // A process that is ending would reset the next connection, and that proves nothing.
+            sleep(ENDING).await;
+        }
+    }
+
+    /// Returns a connection to the first listener that accepts one.
+    async fn reach(&self, broker: &BrokerRegistration) -> Option<Contact> {
         let named = self.listener.as_deref().and_then(|name| broker.listener(name));
         for at in named.map_or(&broker.listeners[..], std::slice::from_ref) {
             if let Ok(contact) = contact(None, &at.host, at.port, CONNECT_TIMEOUT, &self.options).await {
-                return Some(contact.socket());
+                return Some(contact);
             }
         }
         None
