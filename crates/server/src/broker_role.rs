@@ -211,6 +211,7 @@ impl BrokerRole {
             image,
             losses,
             peers: node.peers(),
+            without_login: node.security.brokers_without_login.clone(),
             end_requests: listeners.request_ender(),
         });
         let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];

@@ -60,6 +60,7 @@ impl DecisionBuilder<'_, '_> {
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = wanted_isr(wanted);
         self.check_report(from, &partition, wanted, &isr)?;
+        let isr = self.without_deposed(&topic, &partition, isr)?;
         let after = match wanted.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
             None => self.change(&topic, index, |change| {

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use ottla_metadata::{Image, Partition};
+use ottla_metadata::{Image, Partition, Topic};
 use ottla_replica_core::standing::{ReachReport, STANDING_TAG, SessionGrant};
-use ottla_types::{NodeId, Offset};
+use ottla_types::{ErrorCode, Millis, NodeId, Offset};
 
 use crate::{
     DecisionBuilder, State,
@@ -24,6 +24,8 @@ pub(crate) struct Reach {
     /// The leaders that an in-sync follower cannot reach, as of this metadata offset. One report can name
     /// hundreds of brokers, and their heartbeats must not each scan all partitions.
     cut_leaders: Option<(Offset, BTreeSet<NodeId>)>,
+    /// The brokers that have handed over, each with the time until which it stays out of in-sync sets.
+    deposed: BTreeMap<NodeId, Millis>,
 }
 
 /// A change that lets a partition take writes again.
@@ -38,6 +40,7 @@ enum Remedy {
 impl Reach {
     pub(crate) fn forget(&mut self, id: NodeId) {
         self.report(id, BTreeSet::new());
+        self.deposed.remove(&id);
     }
 
     fn report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>) {
@@ -123,6 +126,29 @@ impl DecisionBuilder<'_, '_> {
         response.unknown_tagged_fields.insert(STANDING_TAG, grant.encode());
     }
 
+    /// Keeps a leader that has just handed over out of the requested in-sync set, if enough others are in
+    /// sync. If its link drops only large packets, it would join, and then stall the writes a second time.
+    pub(crate) fn without_deposed(
+        &mut self,
+        topic: &Topic,
+        partition: &Partition,
+        wanted: Vec<NodeId>,
+    ) -> Result<Vec<NodeId>, ErrorCode> {
+        let reach = &self.soft.reach;
+        let is_deposed = |node: &NodeId| {
+            reach.is_cut(partition.leader, *node)
+                && reach.deposed.get(node).is_some_and(|until| self.ctx.now < *until)
+        };
+        let Some(deposed) = wanted.iter().copied().find(is_deposed) else { return Ok(wanted) };
+        // The leader must not be left with the only copy.
+        let enough = self.rules(topic).min_isr.max(2);
+        match partition.is_in_sync(deposed) {
+            true if wanted.len() > enough => Ok(wanted.into_iter().filter(|node| *node != deposed).collect()),
+            false if partition.isr.len() >= enough => Err(ErrorCode::INELIGIBLE_REPLICA),
+            _ => Ok(wanted),
+        }
+    }
+
     fn mend_partitions_of(&mut self, leader: NodeId, keeps_followers: bool) {
         let state = self.state;
         let is_led = |partition: &Partition| partition.leader == leader;
@@ -136,8 +162,10 @@ impl DecisionBuilder<'_, '_> {
                     |node: &NodeId| state.is_active(*node) && dir_online(&state.image, partition, *node);
                 let live: Vec<NodeId> = partition.replicas.iter().copied().filter(is_live).collect();
                 match self.soft.reach.remedy(leader, &partition.isr, &live, min_isr) {
-                    // The old leader may not reach the new one. If it does, it is back in sync at once.
+                    // The old leader may not reach the new one.
                     Some(Remedy::HandOver(to)) => {
+                        let until = self.ctx.now.plus(state.settings.broker_session_timeout_ms);
+                        self.soft.reach.deposed.insert(leader, until);
                         self.change_where(
                             topic,
                             index,

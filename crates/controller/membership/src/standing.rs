@@ -1,15 +1,20 @@
 //! Drives this broker's standing: probes silent brokers, and steps aside when it is cut off (ADR 0048).
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
+use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use ottla_codec::{
     messages::{ApiVersionsRequest, DescribeClusterRequest},
     text::wire,
 };
 use ottla_metadata::{Image, ImageCell};
-use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
-use ottla_replica_manager::{OtherBroker, ReachReport, ReplicaManager, SharedStanding};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
+use ottla_replica_manager::{OtherBroker, ReachReport, ReplicaManager, STANDING_TAG, SharedStanding};
 use ottla_service::Task;
 use ottla_types::{NodeId, Offset, millis};
 use tokio::time::{MissedTickBehavior, interval};
@@ -19,6 +24,9 @@ use crate::Losses;
 
 /// Longest time that a probe waits without progress. Then the next probe opens a new connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Padding of a probe, which the response repeats. It exceeds Ethernet's usual MTU, so that a probe fails
+/// where records do. More padding would delay probes on slow links.
+const PADDING: &[u8] = &[0; 1_500];
 
 /// Parts of a broker that its standing depends on.
 pub struct StandingParts {
@@ -30,6 +38,8 @@ pub struct StandingParts {
     pub losses: Arc<Losses>,
     /// Settings of connections to the inter-broker listener.
     pub peers: PeerOptions,
+    /// The protection of those connections without the login. `None` if they need no login.
+    pub without_login: Option<Arc<PeerSecurity>>,
     /// Ends the requests that wait. Called when this broker has stepped aside.
     pub end_requests: Box<dyn Fn() + Send + Sync>,
 }
@@ -39,21 +49,34 @@ pub fn start(parts: StandingParts) -> Task {
     Task::start("standing", async move {
         parts.image.watch().until(|image| image.brokers.len() > 1).await;
         let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
+        let without_login = parts.without_login.clone().map(|security| {
+            Connections::new(PeerOptions { security, is_optional: true, ..options.clone() }, 0)
+        });
         let connections = Connections::new(options, 0);
-        let (asked, probes, report) = Default::default();
-        Driver { parts, connections, asked, probes, report }.run().await;
+        let (asked, failures, probes, report) = Default::default();
+        Driver { parts, connections, without_login, asked, failures, probes, report }.run().await;
     })
 }
 
 /// The result of [`probe`].
 type Probed = Result<bool, PeerError>;
 
+/// The connection that a probe uses.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    Usual,
+    WithoutLogin,
+}
+
 struct Driver {
     parts: StandingParts,
     connections: Connections<NodeId>,
-    /// The brokers with a probe in flight.
-    asked: BTreeSet<NodeId>,
-    probes: FuturesUnordered<BoxFuture<'static, (NodeId, Probed)>>,
+    without_login: Option<Connections<NodeId>>,
+    /// The probes in flight.
+    asked: BTreeSet<(NodeId, Way)>,
+    /// The brokers whose last usual probe has failed. Their connections stay, because a login may go on.
+    failures: BTreeMap<NodeId, PeerError>,
+    probes: FuturesUnordered<BoxFuture<'static, (NodeId, Way, Probed)>>,
     /// The last report that the heartbeats were told of.
     report: ReachReport,
 }
@@ -65,7 +88,7 @@ impl Driver {
         loop {
             tokio::select! {
                 _ = ticks.tick() => self.tick(),
-                Some((id, probed)) = self.probes.next() => self.note(id, probed),
+                Some((id, way, probed)) = self.probes.next() => self.note(id, way, probed),
             }
             self.publish();
         }
@@ -83,14 +106,45 @@ impl Driver {
         }
         let newer_than = if rules.is_in_doubt() { image.position.offset } else { Offset::MAX };
         drop(rules);
-        self.connections.retain(|id| due.contains(id) || self.asked.contains(id));
-        let config = replicas.config();
+        self.failures.retain(|id, _| image.broker(*id).is_some());
+        let is_needed = |id: &NodeId| {
+            due.contains(id) || self.asked.contains(&(*id, Way::Usual)) || self.failures.contains_key(id)
+        };
+        self.connections.retain(is_needed);
+        if let Some(connections) = &self.without_login {
+            connections.retain(is_needed);
+        }
         for id in due {
-            if let Some(peer) = self.connections.to_broker(&image, id, config.listeners.to_brokers.as_str())
-                && self.asked.insert(id)
-            {
-                self.probes.push(probe(peer, node, newer_than).map(move |probed| (id, probed)).boxed());
+            if self.may_wait_for_login(&image, id) {
+                self.send(&image, id, Way::WithoutLogin, Offset::MAX);
             }
+            self.send(&image, id, Way::Usual, newer_than);
+        }
+    }
+
+    /// True if a probe without a login should tell a slow login from silence. Kafka answers no such probe. A
+    /// broker that has stepped aside needs the login, to learn whether it is fenced.
+    fn may_wait_for_login(&self, image: &Image, id: NodeId) -> bool {
+        let is_slow = match self.failures.get(&id) {
+            Some(PeerError::Refused(_)) => false,
+            Some(_) => true,
+            None => self.asked.contains(&(id, Way::Usual)),
+        };
+        is_slow && !self.parts.replicas.is_aside() && image.broker(id).is_some_and(|it| it.runs_ottla())
+    }
+
+    /// Sends a probe, unless one is in flight on that connection.
+    fn send(&mut self, image: &Image, id: NodeId, way: Way, newer_than: Offset) {
+        let connections = match way {
+            Way::Usual => Some(&self.connections),
+            Way::WithoutLogin => self.without_login.as_ref(),
+        };
+        let config = self.parts.replicas.config();
+        if let Some(peer) = connections.and_then(|it| it.to_broker(image, id, &config.listeners.to_brokers))
+            && self.asked.insert((id, way))
+        {
+            let sent = probe(peer, self.parts.replicas.node(), newer_than);
+            self.probes.push(sent.map(move |probed| (id, way, probed)).boxed());
         }
     }
 
@@ -109,8 +163,11 @@ impl Driver {
             .collect()
     }
 
-    fn note(&mut self, id: NodeId, probed: Probed) {
-        self.asked.remove(&id);
+    fn note(&mut self, id: NodeId, way: Way, probed: Probed) {
+        self.asked.remove(&(id, way));
+        if way == Way::Usual {
+            self.failures.remove(&id);
+        }
         match probed {
             Ok(shows_fenced) => {
                 let mut rules = self.parts.replicas.standing().rules.lock();
@@ -119,7 +176,12 @@ impl Driver {
                     rules.seen_fenced(id);
                 }
             }
-            Err(error) => debug!("Broker {id} did not answer a probe: {error}"),
+            Err(error) => {
+                debug!("Broker {id} did not answer a probe: {error}");
+                if way == Way::Usual {
+                    self.failures.insert(id, error);
+                }
+            }
         }
     }
 
@@ -150,9 +212,10 @@ impl Driver {
 /// Asks a broker for a sign of life. Returns true if its metadata has an offset above `newer_than`, and shows
 /// `node` as fenced. Kafka's brokers answer both requests, too.
 async fn probe(peer: Peer, node: NodeId, newer_than: Offset) -> Probed {
-    let request = ApiVersionsRequest::default()
+    let mut request = ApiVersionsRequest::default()
         .with_client_software_name(wire("ottla"))
         .with_client_software_version(wire(env!("CARGO_PKG_VERSION")));
+    request.unknown_tagged_fields.insert(STANDING_TAG, Bytes::from_static(PADDING));
     let (_, versions) = peer.ask(3..=3, |_| request).await?;
     // The epoch of the features is the offset of the broker's image.
     if versions.finalized_features_epoch <= newer_than {

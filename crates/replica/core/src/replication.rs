@@ -450,7 +450,17 @@ impl Leader {
                     self.pending = None;
                 }
             }
-            IsrAnswer::Refused => self.pending = None,
+            IsrAnswer::Refused => {
+                // The refused replica is not about to join, so the high watermark need not wait for it.
+                let is_refused = |remote: &&mut RemoteReplica| {
+                    asked.isr.contains(&remote.broker) && !self.isr.contains(&remote.broker)
+                };
+                for remote in self.remotes.iter_mut().filter(is_refused) {
+                    remote.last_caught_up = LONG_AGO;
+                    remote.last_fetch = LONG_AGO;
+                }
+                self.pending = None;
+            }
         }
     }
 }

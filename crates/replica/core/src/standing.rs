@@ -141,7 +141,9 @@ impl Standing {
         let passed = now.since(std::mem::replace(&mut self.last_tick, now)).clamp(0, self.settings.tick_ms);
         self.age_session(now, offset, passed);
         self.watched = others.iter().filter_map(|it| Some((it.id, self.watch(it, now, passed)?))).collect();
-        let is_due = |one: &&Watched| self.is_in_doubt() || one.silent_ms >= self.suspect_ms();
+        let is_due = |one: &&Watched| {
+            self.is_in_doubt() || (!one.broker.is_fenced && one.silent_ms >= self.suspect_ms())
+        };
         self.watched.values().filter(is_due).map(|one| one.broker.id).collect()
     }
 
@@ -163,10 +165,13 @@ impl Standing {
 
     /// Returns the next state of a broker. `None` if no answer of that broker is expected.
     fn watch(&self, broker: &OtherBroker, now: Millis, passed: i64) -> Option<Watched> {
-        let known = self
-            .watched
-            .get(&broker.id)
-            .filter(|known| known.broker.epoch == broker.epoch && known.broker.is_fenced == broker.is_fenced);
+        let known = self.watched.get(&broker.id);
+        // A dead broker is fenced sooner. So this one has a broken link, and a restart does not mend that.
+        let is_cut =
+            !self.has_lapsed() && known.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
+        let known = known.filter(|known| {
+            is_cut || (known.broker.epoch == broker.epoch && known.broker.is_fenced == broker.is_fenced)
+        });
         let silent_ms = match known {
             Some(known) => known.silent_ms + passed,
             // The same cut has probably stopped the heartbeats.
@@ -181,7 +186,7 @@ impl Standing {
         };
         let is_watched = if broker.is_fenced {
             // That broker may have returned since this image.
-            self.has_lapsed()
+            self.has_lapsed() || is_cut
         } else {
             // A silent broker stays watched when it leads no more, so that it is not elected again.
             self.is_in_doubt() || broker.fetched.is_some() || silent_ms >= self.suspect_ms()

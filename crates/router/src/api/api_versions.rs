@@ -17,10 +17,14 @@ use ottla_codec::{
     },
 };
 use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
+use ottla_replica_manager::STANDING_TAG;
 use ottla_types::{ErrorCode, NodeId};
 
 use super::ottla_network::OttlaNetwork;
 use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served, text::wire};
+
+/// Longest padding of a broker's probe that the response repeats, in bytes (ADR 0048).
+const MAX_PADDING: usize = 16 << 10;
 
 pub(crate) struct ApiVersions {
     advertised: Vec<ApiVersion>,
@@ -82,7 +86,12 @@ impl Handler for ApiVersions {
         if &*request.client_software_name == "ottla" {
             listed.push(entry(OTTLA_NETWORK, &OttlaNetwork::VERSIONS));
         }
-        let response = ApiVersionsResponse::default().with_api_keys(listed);
+        let mut response = ApiVersionsResponse::default().with_api_keys(listed);
+        if let Some(padding) = request.unknown_tagged_fields.get(&STANDING_TAG)
+            && padding.len() <= MAX_PADDING
+        {
+            response.unknown_tagged_fields.insert(STANDING_TAG, padding.clone());
+        }
         let features = names_software(ctx.api_version);
         Reply::Now(if features { self.with_features(response, ctx.api_version) } else { response })
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{NodeId, Offset};
 
-/// Tag of a request's [`ReachReport`], and of a response's [`SessionGrant`].
+/// Tag of a request's [`ReachReport`], and of a response's [`SessionGrant`]. In ApiVersions, it is the tag of
+/// a probe's padding.
 pub const STANDING_TAG: i32 = 0x4f60;
 
 const VERSION: u8 = 0;

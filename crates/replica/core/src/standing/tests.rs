@@ -136,6 +136,22 @@ fn reports_former_leader_until_it_answers() {
 }
 
 #[test]
+fn reports_restarted_broker_only_when_link_was_cut() {
+    for (silent_ms, reported) in [(10_000, 0), (18_000, 1)] {
+        let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
+        scene.run(silent_ms);
+        scene.others[0] = OtherBroker { is_fenced: true, fetched: None, ..scene.others[0] };
+        scene.probes = 0;
+        assert_eq!(scene.run(60_000).report().unreachable.len(), reported);
+        assert_eq!(scene.probes, 0);
+        scene.others[0] = OtherBroker { is_fenced: false, epoch: 2, ..scene.others[0] };
+        assert_eq!(scene.run(500).report().unreachable.len(), reported);
+        scene.silent.clear();
+        assert!(scene.run(500).report().unreachable.is_empty());
+    }
+}
+
+#[test]
 fn reports_earlier_when_lag_limit_is_short() {
     let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
     scene.standing.settings.explicit_lag_ms = Some(10_000);

@@ -1,0 +1,133 @@
+"""Leaders move when a link passes no records, and stay when it is only slow (ADR 0048)."""
+
+import os
+import threading
+import time
+from contextlib import closing
+
+import pytest
+
+from harness import settings
+from harness.clients import writes
+from harness.nodes import certificates, sasl, view
+from harness.nodes.cluster import Cluster, Node
+from harness.nodes.identity import CLIENT, PACKAGE, Provider
+from harness.waiting import until
+from harness.wire import raw, requests
+from harness.wire.connection import Connection
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka's brokers do not probe each other")
+hosts = pytest.mark.root("each node has its own network namespace")
+
+SESSION_SECONDS = 3
+QUICK = {"broker.session.timeout.ms": str(SESSION_SECONDS * 1000), "broker.heartbeat.interval.ms": "300"}
+
+
+def start(new_cluster, overrides: dict[str, str]) -> Cluster:
+    """Starts a cluster with one partition, which broker 2 leads."""
+    cluster = new_cluster("1+3", hosts="ipv4", overrides={"min.insync.replicas": "2"} | overrides).start()
+    writes.create(cluster, "t", [[2, 3, 4]])
+    until("a first write", lambda: writes.accepts(cluster.nodes[2], "t", 0))
+    return cluster
+
+
+def accepts(node: Node, size: int, timeout_ms: int = 1000) -> bool:
+    """True if all in-sync replicas get a record of `size` bytes."""
+    request = requests.produce(8, "t", raw.build_batch([os.urandom(size)]), 0, Acks=-1, TimeoutMs=timeout_ms)
+    with Connection(node) as connection:
+        return requests.only_partition(connection.ask(*request), "t", 0)["ErrorCode"] == 0
+
+
+def state(cluster: Cluster) -> view.Partition:
+    return view.partitions(cluster, "t")[0]
+
+
+@hosts
+@pytest.mark.long
+def test_hands_over_once_when_large_packets_are_lost(new_cluster):
+    cluster = start(new_cluster, {"leader.imbalance.check.interval.seconds": "1"})
+    cluster.network.drop_large(2)
+    assert not accepts(cluster.nodes[2], 5000)
+    until("another leader", lambda: state(cluster).leader != 2)
+    leader = cluster.nodes[state(cluster).leader]
+    # The old leader gets time to catch up with small packets.
+    time.sleep(1)
+    until("a large write", lambda: accepts(leader, 5000))
+    time.sleep(12)
+    assert (state(cluster).epoch, set(state(cluster).isr)) == (1, {3, 4})
+    assert f"cannot reach broker {leader.number}" not in cluster.nodes[1].log, "the writes stalled a second time"
+    cluster.network.heal()
+    until("the preferred leader", lambda: accepts(cluster.nodes[2], 5000))
+
+
+@hosts
+@pytest.mark.long
+def test_keeps_the_leader_when_links_are_only_slow(new_cluster):
+    cluster = start(new_cluster, {})
+    for follower in (3, 4):
+        cluster.network.limit(follower, 256)
+    # One fetch takes about two session timeouts.
+    assert accepts(cluster.nodes[2], 550_000, 60_000)
+    assert "cannot reach broker" not in cluster.nodes[1].log
+    assert state(cluster).epoch == 0
+
+
+@hosts
+@pytest.mark.long
+def test_elects_no_unreachable_broker_when_it_restarts(new_cluster):
+    cluster = start(new_cluster, QUICK | {"leader.imbalance.check.interval.seconds": "1"})
+    victim = cluster.nodes[2]
+    for other in (3, 4):
+        cluster.network.drop(other, 2, victim.port)
+    until("another leader", lambda: state(cluster).leader != 2)
+    time.sleep(2 * SESSION_SECONDS)
+    victim.terminate()
+    victim.start()
+    view.until_whole(cluster, "t", 1)
+    time.sleep(SESSION_SECONDS)
+    assert state(cluster).epoch == 1
+    cluster.network.heal()
+    until("the preferred leader", lambda: writes.accepts(victim, "t", 0))
+
+
+class SlowProvider(Provider):
+    """Issues no token until `is_open` is set."""
+
+    def __init__(self, directory):
+        self.is_open = threading.Event()
+        super().__init__(directory)
+
+    def token(self, **claims) -> str:
+        self.is_open.wait(settings.PATIENCE)
+        return super().token(**claims)
+
+
+@pytest.mark.long
+def test_keeps_the_leader_when_logins_are_slow(new_cluster, tmp_path):
+    with closing(SlowProvider(tmp_path)) as provider:
+        prefix = "listener.name.plaintext.oauthbearer"
+        module = f"{PACKAGE}.OAuthBearerLoginModule"
+        ca = certificates.CA(tmp_path / "ca")
+        logins = {
+            **certificates.key_store(ca.issue("node", "IP:127.0.0.1,DNS:localhost")),
+            **certificates.trust_store(ca),
+            **provider.listener("PLAINTEXT"),
+            **sasl.listener("PLAINTEXT", CLIENT, dict([CLIENT]), ("PLAIN",)),
+            "listener.name.plaintext.sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER",
+            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_SSL",
+            "sasl.mechanism.inter.broker.protocol": "OAUTHBEARER",
+            f"{prefix}.sasl.jaas.config": f'{module} required clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";',
+            f"{prefix}.sasl.login.callback.handler.class": f"{PACKAGE}.OAuthBearerLoginCallbackHandler",
+            "sasl.oauthbearer.token.endpoint.url": provider.token_url,
+        }
+        cluster = new_cluster("3", overrides=QUICK | logins)
+        tls = certificates.librdkafka(ca) | {"security.protocol": "SASL_SSL"}
+        cluster.login = sasl.librdkafka("PLAIN", *CLIENT) | tls
+        for node in cluster.nodes.values():
+            node.options = provider.allow()
+        cluster.start()
+        writes.create(cluster, "t", [[1, 2, 3]])
+        time.sleep(2 * SESSION_SECONDS)
+        provider.is_open.set()
+        until("a write", lambda: writes.working_leader(cluster, "t", 0))
+        assert state(cluster).epoch == 0
