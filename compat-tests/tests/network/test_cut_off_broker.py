@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from harness import settings, tiering
+from harness import balancing, settings, tiering
 from harness.checks import metrics
 from harness.clients import writes
 from harness.clients.steady import Steady
@@ -157,9 +157,6 @@ def test_goes_on_without_quorum_when_brokers_are_connected(new_cluster, secure):
         for index in range(3):
             until(f"a write to partition {index}", lambda index=index: writes.working_leader(cluster, "t", index))
 
-    # On a busy machine, the first logins of the followers can take longer than these short sessions.
-    until_writable()
-    view.until_whole(cluster, "t", 3)
     cluster.nodes[1].vanish()
     outlast_session()
     until_writable()
@@ -219,6 +216,10 @@ def test_answers_operators_when_it_has_stepped_aside(new_cluster):
     tool[1:3] = ["kafka-console-consumer", "--topic", "t", "--partition", "0", "--offset", "0", "--max-messages", "1"]
     until("a new leader", lambda: writes.working_leader(cluster, "t", 0))
     assert subprocess.check_output(tool, text=True, timeout=settings.PATIENCE) == "probe\n"
+    assert balancing.run(victim, "status", "--json").json["quorum"]["leader"] != victim.number
+    tool[1:-2] = ["kafka-topics", "--describe", "--topic", "t"]
+    described = subprocess.check_output(tool, text=True, timeout=settings.PATIENCE)
+    assert described.count("Leader: ") == 3 and "Leader: 1" not in described
 
 
 @pytest.mark.long

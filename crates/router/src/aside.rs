@@ -8,16 +8,15 @@ use ottla_codec::{OTTLA_RAFT, api};
 
 use crate::ClientFacts;
 
-/// The public APIs that other nodes need to find this broker again, and operators to look at it.
-const DESCRIPTIONS: [i16; 8] = [
+/// The public APIs that other nodes need to find this broker again, and operators to look at it. APIs that
+/// need the controller are left out, so that tools turn to another broker.
+const DESCRIPTIONS: [i16; 6] = [
     api::API_VERSIONS,
     api::METADATA,
     api::DESCRIBE_CLUSTER,
     api::DESCRIBE_CONFIGS,
     api::DESCRIBE_LOG_DIRS,
-    api::DESCRIBE_QUORUM,
     api::DESCRIBE_TOPIC_PARTITIONS,
-    api::LIST_PARTITION_REASSIGNMENTS,
 ];
 
 /// True if the request is served. The software's name gives no permission: the ACLs apply as always.

@@ -54,7 +54,10 @@ impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BrokerDown(id) => {
-                write!(f, "broker {id} is down. Start it, or give it up with: ottla cluster drain {id}")
+                write!(
+                    f,
+                    "broker {id} is down or cut off. Bring it back, or give it up with: ottla cluster drain {id}"
+                )
             }
             Self::Offline(name) => write!(f, "{name} has no leader"),
             Self::NotInSync(name, id) => write!(f, "the replica of {name} on broker {id} is not in sync"),

@@ -8,7 +8,7 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 use super::{REPORTS, ensure_found, selected, topic_id};
 use crate::{
     admin::{Config, ConfigScope, Partition, Resource, Topic, in_printed_order},
-    client::Client,
+    client::{Client, To},
     console::Console,
     exception::{Exception, Result},
     java,
@@ -22,16 +22,31 @@ const LIMIT: i32 = 2000;
 type Moves = BTreeMap<TopicPartition, Reassignment>;
 
 pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
-    let topics = wanted(client, given).await?;
+    let mut topics = wanted(client, given).await?;
+    let source = asked_broker(client).await?;
+    let mut cluster = client.cluster().await?;
+    let moves = moves(client).await?;
+    if asked_broker(client).await? != source {
+        // The first broker may have stepped aside. Its metadata is out of date then.
+        topics = wanted(client, given).await?;
+        cluster = client.cluster().await?;
+    }
     let resources: Vec<_> =
         topics.iter().map(|topic| Resource::new(ConfigScope::Topic, &*topic.name)).collect();
     let configs = in_printed_order(client.configs(&resources, false).await?);
-    let live: Vec<NodeId> = client.cluster().await?.nodes.iter().map(|node| node.id).collect();
-    let moves = moves(client).await?;
+    let live: Vec<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
     for (topic, config) in topics.iter().zip(&configs) {
         show(&View { given, topic, config, live: &live, moves: &moves }, console);
     }
     Ok(())
+}
+
+/// Returns host and port of the broker that gets the requests which any broker can serve.
+async fn asked_broker(client: &Client) -> Result<Option<(String, u16)>> {
+    Ok(client.peer(To::Any).await?.map(|peer| {
+        let (host, port) = peer.address();
+        (host.to_owned(), port)
+    }))
 }
 
 /// Returns the selected topics in the order in which Kafka's tool prints them.

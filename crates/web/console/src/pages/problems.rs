@@ -53,8 +53,8 @@ pub(crate) fn find(
         let drain = html::url("/brokers/balance", &[("drain", &node.id.to_string())]);
         found.push(Problem {
             tone: Tone::Bad,
-            fact: html! { "Broker " (node.id) @if node.fenced { " is down." } @else { " does not answer." } },
-            remedy: html! { "Start it, and check its log. If it is gone for good, " a href=(drain) { "drain it" } "." },
+            fact: html! { "Broker " (node.id) @if node.fenced { " is down or cut off." } @else { " does not answer." } },
+            remedy: html! { "Check its process, its log and its network. If it is gone for good, " a href=(drain) { "drain it" } "." },
         });
     }
     // A node that is down is a problem above already.
