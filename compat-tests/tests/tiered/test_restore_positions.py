@@ -285,7 +285,6 @@ def test_restores_share_group_when_newer_than_the_round(between_rounds):
     workers = share_group(node, "earliest")
     with workers.client.connection, workers.consumer("input") as session:
         assert session.take(35) == delivered(0, 34)
-    until("the group in the backup", lambda: "1 groups" in restore(node, "--dry-run"))
     restore_at_once(node)
     workers = share_group(node, "latest")
     with workers.client.connection, workers.consumer("input") as session:

@@ -16,7 +16,10 @@ from harness.ports import free_port
 from harness.stores import s3
 from harness.stores.proxy import Fault, Request
 from harness.waiting import until
+from harness.wire import requests
+from harness.wire.groups import Client
 from harness.wire.raw import build_batch
+from harness.wire.share import ShareGroup
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no stores of its own"), pytest.mark.xdist_group("s3")]
 
@@ -104,6 +107,24 @@ def test_answers_first_commits_when_the_store_hangs(configured, proxy):
         for group in ("first", "second"):
             rdkafka.commit(broker.bootstrap, group, rdkafka.TopicPartition(topic, 0, 5))
         until("the backup's request", lambda: hung)
+
+
+@pytest.mark.long
+def test_assigns_share_partitions_after_their_backup(configured, proxy):
+    broker = configured({"ottla.remote.backup.interval.ms": "3600000", TIMEOUT: "3600000"}).start()
+    topic = tiering.offloaded(broker, "orders")
+    until("the first round", lambda: metric(broker, "ottla_backup_timestamp_seconds"))
+    writes_positions = lambda request: request.method == "PUT" and "/offsets-" in request.name
+    client = Client(broker)
+    with client.connection:
+        client.topic_names[client.ask(*requests.metadata(12, topic))["Topics"][0]["TopicId"]] = topic
+        proxy.delay = 0.05
+        for count, group in enumerate(("first", "second", "third"), start=1):
+            ShareGroup(client, group).join(topic)
+            assert sum(map(writes_positions, proxy.answered)) >= count
+        with proxy.faulty(Fault.HANG, writes_positions) as hung:
+            ShareGroup(client, "impatient").join(topic)
+            until("the backup's request", lambda: hung)
 
 
 # ---- damaged uploads

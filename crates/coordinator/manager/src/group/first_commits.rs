@@ -1,16 +1,21 @@
 //! Lets a group's first commit in a topic wait for the backup (docs/adr/0044).
 //!
 //! A restore gives positions only to the groups that it knows. With `auto.offset.reset=latest`, any other
-//! group would skip its input.
+//! group would skip its input. A share group has no commits, so its members wait for their partitions
+//! instead.
 
 use std::{
-    collections::BTreeSet,
-    sync::atomic::{AtomicBool, Ordering},
+    collections::{BTreeSet, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use futures::future::BoxFuture;
 use ottla_groups::{Groups, OffsetCommitAnswer};
+use ottla_types::TopicPartitionId;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -29,6 +34,25 @@ pub struct FirstCommits {
     waiting: Mutex<Option<WaitingCommits>>,
     added: Notify,
     is_prompt: AtomicBool,
+    /// The partitions of each [`Starting`], by group.
+    starting: Mutex<HashMap<Arc<str>, Arc<[TopicPartitionId]>>>,
+}
+
+/// Shows new partitions of a share group to the backup, until this value is dropped.
+pub(super) struct Starting<'a> {
+    commits: &'a FirstCommits,
+    group: Arc<str>,
+    partitions: Arc<[TopicPartitionId]>,
+}
+
+impl Drop for Starting<'_> {
+    fn drop(&mut self) {
+        let mut starting = self.commits.starting.lock();
+        // The group's next job may have replaced the entry.
+        if starting.get(&self.group).is_some_and(|shown| Arc::ptr_eq(shown, &self.partitions)) {
+            starting.remove(&self.group);
+        }
+    }
 }
 
 /// Commits that wait until this value is dropped.
@@ -56,6 +80,24 @@ impl FirstCommits {
         self.added.notified().await;
     }
 
+    /// Returns the partitions that a share group gets after the backup. They have state already. Call it
+    /// before asking the group for its partitions, or both answers could lack one.
+    pub fn starting(&self, group: &str) -> Vec<TopicPartitionId> {
+        self.starting.lock().get(group).map(|shown| shown.to_vec()).unwrap_or_default()
+    }
+
+    pub(super) fn start(&self, group: Arc<str>, partitions: Arc<[TopicPartitionId]>) -> Starting<'_> {
+        self.starting.lock().insert(group.clone(), partitions.clone());
+        Starting { commits: self, group, partitions }
+    }
+
+    /// Waits for a channel from [`add`](Self::add), at most for [`PATIENCE`].
+    pub(super) async fn wait(&self, mut released: watch::Receiver<()>) {
+        if timeout(PATIENCE, released.changed()).await.is_err() {
+            self.set_prompt(false);
+        }
+    }
+
     /// Asks for a backup of a shard. The returned channel closes afterwards. `None` unless the backup is
     /// prompt.
     pub(super) fn add(&self, shard: i32) -> Option<watch::Receiver<()>> {
@@ -77,12 +119,8 @@ impl Coordinators<Groups> {
     /// Returns the wait for the backup, if this outcome of a commit must not be sent before it.
     pub fn backup_of(&self, outcome: &Outcome<OffsetCommitAnswer>) -> Option<BoxFuture<'static, ()>> {
         let group = outcome.as_ref().ok()?.first_of.as_ref()?;
-        let mut released = self.first_commits().add(self.partition_of(group))?;
+        let released = self.first_commits().add(self.partition_of(group))?;
         let world = self.world.clone();
-        Some(Box::pin(async move {
-            if timeout(PATIENCE, released.changed()).await.is_err() {
-                world.parts.first_commits.set_prompt(false);
-            }
-        }))
+        Some(Box::pin(async move { world.parts.first_commits.wait(released).await }))
     }
 }

@@ -34,9 +34,27 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
             Err(_) => {}
         }
     };
+    // A share group has no commits. The backup learns its partitions before its members get them.
+    let backup = &shard.world.parts.first_commits;
+    let started = started(&work, &errors);
+    let has_other_changes = started.len() < work.changes.len();
+    let starting = (!started.is_empty()).then(|| backup.start(work.group_id.clone(), started));
+    if starting.is_some()
+        && let Some(released) = backup.add(shard.partition)
+    {
+        backup.wait(released).await;
+    }
     block_in_place_if(work.changes.len() > IN_FLIGHT, || shard.notify(work.done(errors)));
-    // A share group has no commits. The backup learns its partitions while its members get them.
-    shard.world.parts.first_commits.add(shard.partition);
+    drop(starting);
+    if has_other_changes {
+        backup.add(shard.partition);
+    }
+}
+
+/// Returns the partitions that have got new state.
+fn started(work: &StateWork, errors: &BTreeMap<TopicPartitionId, ApiError>) -> Arc<[TopicPartitionId]> {
+    let asked = work.changes.iter().filter(|(_, change)| **change != StateChange::Delete);
+    asked.map(|(partition, _)| *partition).filter(|partition| !errors.contains_key(partition)).collect()
 }
 
 /// Returns the partitions whose requests have failed.

@@ -63,7 +63,11 @@ async fn committed(parts: &BackupParts, shard: i32, group_id: Arc<str>, image: &
 }
 
 async fn share_starts(parts: &BackupParts, shard: i32, id: &Arc<str>) -> Option<Group> {
-    let mut keys = Vec::new();
+    let mut starting = parts.groups.first_commits().starting(id);
+    let image = parts.replicas.image();
+    starting.retain(|partition| image.topic_by_id(partition.topic).is_some());
+    let mut keys: Vec<_> =
+        starting.into_iter().map(|partition| ShareKey { group: id.clone(), partition }).collect();
     for (topic, state) in
         parts.groups.submit_to(shard, InitializedPartitions(id.clone())).outcome().await.ok()?
     {
