@@ -2,16 +2,19 @@
 
 import json
 import shutil
+import socket
+import subprocess
 
 import pytest
 
-from harness import tiering
+from harness import settings, tiering
 from harness.clients import rdkafka
 from harness.disks import rot
 from harness.disks.client import error_in
 from harness.nodes import view
 from harness.nodes.mixed import rearrange
 from harness.restores import BACKUPS, lose, metric, restore, until_compacted_backed_up, with_metrics
+from harness.stores import s3
 from harness.tiering import LATEST
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -20,6 +23,7 @@ from harness.wire.markers import UNVERIFIED
 pytestmark = pytest.mark.only("ottla", reason="Kafka repairs nothing from the bucket")
 
 COMPACT = {"cleanup.policy": "compact,delete"}
+TIERED = {"remote.storage.enable": "true"}
 
 
 @pytest.fixture
@@ -88,6 +92,63 @@ def test_waits_when_disk_is_new_and_store_is_not_mounted(start, store):
     away.rename(store)
     assert tiering.fill(broker, "orders", 5) == 35
     tiering.check(broker, "orders", 0, 35)
+
+
+def go_back_before_tiering(node) -> None:
+    """Stops the node. Its disk has the offsets 0 to 4 of the untiered `late`, and the store has 0 to 29."""
+    for topic in ("late", "local"):
+        tiering.fill(node, tiering.create(node, topic, {"remote.storage.enable": None}), 5)
+    copy_disk(node)
+    tiering.configure(node, "late", TIERED)
+    tiering.fill(node, "late", 30)
+    tiering.until_remote(node, "late", 30)
+    put_old_disk_back(node)
+
+
+def test_continues_when_disk_is_from_before_the_tiering(node):
+    go_back_before_tiering(node)
+    check_waits(node.start(), "late")
+    assert rot.lines(node, "WARN", "Set remote.storage.enable=true on the topic")
+    assert tiering.fill(node, "local", 5) == 10
+    tiering.configure(node, "late", TIERED)
+    assert tiering.fill(node, "late", 5) == 35
+    tiering.check(node, "late", 0, 35)
+
+
+@pytest.mark.long
+def test_continues_when_disk_is_from_before_the_catalog(new_broker, store):
+    node = new_broker(tiering.properties(store)).start()
+    go_back_before_tiering(node)
+    check_waits(node.start(), "late")
+    tiering.configure(node, "late", TIERED)
+    assert tiering.fill(node, "late", 5) == 35
+    claim = [*node.binary, "remote", "claim", "-c", str(node.config), "--bootstrap-server", node.bootstrap]
+    subprocess.run(claim, check=True, timeout=2 * settings.PATIENCE)
+    tiering.check(node, "late", 0, 35)
+
+
+@pytest.mark.long
+def test_leads_when_tiering_is_switched_off_on_purpose(node):
+    go_back_before_tiering(node)
+    check_waits(node.start(), "late")
+    for topic in ("late", "orders"):
+        tiering.configure(node, topic, {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+    assert tiering.fill(node, "late", 5) == 10
+    tiering.configure(node, "orders", {"remote.log.delete.on.disable": "false"})
+    node.kill()
+    node.start()
+    assert [tiering.fill(node, topic, 5) for topic in ("late", "orders")] == [15, 40]
+
+
+@pytest.mark.long
+def test_starts_untiered_topic_when_the_store_is_silent(new_broker):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        properties = s3.properties(f"http://127.0.0.1:{silent.getsockname()[1]}", "cluster")
+        node = new_broker(tiering.QUICK | properties | {"ottla.remote.request.timeout.ms": "3600000"}).start()
+        tiering.fill(node, tiering.create(node, "local", {"remote.storage.enable": None}), 5)
+        node.kill()
+        assert tiering.fill(node.start(), "local", 5) == 10
+        assert rot.lines(node, "WARN", "Untiered topics start without a check")
 
 
 def test_stores_batch_when_producer_id_is_handed_out_again(node):

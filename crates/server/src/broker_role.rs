@@ -120,6 +120,9 @@ impl BrokerRole {
         applier.registers(config.node_id, registration.epoch()).await;
         dynamic_values::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
         node.network_watch.check_clock(controller).await;
+        if let Some(tiering) = &tiering {
+            tiering.doubt_untiered(&applier.newest.get()).await;
+        }
         applier.open();
         // Clients must not see the certificates of the configuration file if dynamic values name others.
         let current = applier.config().borrow().clone();

@@ -8,7 +8,7 @@ mod many;
 mod remove;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -69,6 +69,8 @@ pub(crate) struct Hosting {
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
     pub(crate) newly_held: Arc<NewlyHeld>,
+    /// Topics that were untiered at the start, although the bucket describes them.
+    pub(crate) described: BTreeSet<TopicId>,
     /// True until the first image is applied.
     first: bool,
     /// True once the replicas are being closed. Later images are ignored until the next start.
@@ -89,6 +91,7 @@ impl Hosting {
             changes: Changes::default(),
             losses: Arc::default(),
             newly_held: Arc::default(),
+            described: BTreeSet::new(),
             first: true,
             closed: false,
         }

@@ -228,6 +228,11 @@ impl ReplicaManager {
         }
     }
 
+    /// Holds doubtful replicas of these untiered topics like tiered ones. Call it before the first image.
+    pub fn doubt_untiered(&self, described: std::collections::BTreeSet<TopicId>) {
+        self.hosting.lock().described = described;
+    }
+
     /// Waits for elected replicas that may be behind the bucket. Only one task may wait.
     pub async fn newly_held(&self) -> Vec<Held> {
         self.newly_held.take().await

@@ -103,6 +103,12 @@ impl Replica {
         (!is_internal()).then_some(tiering)
     }
 
+    /// True if the settings neither keep records in the bucket, nor order their deletion.
+    #[must_use]
+    pub fn ignores_bucket(&self) -> bool {
+        self.tiering().is_none() && !self.is_backed_up() && !self.settings.load().drops_remote
+    }
+
     pub(crate) fn remote(&self) -> Option<Arc<dyn RemoteLogs>> {
         self.place().dir.remote.get()?.upgrade()
     }

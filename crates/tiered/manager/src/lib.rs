@@ -45,7 +45,7 @@ use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
 use ottla_config::StoreConfig;
 use ottla_membership::controller::ActiveController;
-use ottla_metadata::ImageCell;
+use ottla_metadata::{Image, ImageCell};
 use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
 use ottla_service::Task;
@@ -145,6 +145,15 @@ impl Tiering {
             Task::start("tiered-owner", run_as_owner(shared.clone())),
         ];
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
+    }
+
+    /// Tells the replicas which untiered topics of `image` the bucket describes. Call it before they get
+    /// their first image. Waits at most 2 s for the store.
+    pub fn doubt_untiered<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let described = repair::untiered::described(&self.shared, image).await;
+            self.shared.replicas.doubt_untiered(described);
+        })
     }
 
     /// Returns the store.

@@ -4,6 +4,7 @@ pub(crate) mod compacted;
 pub(crate) mod held;
 mod resume;
 pub(crate) mod scrub;
+pub(crate) mod untiered;
 
 use std::collections::HashSet;
 

@@ -26,7 +26,9 @@ impl Hosting {
     pub(super) fn lead_or_hold(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
         let has_backup =
             replica.is_backed_up() && self.parts.registry.config().remote.backup_interval_ms >= 0;
-        let remote = if has_backup || replica.tiering().is_some() { replica.remote() } else { None };
+        let may_be_tiered = replica.tiering().is_some()
+            || (self.described.contains(&replica.topic_id) && replica.ignores_bucket());
+        let remote = if has_backup || may_be_tiered { replica.remote() } else { None };
         let Some(doubt) = remote.and_then(|_| self.doubt(replica, &term)) else {
             return self.lead(replica, assigned, term);
         };

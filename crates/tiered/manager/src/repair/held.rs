@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::{
     compacted::{self, CompactedBackups},
-    resume,
+    resume, untiered,
 };
 use crate::shared::JobContext;
 
@@ -27,6 +27,8 @@ const PARALLEL_CHECKS: usize = 32;
 const STORE_PATIENCE: Duration = Duration::from_secs(2);
 /// Longest wait for the catalog. Afterwards all manifests of the partition are read instead.
 const CATALOG_PATIENCE: Duration = Duration::from_secs(10);
+/// Longest wait of an untiered partition for the store. Then it leads without a check.
+const UNTIERED_PATIENCE: Duration = Duration::from_secs(10);
 /// Longest pause in ms after a failed check. The partition is offline, so the usual backoff is cut to it.
 const MAX_PAUSE_MS: i64 = 2000;
 /// Pause before a short listing or a release is tried again.
@@ -42,6 +44,7 @@ struct Checks {
     answered: Mutex<Instant>,
     failing: WarnEachMinute,
     unchecked: WarnEachMinute,
+    untiered: WarnEachMinute,
 }
 
 /// Runs until the broker stops.
@@ -53,6 +56,7 @@ pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBacku
         answered: Mutex::new(Instant::now()),
         failing: WarnEachMinute::default(),
         unchecked: WarnEachMinute::default(),
+        untiered: WarnEachMinute::default(),
     });
     let mut tasks = JoinSet::new();
     loop {
@@ -73,7 +77,9 @@ impl Checks {
     async fn attend(self: Arc<Self>, held: Held) {
         // A drill must not take the later segments of the live cluster.
         if !self.shared.owner.is_drill() {
+            self.wait_for_lost_tiering(&held).await;
             tokio::select! {
+                biased;
                 () = self.needless(&held) => {}
                 () = self.check(&held) => {}
             }
@@ -84,6 +90,47 @@ impl Checks {
                 return;
             }
             sleep(RETRY).await;
+        }
+    }
+
+    /// Waits for the operator's decision, if the log is from before its topic's tiering.
+    async fn wait_for_lost_tiering(&self, held: &Held) {
+        let is_undecided = || held.lasts() && held.replica.ignores_bucket();
+        if !is_undecided() {
+            return;
+        }
+        let name = held.replica.name();
+        let Ok(is_outdated) = timeout(UNTIERED_PATIENCE, self.predates_tiering(held)).await else {
+            if self.unchecked.warns(self.shared.clock.ticks()) {
+                warn!("{name} is not tiered, so it leads without an answer of the bucket. Check the store");
+            }
+            return;
+        };
+        let mut images = self.shared.image.watch();
+        while is_outdated && is_undecided() {
+            if self.untiered.warns(self.shared.clock.ticks()) {
+                warn!(
+                    "{name} serves no client, because its disks are from before its tiering, and the bucket has \
+                     newer records. Set remote.storage.enable=true on the topic to continue after them, or \
+                     remote.log.delete.on.disable=true to give them up"
+                );
+            }
+            let _ = timeout(millis(MAX_PAUSE_MS), images.changed()).await;
+        }
+    }
+
+    /// True if the bucket has the topic as tiered, with newer records. Asks until the store answers.
+    async fn predates_tiering(&self, held: &Held) -> bool {
+        let _turn = self.turns.acquire().await;
+        loop {
+            let answer = match untiered::is_described_as_tiered(&self.shared, held.replica.id().topic).await {
+                Ok(true) => self.has_later_segment(held).await,
+                other => other,
+            };
+            match answer {
+                Ok(is_outdated) => return is_outdated,
+                Err(_) => sleep(RETRY).await,
+            }
         }
     }
 

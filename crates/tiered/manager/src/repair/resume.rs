@@ -31,6 +31,8 @@ const MEND_OBJECTS: &str = "Restore the segment's objects, or delete them to giv
 /// # Errors
 /// The reason with the remedy.
 pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, String> {
+    // The history needs the catalog's topic, which old metadata may lack.
+    shared.metadata.want_topic();
     let known = shared.metadata.with(held.replica.id(), Segments::clone).unwrap_or_default();
     let survey = Survey::take(shared, &held.replica, &known).await?;
     let HeldLog { lineage: log, is_incomplete } = block_in_place(|| held.log()).ok_or(NO_DISK)?;
