@@ -92,6 +92,9 @@ def test_late_broker_starts_with_a_snapshot(new_cluster, quorum, joiner):
         found = (cluster.nodes[1].data / "__cluster_metadata-0").glob("*.checkpoint")
         return sorted(int(path.name.split("-")[0]) for path in found)
 
+    # Ottla's snapshots name deleted topics in a field that Kafka must ignore.
+    [deleted] = make("deleted", 1)
+    client.delete_topics([deleted])[deleted].result(settings.PATIENCE)
     first = make("early", 40)
     client.delete_topics(["early-0"])["early-0"].result(settings.PATIENCE)
     first.discard("early-0")
