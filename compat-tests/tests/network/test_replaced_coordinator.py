@@ -6,7 +6,7 @@ from harness.clients import writes
 from harness.nodes import view
 from harness.waiting import until
 from harness.wire import requests
-from harness.wire.connection import Connection
+from harness.wire.connection import Connection, Request
 from harness.wire.transactional import Client
 
 pytestmark = [
@@ -14,6 +14,7 @@ pytestmark = [
     pytest.mark.root("each node has its own network namespace"),
 ]
 
+COORDINATOR_NOT_AVAILABLE = 15
 NOT_ENOUGH_REPLICAS = 19
 PROPERTIES = {
     "broker.session.timeout.ms": "4000",
@@ -22,7 +23,7 @@ PROPERTIES = {
 }
 
 
-def test_write_is_retriable_when_coordinator_is_replaced(new_cluster):
+def test_refusals_are_retriable_when_coordinator_is_replaced(new_cluster):
     cluster = new_cluster("1+3", hosts="ipv4", overrides=PROPERTIES).start()
     writes.create(cluster, "__transaction_state", [[2, 3, 4]], {"cleanup.policy": "compact"})
     writes.create(cluster, "t", [[2, 3, 4]])
@@ -38,5 +39,7 @@ def test_write_is_retriable_when_coordinator_is_replaced(new_cluster):
 
     with Connection(old) as connection:
         connection.send(requests.produce(8, "t", client.batch(b"v"), TransactionalId=client.name))
+        connection.send(Request("EndTxn", 3, client.producer() | {"Committed": True}))
         old.resume()
         assert requests.only_partition(connection.response(), "t")["ErrorCode"] == NOT_ENOUGH_REPLICAS
+        assert connection.response()["ErrorCode"] == COORDINATOR_NOT_AVAILABLE

@@ -171,6 +171,10 @@ impl<C: Hosted> Driver<C> {
         let mut state = self.lock_unless(DiskState::Hangs).ok_or(ErrorCode::NOT_COORDINATOR)?;
         let token = state.new_token();
         let answer = self.decide(&mut state, token, command)?;
+        // Later answers wait for the followers, which a replaced coordinator no longer has.
+        if answer.as_ref().is_some_and(C::is_final_refusal) && self.world.log.may_be_outdated() {
+            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
         Ok(answer.map_or_else(|| Submitted::Waiting(state.wait_for(token)), Submitted::Answered))
     }
 

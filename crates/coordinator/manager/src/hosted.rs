@@ -30,6 +30,12 @@ pub trait Hosted:
     /// Notes the offset of the record that is loaded next. Only a coordinator that prunes its log needs it.
     fn before_load(&mut self, _offset: Offset) {}
 
+    /// True if the answer is a refusal that a client does not retry. A coordinator that may have a successor
+    /// withholds it, because the client may have gone on there.
+    fn is_final_refusal(_answer: &Self::Answer) -> bool {
+        false
+    }
+
     /// Returns the command for every coordinator after the metadata changed from `before` to `image`.
     fn on_change(before: &Image, image: &Arc<Image>) -> Option<Self::Command>;
 

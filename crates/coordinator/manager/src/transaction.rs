@@ -11,7 +11,7 @@ use ottla_codec::{
 };
 use ottla_metadata::{Image, feature};
 use ottla_transactions::{
-    AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
+    AddPartitions, Answer, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
     Transactions, TransactionsConfig, VerifyPartitions,
 };
 use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition, millis};
@@ -49,6 +49,16 @@ impl Hosted for Transactions {
 
     fn new(parts: &TransactionParts, image: &Arc<Image>) -> Self {
         Self::new(parts.config, parts.producer_ids.clone(), version(image))
+    }
+
+    fn is_final_refusal(answer: &Answer) -> bool {
+        let is_final =
+            |error: &ErrorCode| ![ErrorCode::NONE, ErrorCode::CONCURRENT_TRANSACTIONS].contains(error);
+        match answer {
+            Answer::Producer(producer) => is_final(&producer.error),
+            Answer::Partitions(errors) => errors.iter().any(is_final),
+            Answer::Described(_) | Answer::Listed(_) => false,
+        }
     }
 
     fn on_change(before: &Image, image: &Arc<Image>) -> Option<Command> {
@@ -120,10 +130,6 @@ impl Coordinators<Transactions> {
             }
         };
         let errors = answer.unwrap_or_else(|error| vec![error; count]);
-        // The producer may have gone on with another coordinator. An outdated refusal could be fatal for it.
-        if errors.iter().any(|error| *error != ErrorCode::NONE) && self.world.log.may_be_outdated() {
-            return vec![ErrorCode::COORDINATOR_NOT_AVAILABLE; count];
-        }
         errors.into_iter().map(error_for_producer).collect()
     }
 
