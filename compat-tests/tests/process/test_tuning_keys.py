@@ -1,7 +1,9 @@
 """Keys that tune a broker take effect."""
 
+import selectors
 import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -28,17 +30,26 @@ def follower(new_broker, properties: dict[str, str]) -> Broker:
     return broker
 
 
+def frames(listener: socket.socket) -> Iterator[tuple[socket.socket, Reader]]:
+    """Yields the requests of all connections, because a broker also connects to compare clocks."""
+    with selectors.DefaultSelector() as selector, ExitStack() as stack:
+        selector.register(listener, selectors.EVENT_READ)
+        while ready := [key.fileobj for key, _ in selector.select(settings.PATIENCE)]:
+            for one in ready:
+                if one is listener:
+                    selector.register(stack.enter_context(listener.accept()[0]), selectors.EVENT_READ)
+                elif size := int.from_bytes(one.recv(4, socket.MSG_WAITALL)):
+                    yield one, Reader(one.recv(size, socket.MSG_WAITALL))
+                else:
+                    selector.unregister(one)
+
+
 def play_controller(broker: Broker, partition: dict) -> Iterator[tuple[str, dict]]:
     """Starts the broker, and yields its requests for the metadata log. Each Fetch gets `partition` as its answer."""
-    with socket.create_server(("127.0.0.1", broker.controller_port)) as listener:
-        listener.settimeout(settings.PATIENCE)
-        broker.begin()
-        connection, _ = listener.accept()
-    connection.settimeout(settings.PATIENCE)
     versions = [{"ApiKey": key, "MinVersion": 0, "MaxVersion": version} for key, (_, version) in APIS.items()]
-    with connection, connection.makefile("rb") as stream:
-        while size := int.from_bytes(stream.read(4)):
-            reader = Reader(stream.read(size))
+    with socket.create_server(("127.0.0.1", broker.controller_port)) as listener:
+        broker.begin()
+        for connection, reader in frames(listener):
             key, version, correlation, _, _ = reader.i16(), reader.i16(), reader.i32(), reader.string(), reader.tags()
             name, header = APIS[key][0], Writer().i32(correlation)
             if name == "ApiVersions":
