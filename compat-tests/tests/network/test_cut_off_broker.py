@@ -128,7 +128,7 @@ def test_ends_its_jobs_when_it_loses_the_controllers(new_cluster):
     until_aside(victim)
     assert "shows it as fenced" in victim.log
     cluster.network.heal()
-    until("the return", lambda: is_ready(victim) and victim in balancers())
+    until("the return", lambda: is_ready(victim) and balancers() == [victim])
 
 
 @pytest.mark.long

@@ -70,7 +70,8 @@ async fn wait_for_setting(mut parts: BalancerParts) {
 }
 
 /// Runs until the setting is off, and the balancer's moves and throttles are gone.
-async fn run(mut parts: BalancerParts) {
+async fn run(parts: BalancerParts) {
+    let mut configs = parts.configs.clone();
     let mut active: Option<Active> = None;
     loop {
         let config = parts.configs.borrow().balance.clone();
@@ -106,14 +107,15 @@ async fn run(mut parts: BalancerParts) {
         };
         let Some(rest) = rest else { return };
         tokio::select! {
-            _ = timeout(rest, parts.configs.wait_for(|new| new.balance != config)) => {}
-            () = session_ends(&*parts.has_session), if active.is_some() => {}
+            _ = timeout(rest, configs.wait_for(|new| new.balance != config)) => {}
+            () = turn_ends(&parts), if active.is_some() => {}
         }
     }
 }
 
-async fn session_ends(has_session: &(dyn Fn() -> bool + Send + Sync)) {
-    while has_session() {
+/// Waits until the session has ended, or a broker with a lower id runs.
+async fn turn_ends(parts: &BalancerParts) {
+    while parts.own_turn().is_some() {
         sleep(RETRY).await;
     }
 }
