@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.parse import quote, unquote
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from harness.ports import free_port
 from harness.stores.s3 import BUCKET
@@ -41,6 +41,9 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         time.sleep(DELAY)
+        query = dict(parse_qsl(urlsplit(self.path).query))
+        if "list-type" in query:
+            return self._list(query.get("prefix", ""), query.get("start-after", ""))
         file = self.server.directory / unquote(self.path).removeprefix(f"/{BUCKET}").lstrip("/")
         if ".." in file.parts or not file.is_file():
             return self.send_error(404)
@@ -55,6 +58,22 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
         with file.open("rb") as opened:
             self.connection.sendfile(opened, start, end - start)
+
+    def _list(self, prefix: str, after: str) -> None:
+        """Lists objects on one page. A restarted leader compares its log with them before it serves."""
+        root = self.server.directory
+        sizes = {str(file.relative_to(root)): file.stat().st_size for file in root.rglob("*") if file.is_file()}
+        modified = "<LastModified>1970-01-01T00:00:00Z</LastModified>"
+        entries = "".join(
+            f"<Contents><Key>{name}</Key><Size>{size}</Size>{modified}</Contents>"
+            for name, size in sorted(sizes.items())
+            if name.startswith(prefix) and name > after
+        )
+        body = f"<ListBucketResult>{entries}</ListBucketResult>".encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
 
 
 @contextmanager
