@@ -36,6 +36,7 @@ HUNG_GROUP, GOOD_GROUP = "b", "a"
 #: The victim leads all but the last partition of each list.
 HUNG, GOOD = [("hung", index) for index in range(4)], [("good", 0), ("good", 1)]
 KAFKA_STORAGE_ERROR = 56
+STEPS_ASIDE = "steps aside"
 
 
 class Scene:
@@ -49,8 +50,8 @@ class Scene:
         self.follows = [self.other.number, victim.number, third.number]
         self.topics: set[str] = set()
         self.values: dict[Partition, list[bytes]] = defaultdict(list)
-        #: Requests that were sent to the hung disk, each with its route and its connection.
-        self.stuck: list[tuple[tuple, Request, Connection]] = []
+        #: Requests that were sent to the hung disk, each with its route, its node and its connection.
+        self.stuck: list[tuple[tuple, Request, Node, Connection]] = []
         self.client.create(OFFSETS, [self.leads] * 2, {"cleanup.policy": "compact"})
         self.create("hung", [self.leads] * 3 + [self.follows])
         self.create("doomed", [self.leads])
@@ -96,12 +97,13 @@ class Scene:
             self._send(self.victim, (GROUP, HUNG_GROUP), requests.offset_commit(7, HUNG_GROUP, "hung", 2))
 
     def _send(self, node: Node, route: tuple, request: Request) -> None:
-        self.stuck.append((route, request, Connection(node)))
-        self.stuck[-1][2].send(request)
+        connection = Connection(node)
+        connection.send(request)
+        self.stuck.append((route, request, node, connection))
 
     def repeat_stuck_requests(self) -> None:
         """Sends them to the new leaders, as clients do after a timeout."""
-        for route, request, _ in self.stuck:
+        for route, request, *_ in self.stuck:
             self.client.insist(route, *request)
 
     def use_good_dir(self) -> None:
@@ -131,9 +133,11 @@ class Scene:
     def assert_recovered(self) -> None:
         """All replicas must be in sync and have each value once. No node may have ended."""
         machines, victim = self.machines, self.victim
-        for *_, connection in self.stuck:
+        for *_, node, connection in self.stuck:
             with connection:
-                connection.response()
+                # A broker that steps aside closes the connections with waiting requests. Others must answer.
+                may_close = STEPS_ASIDE in node.log
+                assert connection.receive() is not None or may_close
         machines.until("the node to be ready", lambda: machines.status(victim, "/health/ready") == 200)
         assert machines.flagged(victim, "ottla_log_dir_hung") == set()
         partitions = checks.until_in_sync(machines, self.client, self.topics)
@@ -259,6 +263,7 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
         creation = requests.create_topic(4, "new", [scene.follows])
         assert error_in(scene.client.ask(scene.other, *creation)) == 0
         scene.topics.add("new")
+        machines.until("the broker to step aside", lambda: STEPS_ASIDE in scene.victim.log)
     scene.assert_recovered()
     assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
 
