@@ -9,6 +9,8 @@ from harness.ports import free_port
 from harness.waiting import until
 
 BACKUPS = {"ottla.remote.backup.interval.ms": "100", "offsets.topic.num.partitions": "2"}
+#: Without a choice, a restore shortly after a write may ask for one.
+UNKNOWN_GROUPS = ("--unknown-groups", "reset")
 
 
 def with_metrics() -> dict[str, str]:
@@ -42,9 +44,9 @@ def lose(*brokers: Broker) -> None:
         broker.log_file.rename(broker.log_file.with_suffix(f".{broker.starts}"))
 
 
-def restore(broker: Broker, *options: str) -> str:
+def restore(broker: Broker, *options: str, choice: tuple[str, ...] = UNKNOWN_GROUPS) -> str:
     """Returns the summary."""
-    done = broker.storage("restore", "-c", str(broker.config), *options)
+    done = broker.storage("restore", "-c", str(broker.config), *choice, *options)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

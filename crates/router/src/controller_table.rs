@@ -18,6 +18,7 @@ use crate::{
     quorum::quorum_leader::QuorumLeader,
     quorum::voters::Voters,
     quotas::Meter,
+    revocations::{BackedUp, ConfirmBackup},
     table::{Line, all_served},
     text::wire,
     tokens::TokensOnController,
@@ -45,6 +46,8 @@ pub struct ControllerServices {
     pub broker_connections: Arc<dyn BrokerConnections>,
     /// Levels of this process's loggers.
     pub loggers: Loggers,
+    /// Waits for the backup of ACLs and users. `None` without backups.
+    pub confirm_backup: Option<ConfirmBackup>,
     /// Collects facts for the console.
     pub reporter: crate::Reporter,
     /// Tells this node's clock, and the peers that it cannot reach.
@@ -86,6 +89,10 @@ fn envelope(inner: Arc<Table>) -> Line<ControllerServices> {
         inner: inner.clone(),
         meter: Meter::new(s.quotas.clone(), s.clock.clone()),
     })
+}
+
+fn backed_up<H>(s: &ControllerServices, inner: H) -> BackedUp<H> {
+    BackedUp { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }
 
 fn voters(s: &ControllerServices) -> Voters {
@@ -154,8 +161,8 @@ fn from_brokers() -> Vec<Line<ControllerServices>> {
 fn from_operators() -> Vec<Line<ControllerServices>> {
     vec![
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
-        line(|s| create_acls::CreateAcls::new(s.quorum.clone())),
-        line(|s| delete_acls::DeleteAcls::new(s.quorum.clone())),
+        line(|s| backed_up(s, create_acls::CreateAcls::new(s.quorum.clone()))),
+        line(|s| backed_up(s, delete_acls::DeleteAcls::new(s.quorum.clone()))),
         line(|s| create_topics::CreateTopics::new(s.quorum.clone())),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
@@ -186,7 +193,9 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
         line(|s| unregister_broker::UnregisterBroker::new(s.quorum.clone())),
         line(|s| alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
-        line(|s| alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone())),
+        line(|s| {
+            backed_up(s, alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone()))
+        }),
         line(|s| TokensOnController::<CreateDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<RenewDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<ExpireDelegationTokenRequest>::new(s.quorum.clone())),

@@ -21,6 +21,7 @@
 //! - `request_log`: logs requests, if an operator asks for that;
 //! - `signing_keys`: the keys that sign OAuth tokens;
 //! - `loopback`: warns if clients elsewhere are told to connect to localhost;
+//! - `wrong_broker`: notices clients that take this broker for another one;
 //! - `topics`, `coordinators`, `configs`, `tokens`: the steps that the APIs of each of these have in common;
 //! - `repeats`: merges the entries that a request names more than once;
 //! - `text`: converts the strings of messages.
@@ -47,6 +48,7 @@ mod quorum;
 mod quotas;
 mod repeats;
 mod request_log;
+mod revocations;
 mod service;
 mod share;
 mod signing_keys;
@@ -59,6 +61,7 @@ mod tokens;
 mod topics;
 mod unsupported;
 mod work;
+mod wrong_broker;
 
 pub use access::{Authorization, AuthorizerCell};
 pub use api::ottla_report::Reporter;
@@ -75,6 +78,7 @@ pub(crate) use ottla_membership::{
     Losses, controller::KRaftVersion, presence::BrokerConnections, quorum::Quorum,
 };
 pub use quotas::Charge;
+pub use revocations::ConfirmBackup;
 pub use service::Router;
 pub use signing_keys::SigningKeys;
 pub use table::{Entry, Served, Services, Table, served, table};

@@ -20,7 +20,7 @@ use ottla_net::{Work, peer::PeerOptions};
 use ottla_replica_manager::ReplicaManager;
 use ottla_share_core::state::ShareStates;
 use ottla_share_manager::Deliveries;
-use ottla_types::NodeId;
+use ottla_types::{Clock, ErrorCode, NodeId};
 
 use crate::{
     Controllers, DeletedTopics, Handler, Loggers, Losses, Quorum, RawRequest, Reply, RequestContext,
@@ -35,10 +35,12 @@ use crate::{
     },
     erased::{AnyHandler, AnyResponse, Encoded},
     quorum::voters::Voters,
+    revocations::{BackedUp, ConfirmBackup},
     share::ShareParts,
     text::wire,
     tokens::{TokenRequest, TokensOnBroker, TokensOnController},
     topics::log_ends::LogEnds,
+    wrong_broker::{Refusals, is_refusal},
 };
 
 /// The parts of a broker that handlers use.
@@ -51,6 +53,8 @@ pub struct Services {
     pub config: Arc<BrokerConfig>,
     /// Every configured value with its source.
     pub settings: Arc<Settings>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
     /// Random number, for fetch session ids.
     pub seed: u64,
     /// The metadata image that this broker has applied.
@@ -85,6 +89,8 @@ pub struct Services {
     pub check_files: CheckFiles,
     /// Levels of this process's loggers.
     pub loggers: Loggers,
+    /// Waits for the backup of ACLs and users. `None` without backups.
+    pub confirm_backup: Option<ConfirmBackup>,
     /// Collects facts for the console.
     pub reporter: crate::Reporter,
     /// Tells this node's clock, and the peers that it cannot reach.
@@ -153,11 +159,27 @@ impl Entry {
     }
 
     /// Decodes a request's body, calls the handler, and counts the errors of the response.
-    pub(crate) fn serve(&self, ctx: &RequestContext, body: Bytes) -> Result<Reply<Encoded>, DecodeError> {
+    pub(crate) fn serve(
+        &self,
+        ctx: &RequestContext,
+        body: Bytes,
+        refusals: Option<Arc<Refusals>>,
+    ) -> Result<Reply<Encoded>, DecodeError> {
         let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
         let metrics = Arc::clone(&self.metrics);
         self.serve_throttled(ctx, body, move |response| {
-            metrics.count_errors(|each| response.error_codes(api_version, each));
+            let mut refusal = None;
+            metrics.count_errors(|each| {
+                response.error_codes(api_version, &mut |code| {
+                    if is_refusal(code) {
+                        refusal = Some(ErrorCode(code));
+                    }
+                    each(code);
+                });
+            });
+            if let Some((code, refusals)) = refusal.zip(refusals) {
+                refusals.count(code, &*response);
+            }
             response.encode_frame(api_key, api_version, correlation_id)
         })
     }
@@ -291,6 +313,10 @@ fn forwarded<H>(s: &Services, here: impl FnOnce(Arc<dyn Quorum>) -> H) -> Forwar
     Forwarded::new(s.controllers.clone(), here)
 }
 
+fn backed_up<H>(s: &Services, inner: H) -> BackedUp<H> {
+    BackedUp { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
+}
+
 fn tokens<R: TokenRequest>(s: &Services) -> TokensOnBroker<R> {
     TokensOnBroker(forwarded(s, TokensOnController::new))
 }
@@ -326,7 +352,12 @@ fn lines() -> Vec<Line<Services>> {
             image: s.image.clone(),
             coordinators: s.coordinators.clone(),
         }),
-        line(|s| offset_fetch::OffsetFetch { image: s.image.clone(), coordinators: s.coordinators.clone() }),
+        line(|s| offset_fetch::OffsetFetch {
+            image: s.image.clone(),
+            log_ends: Arc::new(LogEnds::new(s)),
+            clock: s.clock.clone(),
+            coordinators: s.coordinators.clone(),
+        }),
         line(|s| find_coordinator::FindCoordinator {
             image: s.image.clone(),
             controllers: s.controllers.clone(),
@@ -383,8 +414,8 @@ fn lines() -> Vec<Line<Services>> {
             api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
         }),
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
-        line(|s| forwarded(s, create_acls::CreateAcls::new)),
-        line(|s| forwarded(s, delete_acls::DeleteAcls::new)),
+        line(|s| backed_up(s, forwarded(s, create_acls::CreateAcls::new))),
+        line(|s| backed_up(s, forwarded(s, delete_acls::DeleteAcls::new))),
         line(|s| forwarded(s, create_topics::CreateTopics::new)),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
@@ -458,14 +489,17 @@ fn lines() -> Vec<Line<Services>> {
             alter_configs::AlterConfigsOnBroker { own: own_config(s), controller }
         }),
         line(|s| forwarded(s, elect_leaders::ElectLeaders::new)),
-        line(|s| forwarded(s, alter_partition_reassignments::AlterPartitionReassignments::new)),
+        line(|s| alter_partition_reassignments::OnBroker {
+            controller: forwarded(s, alter_partition_reassignments::AlterPartitionReassignments::new),
+            image: s.image.clone(),
+        }),
         line(|s| forwarded(s, list_partition_reassignments::ListPartitionReassignments::new)),
         line(|s| forwarded(s, update_features::UpdateFeatures::new)),
         line(|s| forwarded(s, unregister_broker::UnregisterBroker::new)),
         line(|s| describe_client_quotas::DescribeClientQuotas { image: s.image.clone() }),
         line(|s| forwarded(s, alter_client_quotas::AlterClientQuotas::new)),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
-        line(|s| forwarded(s, alter_user_scram_credentials::AlterUserScramCredentials::new)),
+        line(|s| backed_up(s, forwarded(s, alter_user_scram_credentials::AlterUserScramCredentials::new))),
         line(tokens::<CreateDelegationTokenRequest>),
         line(tokens::<RenewDelegationTokenRequest>),
         line(tokens::<ExpireDelegationTokenRequest>),

@@ -15,12 +15,15 @@ use ottla_security_core::{
     acl::{Authorizer, AuthorizerOptions, Completeness},
     quotas::Quotas,
 };
+use ottla_service::halt;
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id, settings};
+use crate::{
+    coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id, settings, storage_tool::joining,
+};
 
 /// Parts of a broker that follow the image.
 pub(crate) type Followers = (Arc<ReplicaManager>, BrokerCoordinators);
@@ -50,6 +53,8 @@ pub(crate) struct Applier {
 #[derive(Default)]
 struct Gate {
     open: bool,
+    /// True once this node's settings are known to fit the restored cluster.
+    is_compared: bool,
     /// Tells whether the authorizer may use the ACLs of the images.
     completeness: Completeness,
     /// The ACLs that the authorizer has.
@@ -94,6 +99,11 @@ impl Applier {
     /// at once, because a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut gate = self.gate.lock();
+        if !gate.is_compared && image.restored_at().is_some() {
+            let config = self.config.borrow().clone();
+            joining::check_start(&config, &image).unwrap_or_else(|why| halt(&why));
+            gate.is_compared = true;
+        }
         gate.completeness.observe(&image, self.is_registered_controller(&image));
         self.update_acls(&mut gate, &image);
         let quotas = &image.security.quotas;

@@ -158,6 +158,8 @@ impl BrokerRole {
             cluster_id,
             config: config.clone(),
             settings,
+            clock: clock.clone(),
+            confirm_backup: node.confirm_backup(Some(controller.clone())),
             seed: random()(),
             image: image.clone(),
             replicas: replicas.clone(),
@@ -214,7 +216,7 @@ impl BrokerRole {
             image,
             losses,
             peers: node.peers(),
-            without_login: node.security.brokers_without_login.clone(),
+            quorum: controller.access().quorum.clone(),
             end_requests: listeners.request_ender(),
         });
         let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];

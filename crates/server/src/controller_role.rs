@@ -51,6 +51,7 @@ impl ControllerRole {
             metadata_log: Arc::new(log),
             clock: clock.clone(),
             broker_connections: presence.clone(),
+            confirm_backup: node.confirm_backup(None),
             loggers: logging::loggers(),
             network_watch: node.network_watch.clone(),
             reporter: crate::console::reporter(&exporter, None),

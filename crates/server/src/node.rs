@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use ottla_backup::AccessBackup;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_exporter::Exporter;
-use ottla_membership::network::NetworkWatch;
+use ottla_membership::{controller::ActiveController, network::NetworkWatch};
 use ottla_metadata::ImageCell;
 use ottla_net::{
     Admission, BufferPool, Server,
     peer::{Network, PeerOptions},
 };
-use ottla_router::{Authenticator, Router};
+use ottla_router::{Authenticator, ConfirmBackup, Router};
 use ottla_types::Clock;
 
 use crate::{applier::Applier, listeners, random::random, security::Security, settings};
@@ -40,6 +41,14 @@ impl NodeParts {
     /// Returns the settings of connections to controllers.
     pub(crate) fn controller_peers(&self) -> PeerOptions {
         settings::peers(&self.config, &self.security.controllers, &self.network)
+    }
+
+    /// Returns the wait for the backup of ACLs and users. A broker's listeners need the `controller`.
+    pub(crate) fn confirm_backup(&self, controller: Option<ActiveController>) -> Option<ConfirmBackup> {
+        // A controller answers before the broker in its process applies any image.
+        let image = if controller.is_some() { &self.image } else { &self.applier.newest };
+        let backup = Arc::new(AccessBackup::new(&self.config, &self.cluster_id, image, controller)?);
+        Some(Arc::new(move |before| backup.clone().confirm(before)))
     }
 
     /// Returns an authenticator that reads the users' credentials from `image`.

@@ -5,7 +5,7 @@ pub mod check;
 mod format;
 mod identity;
 mod info;
-mod joining;
+pub(crate) mod joining;
 pub mod restore;
 mod scram;
 

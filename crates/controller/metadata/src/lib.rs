@@ -15,6 +15,7 @@ mod image;
 mod partition;
 pub mod records;
 mod removed;
+pub mod restored;
 mod security;
 mod shards;
 mod snapshot;

@@ -201,6 +201,8 @@ pub struct FetchedPartition {
     pub leader_epoch: i32,
     /// The committed metadata.
     pub metadata: Arc<str>,
+    /// Wall clock of the commit, in milliseconds. `None` without a commit.
+    pub committed_ms: Option<i64>,
     /// `NONE` or `UNSTABLE_OFFSET_COMMIT`.
     pub error: ErrorCode,
 }
@@ -208,7 +210,14 @@ pub struct FetchedPartition {
 impl FetchedPartition {
     /// Returns a partition without an offset, with or without an error.
     pub fn nothing(partition: i32, error: ErrorCode) -> Self {
-        Self { partition, offset: INVALID_OFFSET, leader_epoch: -1, metadata: Arc::from(""), error }
+        Self {
+            partition,
+            offset: INVALID_OFFSET,
+            leader_epoch: -1,
+            metadata: Arc::from(""),
+            committed_ms: None,
+            error,
+        }
     }
 }
 

@@ -153,6 +153,7 @@ impl OffsetTable {
                 offset: committed.offset,
                 leader_epoch: committed.leader_epoch,
                 metadata: committed.metadata.clone(),
+                committed_ms: Some(committed.commit_timestamp_ms),
                 error: ErrorCode::NONE,
             },
             None => FetchedPartition::nothing(partition, ErrorCode::NONE),

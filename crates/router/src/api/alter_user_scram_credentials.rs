@@ -12,6 +12,7 @@ use ottla_types::ApiError;
 
 use crate::{
     controller_request::{CommandRequest, ControllerRequest, OnController},
+    revocations::{Results, Revocation},
     text::message,
 };
 
@@ -33,4 +34,10 @@ impl ControllerRequest for AlterUserScramCredentialsRequest {
 
 impl CommandRequest for AlterUserScramCredentialsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=0;
+}
+
+impl Revocation for AlterUserScramCredentialsRequest {
+    fn results(response: &mut AlterUserScramCredentialsResponse) -> Results<'_> {
+        response.results.iter_mut().map(|one| (&mut one.error_code, &mut one.error_message)).collect()
+    }
 }

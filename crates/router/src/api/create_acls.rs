@@ -5,14 +5,19 @@
 use std::ops::RangeInclusive;
 
 use ottla_codec::messages::{CreateAclsRequest, CreateAclsResponse, create_acls_response::AclCreationResult};
+use ottla_config::BrokerConfig;
 use ottla_types::ApiError;
 
 use crate::{
     RequestContext,
     access::denied::without_authorizer,
     controller_request::{CommandRequest, ControllerRequest, OnController},
+    revocations::{Results, Revocation},
     text::message,
 };
+
+/// The permission type of an ACL that denies.
+const DENY: i8 = 2;
 
 /// Serves the API on a controller.
 pub(crate) type CreateAcls = OnController<CreateAclsRequest>;
@@ -36,5 +41,16 @@ impl CommandRequest for CreateAclsRequest {
 
     fn problem(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)
+    }
+}
+
+impl Revocation for CreateAclsRequest {
+    /// The first ACL of a resource ends `allow.everyone.if.no.acl.found` for it.
+    fn may_revoke(&self, config: &BrokerConfig) -> bool {
+        config.authorizer.allows_without_acls || self.creations.iter().any(|acl| acl.permission_type == DENY)
+    }
+
+    fn results(response: &mut CreateAclsResponse) -> Results<'_> {
+        response.results.iter_mut().map(|one| (&mut one.error_code, &mut one.error_message)).collect()
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     RequestContext,
     access::denied::without_authorizer,
     controller_request::{CommandRequest, ControllerRequest, OnController},
+    revocations::{Results, Revocation},
     text::message,
 };
 
@@ -38,5 +39,11 @@ impl CommandRequest for DeleteAclsRequest {
 
     fn problem(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)
+    }
+}
+
+impl Revocation for DeleteAclsRequest {
+    fn results(response: &mut DeleteAclsResponse) -> Results<'_> {
+        response.filter_results.iter_mut().map(|one| (&mut one.error_code, &mut one.error_message)).collect()
     }
 }

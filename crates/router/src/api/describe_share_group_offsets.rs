@@ -37,7 +37,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::modern::{LARGE_ANSWERS, ModernGroups},
     text::{explanation, shared, wire},
-    topics::log_ends::{Ends, LogEnds},
+    topics::log_ends::{Ends, LogEnds, Side},
 };
 
 /// Maximum number of summaries that one request waits for at a time. The others follow.
@@ -95,7 +95,7 @@ impl Handler for DescribeShareGroupOffsets {
             let summaries = summaries(&store, LARGE_ANSWERS.run(|| keys(&groups, &image))).await;
             let with_lag: BTreeSet<TopicPartitionId> =
                 summaries.iter().filter(|(_, found)| has_lag(found)).map(|(key, _)| key.partition).collect();
-            let ends = log_ends.of(&image, with_lag).await;
+            let ends = log_ends.of(&image, with_lag, Side::HighWatermark).await;
             LARGE_ANSWERS.run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &ends)));
             Response::default().with_groups(groups)
         })

@@ -7,6 +7,8 @@
 //! groups of the consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is on every
 //! partition, because an empty response would mean that nothing is committed.
 
+mod restored;
+
 use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{
@@ -24,19 +26,22 @@ use ottla_coordinator_manager::{
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::Work;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::{Clock, ErrorCode, TopicId};
 
+use self::restored::Restored;
 use crate::{
     Authorization, Handler, RawRequest, Reply, RequestContext,
     coordinators::groups::ask_all,
     repeats::{distinct, merge_repeats},
     text::{shared, wire},
-    topics::topic_ref::TopicRef,
+    topics::{log_ends::LogEnds, topic_ref::TopicRef},
 };
 
 pub(crate) struct OffsetFetch {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) log_ends: Arc<LogEnds>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 /// Checks a request for one group, before version 8.
@@ -141,7 +146,14 @@ impl Handler for OffsetFetch {
             vec![Wanted::single(&request)]
         };
         let requests = wanted.iter().map(|wanted| wanted.request(stable)).map(|it| (it.group_id.clone(), it));
-        ask_all(&self.coordinators, requests).map(move |outcomes| {
+        let mut reply = ask_all(&self.coordinators, requests);
+        // Consumers name their partitions. Tools that list all offsets must not depend on the leaders.
+        if let Some(restored) = Restored::of(&image, self.clock.earliest())
+            && wanted.iter().any(|group| group.topics.is_some())
+        {
+            reply = restored.raise(reply, self.log_ends.clone());
+        }
+        reply.map(move |outcomes| {
             let mut answers =
                 wanted.iter().zip(outcomes).map(|(wanted, outcome)| wanted.answer(&image, version, outcome));
             if has_several_groups(version) {
@@ -369,8 +381,14 @@ mod tests {
             let leader_epoch = 4;
             let metadata = "md".into();
             let error = ErrorCode::NONE;
-            let partitions =
-                vec![FetchedPartition { partition: 0, offset: 3, leader_epoch, metadata, error }];
+            let partitions = vec![FetchedPartition {
+                partition: 0,
+                offset: 3,
+                leader_epoch,
+                metadata,
+                committed_ms: None,
+                error,
+            }];
             let topics = vec![FetchedTopic { name: "t".into(), topic_id, partitions }];
             let answered = Answered { group_id: GroupId(wire("probe")), error, topics };
             let ours = if has_several_groups(version) {

@@ -1,4 +1,4 @@
-//! The high watermarks of partitions, from their leaders. The lag of share groups needs them (KIP-1226).
+//! The ends of logs, from their leaders. The lag of share groups (KIP-1226) and restored positions need them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,14 @@ use ottla_types::{ErrorCode, NO_LEADER, Offset, TopicPartition, TopicPartitionId
 
 use crate::Services;
 
-/// The high watermark of each partition, or the reason why it is unknown.
+/// One of the two ends of a log.
+#[derive(Clone, Copy)]
+pub(crate) enum Side {
+    Start,
+    HighWatermark,
+}
+
+/// The offset of each partition, or the reason why it is unknown.
 pub(crate) type Ends = BTreeMap<TopicPartitionId, Result<Offset, ErrorCode>>;
 
 /// Asks this broker's replicas, or sends ListOffsets to other brokers.
@@ -31,28 +38,32 @@ impl LogEnds {
     }
 
     /// Returns an entry for each partition. Each other leader gets one request, which is not repeated.
-    pub(crate) async fn of(&self, image: &Image, partitions: BTreeSet<TopicPartitionId>) -> Ends {
+    pub(crate) async fn of(&self, image: &Image, partitions: BTreeSet<TopicPartitionId>, side: Side) -> Ends {
+        let (query, spec) = match side {
+            Side::Start => (OffsetQuery::Earliest, Spec::EARLIEST),
+            Side::HighWatermark => (OffsetQuery::Latest, Spec::LATEST),
+        };
         let mut ends = Ends::new();
         let mut elsewhere = Vec::new();
         for id in partitions {
             let leader = image.partition_by_id(id.topic, id.partition).map_or(NO_LEADER, |it| it.leader);
             if leader == self.replicas.node() {
-                ends.insert(id, self.here(id));
+                ends.insert(id, self.here(id, query));
             } else if let Some(topic) = image.topic_by_id(id.topic) {
                 elsewhere.push((TopicPartition::new(topic.name.clone(), id.partition), leader));
             } else {
                 ends.insert(id, Err(ErrorCode::LEADER_NOT_AVAILABLE));
             }
         }
-        for (at, end) in self.client.offsets_at(elsewhere, Spec::LATEST).await {
+        for (at, end) in self.client.offsets_at(elsewhere, spec).await {
             let Some(topic) = image.topic(&at.topic) else { continue };
             ends.insert(TopicPartitionId { topic: topic.id, partition: at.partition }, end);
         }
         ends
     }
 
-    fn here(&self, id: TopicPartitionId) -> Result<Offset, ErrorCode> {
+    fn here(&self, id: TopicPartitionId, query: OffsetQuery) -> Result<Offset, ErrorCode> {
         let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        Ok(replica.list_offset(OffsetQuery::Latest, Isolation::Uncommitted, -1)?.offset)
+        Ok(replica.list_offset(query, Isolation::Uncommitted, -1)?.offset)
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use ottla_backup::restore::OffsetChoice;
+use ottla_backup::restore::{OffsetChoice, UnknownGroups};
 use ottla_types::{NodeId, TopicId};
 
 /// A command of `ottla storage`.
@@ -69,6 +69,9 @@ pub struct RestoreArgs {
     /// commits
     #[arg(long, value_name = "earliest|covered|newest")]
     pub offsets: Option<OffsetChoice>,
+    /// Where groups begin that the backup lacks: at the log starts, or by their reset policy
+    #[arg(long, value_name = "earliest|reset")]
+    pub unknown_groups: Option<UnknownGroups>,
     /// Prints the summary, and writes nothing
     #[arg(long)]
     pub dry_run: bool,

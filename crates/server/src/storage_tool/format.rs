@@ -119,11 +119,11 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
     }
     if found.iter().all(Option::is_some) {
         outcome.say("All of the log directories are already formatted.");
-        return outcome;
     }
+    let mut is_accepted = args.accept_settings;
     if formatted.is_none() && !args.standalone && !args.accept_settings {
         match super::joining::check(config, &args.cluster_id) {
-            Ok(warning) => outcome.err.extend(warning.map(|text| text + "\n")),
+            Ok(is_compared) => is_accepted = is_compared,
             Err(message) => return fail(outcome, message),
         }
     }
@@ -145,6 +145,9 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
         if let Err(message) = formatted {
             return fail(outcome, message);
         }
+    }
+    if is_accepted && let Err(message) = super::joining::accept(&config.dirs.metadata_log_dir) {
+        return fail(outcome, message);
     }
     outcome
 }

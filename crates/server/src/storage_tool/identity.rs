@@ -115,11 +115,7 @@ pub fn ensure_formatted(
             ));
         }
     };
-    if found[0].is_none()
-        && let Some(warning) = super::joining::check(config, &cluster_id)?
-    {
-        tracing::warn!("{warning}");
-    }
+    let is_compared = found[0].is_none() && super::joining::check(config, &cluster_id)?;
     add_missing_ids(&dirs, &mut found, rng)?;
     let mut formatted = Vec::new();
     for (at, dir) in dirs.iter().enumerate() {
@@ -136,6 +132,9 @@ pub fn ensure_formatted(
             Err(problem) if at == 0 => return Err(problem),
             Err(_) => {}
         }
+    }
+    if is_compared {
+        super::joining::accept(&dirs[0])?;
     }
     let id = |dir: &String| {
         let at = dirs.iter().position(|known| known == dir)?;

@@ -1,27 +1,32 @@
-//! Refuses to format a node that would open a restored cluster (docs/restore.md).
+//! Refuses a node that would open a restored cluster (docs/restore.md).
+//!
+//! Each node is compared once: at its format if it can read the bucket, or else when it gets the metadata.
 
-use std::time::Duration;
+use std::{fs::File, path::Path, time::Duration};
 
-use ottla_backup::restore::risks_of_joining;
+use ottla_backup::restore::{risks_of_joining, risks_of_starting};
 use ottla_bucket::Bucket;
 use ottla_config::BrokerConfig;
+use ottla_metadata::Image;
 use ottla_tiered_manager::owner::read_claims;
 use tokio::time::timeout;
 
 use crate::quorum::initial_voters::is_only_voter;
 
-/// Longest wait for the bucket's claims. Then the node is formatted without the check.
+/// Longest wait for the bucket's claims. Then the check is left to the start.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The empty file in the metadata directory of a node that needs no further comparison.
+const ACCEPTED: &str = "settings-accepted";
 
-/// Checks the settings of a node without metadata. Returns a warning if the store does not tell whether the
-/// cluster was restored, because other clusters must be able to grow while the store is down.
+/// Checks the settings of a node without metadata. True if they were compared and fit. A store that fails is
+/// no error, because other clusters must be able to grow meanwhile.
 ///
 /// # Errors
 /// The weaker settings with the remedy, or the reason why a restored cluster's backup cannot be read.
-pub(super) fn check(config: &BrokerConfig, cluster_id: &str) -> Result<Option<String>, String> {
-    let Some(store) = &config.remote.store else { return Ok(None) };
+pub(super) fn check(config: &BrokerConfig, cluster_id: &str) -> Result<bool, String> {
+    let Some(store) = &config.remote.store else { return Ok(false) };
     if is_only_voter(config) {
-        return Ok(None);
+        return Ok(false);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
@@ -33,20 +38,45 @@ pub(super) fn check(config: &BrokerConfig, cluster_id: &str) -> Result<Option<St
     let checked = match opened {
         Ok((bucket, claims)) => {
             match runtime.block_on(risks_of_joining(&bucket, &claims, cluster_id, config)) {
-                Ok(risks) if risks.is_empty() => Ok(None),
-                Ok(risks) => Err(format!(
-                    "this node would guard the data less than the restored cluster: {}. Change the configuration",
-                    risks.join("; ")
-                )),
+                Ok(Some(risks)) => refuse(&risks).map(|()| true),
+                Ok(None) => Ok(false),
                 Err(why) => Err(format!("cannot read the settings of the restored cluster: {why}")),
             }
         }
-        Err(why) => Ok(Some(format!(
-            "If this cluster was restored, compare this node's security settings by hand. The bucket cannot \
-             be read: {why}"
-        ))),
+        Err(_) => Ok(false),
     };
     // A thread may still wait for the store.
     runtime.shutdown_background();
     checked.map_err(|why| format!("{why}. To join anyway, run ottla storage format with --accept-settings"))
+}
+
+/// Checks the settings of a node with the first image of a restored cluster, unless they are accepted.
+///
+/// # Errors
+/// The weaker settings with the remedy, or the fault of the metadata directory.
+pub(crate) fn check_start(config: &BrokerConfig, image: &Image) -> Result<(), String> {
+    let dir = &config.dirs.metadata_log_dir;
+    if Path::new(dir).join(ACCEPTED).exists() {
+        return Ok(());
+    }
+    let remedy = "To join anyway, run ottla storage format with --ignore-formatted --accept-settings";
+    refuse(&risks_of_starting(image, config)).map_err(|why| format!("Stopping, because {why}. {remedy}"))?;
+    accept(dir)
+}
+
+/// Notes in a metadata directory that its node needs no further comparison.
+pub(super) fn accept(dir: &str) -> Result<(), String> {
+    let path = Path::new(dir).join(ACCEPTED);
+    let written = File::create(&path).and_then(|_| File::open(dir)?.sync_all());
+    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+fn refuse(risks: &[String]) -> Result<(), String> {
+    if risks.is_empty() {
+        return Ok(());
+    }
+    let risks = risks.join("; ");
+    Err(format!(
+        "this node would guard the data less than the restored cluster: {risks}. Change the configuration"
+    ))
 }

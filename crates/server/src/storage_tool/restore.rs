@@ -135,7 +135,13 @@ fn read_plan(
     config: &BrokerConfig,
     now: Millis,
 ) -> Result<Plan, String> {
-    let options = Options { from: args.from, with_deleted: args.with_deleted, offsets: args.offsets, now };
+    let options = Options {
+        from: args.from,
+        with_deleted: args.with_deleted,
+        offsets: args.offsets,
+        unknown_groups: args.unknown_groups,
+        now,
+    };
     let plan = with_bar("Reading manifests", |progress| {
         runtime.block_on(Plan::read(bucket, config, &options, progress))
     })?;
@@ -179,6 +185,7 @@ fn write(
     with_bar("Writing partitions", |progress| plan.write_logs(target, &log_dirs, progress))?;
     download(&log_dirs)?;
     log_dirs.into_iter().try_for_each(|dir| dir.close(BROKER_EPOCH)).map_err(|fault| fault.to_string())?;
+    super::joining::accept(&paths[0])?;
     format::write_first_records(&paths[0], quorum, &plan.metadata(target))
 }
 

@@ -133,9 +133,12 @@ impl Deliveries {
         Ok(core)
     }
 
-    /// Applies `share.auto.offset.reset`.
+    /// Applies `share.auto.offset.reset`, unless a restore may have lost the group's start.
     fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
         let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);
+        if self.parts.replicas.image().starts_unknown_groups_early(self.parts.clock.earliest()) {
+            return find(OffsetQuery::Earliest);
+        }
         // Looked up first, so that a record between the two queries is not skipped.
         let latest = find(OffsetQuery::Latest);
         match settings.offset_reset {

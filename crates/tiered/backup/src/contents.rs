@@ -4,12 +4,11 @@ use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
 use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
-use ottla_config::{BrokerConfig, guards, kept, table};
-use ottla_metadata::{Fact, Image, ResourceType, feature};
+use ottla_config::{BrokerConfig, kept, table};
+use ottla_metadata::{Fact, Image, ResourceType, feature, restored};
+use ottla_tiered_manager::guards;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
-
-use crate::admitted;
 
 /// The offsets of tiered partitions from the log start to the local start. The bucket must have them.
 pub(crate) type Starts = BTreeMap<TopicPartitionId, Range<Offset>>;
@@ -24,21 +23,14 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn of(config: &BrokerConfig) -> Self {
-        let mut guards = guards::of(config);
-        guards.extend([admitted::entry(config)]);
-        Self { inherited: kept::inherited(&config.layers), guards }
+        Self { inherited: kept::inherited(&config.layers), guards: guards::of(config) }
     }
 
-    /// Returns a sentence for each way in which a node with this configuration guards the data less.
-    pub(crate) fn weakened_by(&self, config: &BrokerConfig) -> Vec<String> {
-        [guards::weakened(&self.guards, &guards::of(config)), admitted::added(&self.guards, config)].concat()
-    }
-
-    fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         serde_json::to_vec(&[&self.inherited, &self.guards]).expect("all keys are texts").into()
     }
 
-    fn decode(json: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(json: &[u8]) -> Option<Self> {
         let [inherited, guards]: [kept::Values; 2] = serde_json::from_slice(json).ok()?;
         Some(Self { inherited, guards })
     }
@@ -80,7 +72,11 @@ pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
 
 /// False for the values of single brokers, and for values that may be secret.
 fn is_lasting(config: &ConfigRecord) -> bool {
-    let is_public = || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive());
+    // Groups that one restore did not know may still be absent at the next one.
+    let is_public = || {
+        &*config.name == restored::EARLIEST_UNTIL
+            || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive())
+    };
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
 }
 

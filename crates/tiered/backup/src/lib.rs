@@ -7,7 +7,7 @@
 //! which is new after each format and each restore. So an empty cluster never overwrites the backup of a lost
 //! one.
 
-mod admitted;
+mod access;
 mod contents;
 mod counts;
 mod health;
@@ -17,6 +17,7 @@ mod positions;
 pub mod restore;
 mod writer;
 
+pub use access::AccessBackup;
 pub use counts::BackupCounts;
 pub use logs::{CompactedCounts, CompactedParts, Refills, start_compacted};
 pub use writer::{BackupParts, start};

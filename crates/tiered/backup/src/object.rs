@@ -30,7 +30,9 @@ pub(crate) enum Part {
     Ends(NodeId),
     /// The log starts that a broker has seen as a leader.
     Starts(NodeId),
-    /// The names of a broker's objects that were still up to date in its last round.
+    /// The settings of a broker.
+    Settings(NodeId),
+    /// The names of a broker's objects that were still up to date in its last round, and of earlier ends.
     Valid(NodeId),
 }
 
@@ -60,6 +62,7 @@ impl fmt::Display for Name {
             Part::Sources(node) => write!(f, "sources-{node}"),
             Part::Ends(node) => write!(f, "ends-{node}"),
             Part::Starts(node) => write!(f, "starts-{node}"),
+            Part::Settings(node) => write!(f, "settings-{node}"),
             Part::Valid(node) => write!(f, "valid-{node}"),
         }?;
         write!(f, ".{}.{}", self.epoch, self.at.0)
@@ -78,6 +81,7 @@ impl Name {
             Some(("sources", node)) => Part::Sources(node.parse().ok()?),
             Some(("ends", node)) => Part::Ends(node.parse().ok()?),
             Some(("starts", node)) => Part::Starts(node.parse().ok()?),
+            Some(("settings", node)) => Part::Settings(node.parse().ok()?),
             Some(("valid", node)) => Part::Valid(node.parse().ok()?),
             Some(_) => return None,
         };

@@ -13,6 +13,7 @@ mod collect;
 mod ends;
 mod first;
 mod history;
+mod known;
 mod read;
 mod records;
 mod snapshot;
@@ -30,6 +31,7 @@ use self::snapshot::Snapshot;
 pub(crate) use self::{
     collect::{collect_ends, collect_groups, collect_sources},
     history::{has_history, thinned_out},
+    known::earlier_ends,
     read::Stored,
 };
 
@@ -54,6 +56,27 @@ impl FromStr for OffsetChoice {
             "covered" => Ok(Self::Covered),
             "newest" => Ok(Self::Newest),
             _ => Err("expected earliest, covered or newest"),
+        }
+    }
+}
+
+/// The start of the groups that have no position after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnknownGroups {
+    /// The log starts, also for groups that are really new.
+    Earliest,
+    /// The choice of each group's reset policy.
+    Reset,
+}
+
+impl FromStr for UnknownGroups {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "earliest" => Ok(Self::Earliest),
+            "reset" => Ok(Self::Reset),
+            _ => Err("expected earliest or reset"),
         }
     }
 }
@@ -87,6 +110,8 @@ pub(crate) struct Positions {
     limited_by: Option<String>,
     /// Names of the topics that had records, and that the bucket lacks.
     outside: BTreeSet<String>,
+    /// True if a group that the backup lacks may have begun within the restored records.
+    pub(crate) may_lack_groups: bool,
     /// Lines for the summary about positions that are left out.
     pub(crate) losses: Vec<String>,
 }

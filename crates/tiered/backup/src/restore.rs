@@ -7,6 +7,7 @@ mod backup;
 mod compacted;
 mod joining;
 mod node;
+mod notes;
 mod positions;
 mod segments;
 mod settings;
@@ -28,10 +29,10 @@ use ottla_types::{LeaderEpoch, Millis, TRANSACTIONS_TOPIC, TopicId, TopicPartiti
 
 use self::{backup::Backup, topics::Described};
 pub use self::{
-    joining::risks_of_joining,
+    joining::{risks_of_joining, risks_of_starting},
     node::{BROKER_EPOCH, Target},
 };
-pub use crate::positions::OffsetChoice;
+pub use crate::positions::{OffsetChoice, UnknownGroups};
 use crate::{logs::Logs, positions::Positions};
 
 /// Number of objects that are read at a time. Further reads wait.
@@ -49,6 +50,8 @@ pub struct Options {
     pub with_deleted: bool,
     /// The positions of consumers. `None` takes the covered ones, unless an application may then skip input.
     pub offsets: Option<OffsetChoice>,
+    /// The start of groups without a position. `None` if the operator has made no choice.
+    pub unknown_groups: Option<UnknownGroups>,
     /// Wall clock of the restore. Consumers get no position among the records that expire by then.
     pub now: Millis,
 }
@@ -66,6 +69,7 @@ pub struct Plan {
     /// The partitions of compacted topics.
     logs: Logs,
     positions: Positions,
+    unknown_groups: Option<UnknownGroups>,
     /// Damaged segments after the ends of their partitions.
     given_up: Vec<RemoteSegment>,
     last_unowned_copy: Option<Millis>,
@@ -116,6 +120,7 @@ impl Plan {
             deleted: BTreeMap::new(),
             logs: Logs::default(),
             positions: Positions::default(),
+            unknown_groups: None,
             given_up: Vec::new(),
             last_unowned_copy: None,
             added: Vec::new(),

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use ottla_bucket::Bucket;
 use ottla_coordinator_manager::{Coordinators, StateStore};
 use ottla_membership::controller::ActiveController;
-use ottla_metadata::{Image, ImageCell};
+use ottla_metadata::{Image, ImageCell, Security};
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::ReplicaManager;
 use ottla_service::{Task, run_while};
@@ -109,6 +109,8 @@ struct Memory {
     starts: Option<Starts>,
     /// True if the backup has metadata, from any broker. A restore needs it.
     has_metadata: bool,
+    /// The ACLs and users in the metadata that this broker has stored last.
+    security: Arc<Security>,
     /// Number of rounds so far.
     rounds: u64,
 }
@@ -168,6 +170,9 @@ impl<'a> Round<'a> {
     async fn write_all(&self, memory: &mut Memory) -> Result<Outcome, String> {
         let image = self.parts.replicas.image();
         let node = self.parts.replicas.node();
+        let settings =
+            vec![block_in_place(|| contents::Settings::of(&self.parts.replicas.config())).encode()];
+        memory.written.insert(Part::Settings(node), self.store(Part::Settings(node), 0, settings).await?);
         let starts = self.starts(&image, &mut memory.starts).await?;
         memory.written.insert(Part::Starts(node), self.store(Part::Starts(node), 0, starts).await?);
 
@@ -178,7 +183,9 @@ impl<'a> Round<'a> {
             self.store_metadata(&image, epoch, memory).await?;
         }
 
-        let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
+        let mut names: Vec<Bytes> =
+            memory.written.values().map(|(name, _)| name.to_string().into()).collect();
+        names.extend(positions::earlier_ends(&self.listed));
         memory.written.insert(Part::Valid(node), (self.put(Part::Valid(node), 0, &names).await?, 0));
         Ok(outcome)
     }
@@ -280,9 +287,13 @@ impl<'a> Round<'a> {
         }
         let settings = block_in_place(|| contents::Settings::of(&self.parts.replicas.config()));
         let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, image, &settings))?;
+        // A change of access waits for a later object, even if it only undoes a change that was never stored.
+        let is_awaited = !Arc::ptr_eq(&memory.security, &image.security);
         for part in [Part::MetadataCopy, Part::Metadata] {
-            memory.written.insert(part, self.store(part, epoch, entries.clone()).await?);
+            let before = if is_awaited { None } else { self.before.get(&part).copied() };
+            memory.written.insert(part, self.store_unless(before, part, epoch, entries.clone()).await?);
         }
+        memory.security = Arc::clone(&image.security);
         Ok(())
     }
 

@@ -10,8 +10,9 @@ use std::{
 
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
-use ottla_config::{BrokerConfig, guards, kept};
+use ottla_config::{BrokerConfig, kept};
 use ottla_metadata::{Image, Topic};
+use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
     FormatError,
     description::{self, Description, MAX_DESCRIPTION_BYTES},
@@ -22,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::shared::JobContext;
+use crate::{guards, shared::JobContext};
 
 /// Time in ms for which a stored description is trusted. Then it is read back.
 const READ_BACK_MS: i64 = 3_600_000;
@@ -116,7 +117,7 @@ impl Inputs {
             incarnation: identity.incarnation,
             metadata_offset: image.position.offset,
             features: image.features.iter().map(|(name, level)| (name.to_owned(), level)).collect(),
-            guards: guards::of(&self.config),
+            guards: block_in_place(|| guards::of(&self.config)),
         })
     }
 }

@@ -24,6 +24,7 @@ mod counts;
 pub mod descriptions;
 mod driver;
 mod expiry;
+pub mod guards;
 mod metadata;
 pub mod notices;
 mod offload;

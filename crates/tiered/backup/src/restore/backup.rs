@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_bucket::Bucket;
+use ottla_config::kept::Values;
 use ottla_metadata::Image;
 use ottla_tiered_core::{description::Description, owner::History};
 use ottla_tiered_manager::owner::read_claims;
@@ -23,6 +24,8 @@ pub(super) struct Backup {
     pub(super) image: Image,
     /// `None` if the backup's release has not stored them.
     pub(super) settings: Option<Settings>,
+    /// The guards of each broker that had data.
+    pub(super) guards: Vec<Values>,
     /// All objects of the backup, sorted.
     pub(super) names: Vec<Name>,
     pub(super) starts: Starts,
@@ -82,6 +85,7 @@ impl Backup {
         lives.push(id);
         let mut backup = Self { history, lives, damage, ..found };
         backup.read_parts_of_brokers(bucket).await?;
+        backup.read_guards(bucket).await?;
         Ok(backup)
     }
 
@@ -144,6 +148,24 @@ impl Backup {
                 // Only a time in the summary depends on it.
                 Err(_) if matches!(name.part, Part::Valid(_)) => {}
                 Err(why) => self.damage.push(format!("{path} is damaged: {why}. Deleted records may return")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the guards of the brokers with replicas. Other brokers may have left long ago.
+    async fn read_guards(&mut self, bucket: &Bucket) -> Result<(), String> {
+        self.guards.extend(self.settings.iter().map(|settings| settings.guards.clone()));
+        let partitions = self.image.topics.iter().flat_map(|topic| topic.partitions.iter());
+        let brokers: BTreeSet<_> = partitions.flat_map(|one| one.replicas.iter().copied()).collect();
+        for broker in brokers {
+            let Some(name) = self.names.iter().rfind(|name| name.part == Part::Settings(broker)) else {
+                continue;
+            };
+            let (path, entries) = get(bucket, self.incarnation, *name).await?;
+            match entries.ok().and_then(|entries| Settings::decode(entries.first()?)) {
+                Some(settings) => self.guards.push(settings.guards),
+                None => self.damage.push(format!("{path} is damaged, so its settings are not compared")),
             }
         }
         Ok(())

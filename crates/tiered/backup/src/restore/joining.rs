@@ -3,12 +3,14 @@
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_config::{BrokerConfig, Overrides};
+use ottla_metadata::Image;
 use ottla_tiered_core::owner::{Claims, is_drill};
+use ottla_tiered_manager::guards;
 
-use super::{backup::Backup, topics::Described};
+use super::{backup::Backup, notes::noted_guards, topics::Described};
 
 /// Returns a sentence for each way in which a new node of this cluster guards the data less than the newest
-/// backup says. Returns none, and makes no request, unless the cluster was restored.
+/// backup says. Returns `None`, and makes no request, unless the cluster was restored.
 ///
 /// # Errors
 /// A text with the remedy, if the bucket fails or has no intact backup.
@@ -17,17 +19,25 @@ pub fn risks_of_joining<'a>(
     claims: &'a Claims,
     cluster_id: &'a str,
     config: &'a BrokerConfig,
-) -> LocalBoxFuture<'a, Result<Vec<String>, String>> {
+) -> LocalBoxFuture<'a, Result<Option<Vec<String>>, String>> {
     Box::pin(async move {
-        let Some(owner) = claims.owner().map(|claim| &claim.identity) else { return Ok(Vec::new()) };
+        let Some(owner) = claims.owner().map(|claim| &claim.identity) else { return Ok(None) };
         let is_restored = owner.cluster_id == cluster_id && claims.restore_of_owner().is_some();
         if !is_restored && !is_drill(cluster_id) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
         let described = Described::read(bucket).await?;
         let partitions = config.remote.metadata_partitions;
         let backup = Backup::read(bucket, Some(owner.incarnation), &described.intact, partitions).await?;
         let config = config.start_with(backup.image.configs.broker_default(), &Overrides::new());
-        Ok(backup.settings.map(|settings| settings.weakened_by(&config)).unwrap_or_default())
+        Ok(Some(guards::weakened(&backup.guards, &config)))
     })
+}
+
+/// Returns a sentence for each way in which a node guards the data less than the first node at the restore.
+/// It needs only the restored cluster's metadata, and reads the trust stores' files.
+#[must_use]
+pub fn risks_of_starting(image: &Image, config: &BrokerConfig) -> Vec<String> {
+    let config = config.start_with(image.configs.broker_default(), image.configs.broker(config.node_id));
+    guards::weakened(noted_guards(image).as_slice(), &config)
 }

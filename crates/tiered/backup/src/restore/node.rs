@@ -120,7 +120,12 @@ impl Plan {
             }
             records.push(self.partition_record(target, &partition, level).into());
         }
-        records.into_iter().chain(configs).map(|record| Fact::at_level(record, level)).collect()
+        records
+            .into_iter()
+            .chain(configs)
+            .chain(self.notes(target.now))
+            .map(|record| Fact::at_level(record, level))
+            .collect()
     }
 
     /// Returns the id after all known producers. The segments may be from a cluster that an earlier restore

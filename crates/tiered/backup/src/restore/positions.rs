@@ -22,11 +22,18 @@ impl Plan {
         let stored = Stored { bucket, dir, names: &self.backup.names };
         self.positions =
             stored.positions(&self.backup.image, &logs, options.offsets, &mut self.damage).await?;
+        self.unknown_groups = options.unknown_groups;
         self.left_out.append(&mut self.positions.losses);
         for (id, end) in &self.positions.source_ends {
             self.logs.cut(*id, *end);
         }
         Ok(())
+    }
+
+    /// True if a group that the backup lacks may skip restored records, and the operator has made no choice.
+    #[must_use]
+    pub fn needs_choice_for_unknown_groups(&self) -> bool {
+        self.positions.may_lack_groups && self.unknown_groups.is_none()
     }
 
     /// Begins the new cluster's backup with the restored positions. A restore ignores that backup until a

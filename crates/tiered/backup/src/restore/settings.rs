@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use ottla_metadata::Topic;
 use ottla_replica_core::retention::RetentionLimits;
+use ottla_tiered_manager::guards;
 use ottla_types::{Millis, Offset};
 
 use super::{Plan, partitions_of};
@@ -13,10 +14,10 @@ impl Plan {
     /// `now` is the wall clock.
     #[must_use]
     pub fn risks(&self, now: Millis) -> Vec<String> {
-        let mut risks = match &self.backup.settings {
-            Some(lost) => lost.weakened_by(&self.config),
-            None => self.guessed_risks(now),
-        };
+        let mut risks = guards::weakened(&self.backup.guards, &self.config);
+        if self.backup.settings.is_none() {
+            risks.extend(self.guessed_risks(now));
+        }
         let authorizer = &self.config.authorizer;
         if authorizer.is_enabled && authorizer.allows_without_acls && !self.added.is_empty() {
             risks.push(format!(

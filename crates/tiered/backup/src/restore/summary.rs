@@ -6,7 +6,7 @@ use ottla_metadata::Topic;
 use ottla_tiered_core::scan::Chain;
 use ottla_types::{Millis, TopicPartitionId, is_protected_topic};
 
-use super::{Plan, Target, partitions_of, show_time};
+use super::{Plan, Target, UnknownGroups, partitions_of, show_time};
 
 impl Plan {
     /// Returns the summary, as lines that end with a line break.
@@ -97,6 +97,19 @@ impl Plan {
         lines
     }
 
+    fn unknown_groups_line(&self, now: Millis) -> String {
+        let start = if self.unknown_groups == Some(UnknownGroups::Earliest) {
+            format!("Until {}, they begin at the log starts", show_time(self.positions_expire(now)))
+        } else if self.positions.may_lack_groups {
+            "They may skip restored records, so a restore needs --unknown-groups".to_owned()
+        } else {
+            "All restored records are older, and their reset policy decides".to_owned()
+        };
+        format!(
+            "positions of groups and share groups that began to read a topic after the last backup. {start}"
+        )
+    }
+
     fn losses(&self, target: &Target, empty: &[&Topic]) -> Vec<String> {
         let mut losses = vec!["records and changes after the times above".to_owned()];
         if !empty.is_empty() {
@@ -110,12 +123,7 @@ impl Plan {
                     .into(),
             );
         }
-        losses.push(
-            "positions of groups and share groups that began to read a topic after the last backup. The \
-             bucket cannot name them. They skip input unless auto.offset.reset or share.auto.offset.reset \
-             is earliest"
-                .into(),
-        );
+        losses.push(self.unknown_groups_line(target.now));
         losses.extend(self.logs.losses());
         losses.extend(self.left_out.iter().cloned());
         let brokers = target.others.len() + 1;

@@ -87,6 +87,7 @@ impl Plan {
             if wins && self.image().topic_by_id(one.id).is_none_or(|known| *known.name == *one.name) {
                 if self.image().topic_by_id(one.id).is_none() {
                     self.added.push(one.name.clone());
+                    self.backup.guards.push(one.guards.clone());
                 }
                 put_topic(&mut self.backup.image, one);
                 newer.insert(one.id, one);

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use ottla_metadata::{Image, Security};
 use ottla_service::run_while;
-use ottla_types::{OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC};
-use tokio::time::{Instant, sleep, sleep_until};
+use ottla_types::{LeaderEpoch, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 
 use super::{BackupParts, Memory, RETRY, Round, led};
-use crate::health::Outcome;
+use crate::{access::admits_the_same, health::Outcome};
 
 /// Shortest time between two early writes. Changes within it share the next one.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -24,16 +24,25 @@ pub(super) struct Urgent {
     security: Arc<Security>,
     /// True for each internal topic that exists. A restore needs these topics for the positions.
     has_topics: [bool; 3],
+    /// The leader epoch of the metadata's writer. The previous writer may have missed a change.
+    writer_epoch: Option<LeaderEpoch>,
 }
 
 impl Urgent {
     pub(super) fn of(image: &Image) -> Self {
         let topics = [OFFSETS_TOPIC, SHARE_STATE_TOPIC, REMOTE_METADATA_TOPIC];
-        Self { security: Arc::clone(&image.security), has_topics: topics.map(|it| image.topic(it).is_some()) }
+        Self {
+            security: Arc::clone(&image.security),
+            has_topics: topics.map(|it| image.topic(it).is_some()),
+            writer_epoch: image.partition(REMOTE_METADATA_TOPIC, 0).map(|first| first.leader_epoch),
+        }
     }
 
     fn differs_from(&self, image: &Image) -> bool {
-        !Arc::ptr_eq(&self.security, &image.security) || self.has_topics != Self::of(image).has_topics
+        let now = Self::of(image);
+        !Arc::ptr_eq(&self.security, &now.security)
+            || self.has_topics != now.has_topics
+            || self.writer_epoch != now.writer_epoch
     }
 }
 
@@ -73,7 +82,12 @@ pub(super) async fn store_until_round(
             next_round = next_round.min(Instant::now() + RETRY);
         }
         drop(waiting);
-        sleep_until(next_round.min(Instant::now() + if is_flood { LONG_PAUSE } else { PAUSE })).await;
+        sleep_until(next_round.min(Instant::now() + PAUSE)).await;
+        if is_flood {
+            // A client waits for each change of access, so such a change ends the pause.
+            let has_new_access = images.until(|image| !admits_the_same(&seen.security, &image.security));
+            let _ = timeout_at(next_round.min(Instant::now() + LONG_PAUSE), has_new_access).await;
+        }
     }
 }
 

@@ -31,13 +31,24 @@ impl Round<'_> {
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
     ) -> Result<(Name, u64), String> {
+        self.store_unless(self.before.get(&part).copied(), part, epoch, entries).await
+    }
+
+    /// Writes a part, unless the object `before` is the newest, is intact, and has the same hash.
+    pub(super) async fn store_unless(
+        &self,
+        before: Option<(Name, u64)>,
+        part: Part,
+        epoch: LeaderEpoch,
+        entries: Vec<Bytes>,
+    ) -> Result<(Name, u64), String> {
         // The first entry of the metadata has an offset, which also grows with changes that no backup needs.
         let compared = &entries[usize::from(part.is_metadata())..];
         let mut hasher = DefaultHasher::new();
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
         let hash = hasher.finish();
         let epoch = self.winning_epoch(part, epoch).await?;
-        if let Some(&(name, known)) = self.before.get(&part)
+        if let Some((name, known)) = before
             && known == hash
             && self.newest_in(part, epoch) == Some(name)
             && (!self.number.is_multiple_of(READ_BACK_ROUNDS) || self.read(name).await?.is_some())

@@ -1,22 +1,35 @@
-//! The users and trust stores that a node's own files admit. No metadata record has them.
+//! The guards of a node, with the users and trust stores that its files admit. No metadata record has them.
 
 use std::{collections::BTreeSet, fs};
 
-use ottla_config::{BrokerConfig, ClientAuth, KeyStoreConfig, SaslMechanism, SecurityProtocol, kept::Values};
+use ottla_config::{
+    BrokerConfig, ClientAuth, KeyStoreConfig, SaslMechanism, SecurityProtocol, guards, kept::Values,
+};
 
 /// The key among a backup's guards. Its value has one line for each user and trust store.
 const KEY: &str = "admitted";
 
-/// Returns the entry for a backup's guards. It has no passwords. Reads the trust stores' files.
-pub(crate) fn entry(config: &BrokerConfig) -> (String, String) {
-    (KEY.to_owned(), Vec::from_iter(lines(config)).join("\n"))
+/// Returns the guards for the bucket. They have no passwords. Reads the trust stores' files.
+#[must_use]
+pub fn of(config: &BrokerConfig) -> Values {
+    let mut all = guards::of(config);
+    all.insert(KEY.to_owned(), Vec::from_iter(lines(config)).join("\n"));
+    all
 }
 
-/// Returns a sentence for each user and trust store that the `lost` guards lack. None if they have no entry.
-pub(crate) fn added(lost: &Values, config: &BrokerConfig) -> Vec<String> {
-    let Some(known) = lost.get(KEY) else { return Vec::new() };
-    let new = lines(config).into_iter().filter(|line| !known.lines().any(|old| old == line));
-    new.map(|line| format!("the lost cluster did not have {line}")).collect()
+/// Returns a sentence for each way in which this configuration guards less than any of the `lost` nodes.
+#[must_use]
+pub fn weakened(lost: &[Values], config: &BrokerConfig) -> Vec<String> {
+    let new = guards::of(config);
+    let admitted = lines(config);
+    let mut found = BTreeSet::new();
+    for node in lost {
+        found.extend(guards::weakened(node, &new));
+        let Some(known) = node.get(KEY) else { continue };
+        let added = admitted.iter().filter(|line| !known.lines().any(|old| old == *line));
+        found.extend(added.map(|line| format!("the lost cluster did not have {line}")));
+    }
+    found.into_iter().collect()
 }
 
 fn lines(config: &BrokerConfig) -> BTreeSet<String> {

@@ -1,0 +1,174 @@
+"""A restore neither opens the cluster nor skips input, also if the backup was late or the nodes differ."""
+
+import shutil
+
+import pytest
+from confluent_kafka import TopicPartition
+
+from harness import settings, tiering
+from harness.clients import rdkafka
+from harness.nodes import acls, sasl, view
+from harness.nodes.broker import Broker
+from harness.ports import free_port
+from harness.restores import BACKUPS, lose, metric, refusal, restore, until_backed_up, with_metrics
+from harness.stores import s3
+from harness.stores.proxy import Fault
+from harness.waiting import until
+from harness.wire import requests
+from harness.wire.connection import Connection
+from harness.wire.groups import Client
+from harness.wire.share import ShareGroup, delivered
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
+
+HOURLY = {"ottla.remote.backup.interval.ms": "3600000"}
+REQUEST_TIMED_OUT, RESOURCE_NOT_FOUND = 7, 91
+ANY_ACL = dict.fromkeys(("ResourceTypeFilter", "PatternTypeFilter", "Operation", "PermissionType"), 1)
+ANY_ACL |= dict.fromkeys(("ResourceNameFilter", "PrincipalFilter", "HostFilter"))
+GRANT = ("CreateAcls", 3, {"Creations": [acls.acl("read", "topic", "secrets")]})
+REVOKE = ("DeleteAcls", 3, {"Filters": [ANY_ACL]})
+DELETE_USER = ("AlterUserScramCredentials", 0, {"Deletions": [{"Name": "eve", "Mechanism": 1}]})
+
+
+def change(node: Broker, request: tuple, port: int | None = None) -> dict:
+    """Returns the only result of a change of ACLs or users."""
+    with Connection(node, port=port) as connection:
+        answer = connection.ask(*request)
+    [result] = answer.get("Results") or answer["FilterResults"]
+    return result
+
+
+def wipe(*nodes: Broker) -> None:
+    """Loses the disks without a last backup."""
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        shutil.rmtree(node.data)
+
+
+def further_broker(new_broker, first: Broker, properties: dict[str, str]) -> Broker:
+    """Returns node 2 of the same cluster, not started."""
+    voters = {"controller.quorum.voters": first.properties["controller.quorum.voters"]}
+    node = new_broker(properties | voters | {"node.id": "2", "process.roles": "broker"})
+    node.properties["listeners"] = node.properties["advertised.listeners"]
+    node.cluster_id = first.cluster_id
+    node.write_config()
+    return node
+
+
+def position(node: Broker, group: str) -> int:
+    client = rdkafka.consumer(node.bootstrap, group)
+    [found] = rdkafka.once_coordinated(lambda: client.committed([TopicPartition("input", 0)], settings.PATIENCE))
+    client.close()
+    return found.offset
+
+
+def writes_backup(request) -> bool:
+    return request.method == "PUT" and "/ottla-backup/" in request.name
+
+
+@pytest.mark.parametrize(
+    "asked", ["writer", *(pytest.param(name, marks=pytest.mark.long) for name in ("controller", "other"))]
+)
+def test_keeps_revocation_when_lost_right_after_it(new_broker, store, asked):
+    common = tiering.properties(store) | BACKUPS | HOURLY | acls.PROPERTIES
+    node = new_broker(common | with_metrics()).start()
+    tiering.offloaded(node, "input")
+    until("the first round", lambda: metric(node, "ottla_backup_timestamp_seconds"))
+    nodes = [node, further_broker(new_broker, node, common).start()] if asked == "other" else [node]
+    before = set(store.glob("ottla-backup/*/metadata.*"))
+    assert change(node, GRANT)["ErrorCode"] == 0
+    until("the grant in the backup", lambda: set(store.glob("ottla-backup/*/metadata.*")) - before)
+    assert change(nodes[-1], REVOKE, node.controller_port if asked == "controller" else None)["ErrorCode"] == 0
+    wipe(*nodes)
+    assert " 0 ACLs" in restore(node, "--dry-run", choice=())
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_reports_revocation_when_its_backup_fails(new_broker, proxy, unique):
+    closed = acls.PROPERTIES | {"allow.everyone.if.no.acl.found": "false", "super.users": "User:ANONYMOUS"}
+    node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | closed)
+    tiering.offloaded(node.start(), "input")
+    sasl.add_scram(rdkafka.admin(node.bootstrap), "eve", "hush", ("SCRAM-SHA-256",))
+    with proxy.faulty(Fault.REFUSE, writes_backup):
+        assert change(node, GRANT)["ErrorCode"] == 0
+        for _ in range(2):
+            result = change(node, DELETE_USER)
+            assert result["ErrorCode"] == REQUEST_TIMED_OUT and "in force, but not backed up" in result["ErrorMessage"]
+            with Connection(node) as connection:
+                assert not connection.ask("DescribeUserScramCredentials", 0, {"Users": None})["Results"]
+    until("the backup", lambda: change(node, DELETE_USER)["ErrorCode"] == RESOURCE_NOT_FOUND)
+    wipe(node)
+    assert "1 ACLs, 0 users" in restore(node, "--dry-run")
+
+
+@pytest.mark.long
+def test_refuses_when_another_broker_guarded_more(new_broker, store):
+    common = tiering.properties(store) | BACKUPS
+    node = new_broker(common | with_metrics()).start()
+    tiering.offloaded(node, "input")
+    strict = further_broker(new_broker, node, common | acls.PROPERTIES | with_metrics()).start()
+    tiering.offloaded(strict, "secrets", replicas=[[2]])
+    lose(node, strict)
+    assert "authorizer.class.name is not set" in refusal(node, "--dry-run")
+
+
+@pytest.mark.long
+def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
+    node = new_broker(tiering.properties(store) | BACKUPS | acls.PROPERTIES | with_metrics()).start()
+    tiering.offloaded(node, "input")
+    unreachable = tiering.QUICK | s3.properties(f"http://127.0.0.1:{free_port()}", "cluster")
+    further = further_broker(new_broker, node, unreachable)
+    # This cluster was not restored, so it takes any node.
+    wipe(further.start())
+    until_backed_up(node)
+    lose(node)
+    restore(node, choice=())
+    node.start()
+
+    with pytest.raises(AssertionError, match="authorizer.class.name is not set"):
+        further.start()
+    options = ("--ignore-formatted", "--accept-settings")
+    assert further.storage("format", "-c", str(further.config), "-t", node.cluster_id, *options).returncode == 0
+    further.start().terminate()
+    further_broker(new_broker, node, unreachable | acls.PROPERTIES).start()
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_asks_when_input_is_newer_than_the_known_groups(new_broker, proxy, unique):
+    node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | with_metrics())
+    tiering.create(node.start(), "input")
+    until_backed_up(node)
+    with proxy.faulty(Fault.REFUSE, writes_backup):
+        tiering.fill(node, "input", 35)
+        rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 5))
+        tiering.until_remote(node, "input", 30)
+        wipe(node)
+
+    assert "--unknown-groups earliest" in refusal(node) and not node.data.exists()
+    assert "they begin at the log starts" in restore(node, choice=("--unknown-groups", "earliest"))
+    assert position(node.start(), "app") == 0
+    client = Client(node)
+    client.topic_names[client.ask(*requests.metadata(12, "input"))["Topics"][0]["TopicId"]] = "input"
+    workers = ShareGroup(client, "workers", {"share.auto.offset.reset": "latest"})
+    with client.connection, workers.consumer("input") as session:
+        assert session.take(30) == delivered(0, 29)
+    view.configure(node, view.BROKER_CONFIGS, "", {"ottla.restored.earliest.until": None})
+    until("the end of the choice", lambda: position(node, "new") < 0)
+
+
+def test_raises_restored_position_when_log_start_passes_it(new_broker, store):
+    node = new_broker(tiering.properties(store) | BACKUPS | with_metrics()).start()
+    tiering.offloaded(node, "input")
+    rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
+    until_backed_up(node)
+    lose(node)
+    restore(node, "--offsets", "newest", choice=())
+    assert position(node.start(), "app") == 3
+
+    tiering.delete_records(node, "input", 10)
+    assert position(node, "app") == 10 and position(node, "new") < 0
+    rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
+    assert position(node, "app") == 3

@@ -1,0 +1,101 @@
+//! Lets the response to a change that takes access away wait for the backup (docs/adr/0045).
+//!
+//! The change itself takes effect at once, so an outage of the store never keeps an intruder in.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use ottla_codec::{Request, StrBytes};
+use ottla_config::BrokerConfig;
+use ottla_metadata::{Image, ImageCell};
+use ottla_net::Work;
+use ottla_types::ErrorCode;
+use tracing::warn;
+
+use crate::{
+    Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled, text::wire_cut,
+};
+
+/// Waits until the backup has the committed ACLs and users, or returns the reason why it may not. The
+/// argument is the image from before the change.
+pub type ConfirmBackup = Arc<dyn Fn(Arc<Image>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// Error code and message of each result in a response.
+pub(crate) type Results<'a> = Vec<(&'a mut i16, &'a mut Option<StrBytes>)>;
+
+/// A request that can take access away.
+pub(crate) trait Revocation:
+    Request<Response: IntoFrame + Throttled + Send + 'static> + 'static
+{
+    /// False if the request only grants access. The state has no say, because a retry must wait too.
+    fn may_revoke(&self, _: &BrokerConfig) -> bool {
+        true
+    }
+
+    /// Returns the results of a response.
+    fn results(response: &mut Self::Response) -> Results<'_>;
+}
+
+/// Serves an API with `inner`, and then waits for the backup.
+pub(crate) struct BackedUp<H> {
+    pub(crate) inner: H,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) image: Arc<ImageCell>,
+    /// `None` without backups.
+    pub(crate) confirm: Option<ConfirmBackup>,
+}
+
+impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for BackedUp<H> {
+    type Request = R;
+    type Response = R::Response;
+    const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
+
+    fn work(&self, request: RawRequest<'_>) -> Work {
+        self.inner.work(request)
+    }
+
+    fn authorize(&self, ctx: &RequestContext, request: &mut R) -> Authorization<R::Response> {
+        self.inner.authorize(ctx, request)
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
+        // A forwarded request has no protocol. Its broker waits, because many clients share its connection.
+        let backup = match &self.confirm {
+            Some(confirm) if ctx.protocol.is_some() && request.may_revoke(&self.config) => {
+                confirm(self.image.get())
+            }
+            _ => return self.inner.handle(ctx, request),
+        };
+        match self.inner.handle(ctx, request) {
+            Reply::Later { answer, holds, next } => {
+                let answer = async move {
+                    let mut response = answer.await;
+                    hold_back(R::results(&mut response), backup).await;
+                    response
+                };
+                Reply::Later { answer: answer.boxed(), holds, next }
+            }
+            refused => refused,
+        }
+    }
+}
+
+/// Waits for the backup if a result says that access is gone. Turns those results into errors if it fails.
+async fn hold_back(mut results: Results<'_>, backup: BoxFuture<'static, Result<(), String>>) {
+    // The repeated deletion of a user finds nothing.
+    results.retain(|(code, _)| matches!(ErrorCode(**code), ErrorCode::NONE | ErrorCode::RESOURCE_NOT_FOUND));
+    if results.is_empty() {
+        return;
+    }
+    let Err(why) = backup.await else { return };
+    let text = format!(
+        "The change of ACLs or users is in force, but not backed up, so a restore could undo it. Repeat the \
+         request until it succeeds. Reason: {why}"
+    );
+    warn!("{text}");
+    let text = wire_cut(&text);
+    for (code, message) in results {
+        *code = ErrorCode::REQUEST_TIMED_OUT.0;
+        *message = Some(text.clone());
+    }
+}

@@ -1,0 +1,198 @@
+//! Waits until the bucket has a change of ACLs or users (docs/adr/0045).
+//!
+//! Another broker may write the metadata. So this node reads the object that a restore would read.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use ottla_bucket::Bucket;
+use ottla_config::BrokerConfig;
+use ottla_membership::controller::ActiveController;
+use ottla_metadata::{Image, ImageCell, Security};
+use ottla_net::blocking::block_in_place;
+use ottla_tiered_core::owner::is_drill;
+use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    contents,
+    object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
+};
+
+/// Longest wait for the backup. Then the client gets an error, before its usual timeout of 30 s.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Pause after the first look at the bucket. Each further pause is longer by this time.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// ACLs and users, with the offset of the metadata that has them.
+struct Access {
+    offset: Offset,
+    security: Arc<Security>,
+}
+
+impl Access {
+    fn of(image: &Image) -> Self {
+        Self { offset: image.position.offset, security: Arc::clone(&image.security) }
+    }
+
+    /// True if this stored state is the `wanted` one or a later one. `newest` is this node's offset.
+    ///
+    /// An equal state up to `changed_after` does not count: a write with a grant may still replace it. An
+    /// offset beyond `newest` proves nothing, because the cluster's metadata may have gone back.
+    fn includes(&self, wanted: &Self, changed_after: Offset, newest: Offset) -> bool {
+        (wanted.offset..=newest).contains(&self.offset)
+            || (self.offset > changed_after && admits_the_same(&self.security, &wanted.security))
+    }
+}
+
+/// True if both have the same ACLs and users.
+pub(crate) fn admits_the_same(one: &Security, other: &Security) -> bool {
+    std::ptr::eq(one, other) || (one.acls == other.acls && one.scram == other.scram)
+}
+
+/// Confirms changes of ACLs and users. It makes no request before the first change.
+pub struct AccessBackup {
+    config: Arc<BrokerConfig>,
+    image: Arc<ImageCell>,
+    controller: Option<ActiveController>,
+    /// The metadata offset before the last change that has waited here. A retry needs it, too.
+    changed_after: AtomicI64,
+    /// Lets one change at a time read the bucket. The others profit from its download.
+    reader: Mutex<Option<Reader>>,
+}
+
+impl AccessBackup {
+    /// Returns `None` if this node's settings rule out backups. `controller` is `None` for a controller's
+    /// listeners, whose image has each change that they answer.
+    #[must_use]
+    pub fn new(
+        config: &Arc<BrokerConfig>,
+        cluster_id: &str,
+        image: &Arc<ImageCell>,
+        controller: Option<ActiveController>,
+    ) -> Option<Self> {
+        let may_have_store = config.remote.store.is_some() || !config.is_broker;
+        (may_have_store && config.remote.backup_interval_ms >= 0 && !is_drill(cluster_id)).then(|| Self {
+            config: Arc::clone(config),
+            image: Arc::clone(image),
+            controller,
+            changed_after: AtomicI64::new(-1),
+            reader: Mutex::default(),
+        })
+    }
+
+    /// Waits until the bucket has the committed ACLs and users. `before` is this node's image from before
+    /// the change. Returns at once if no broker writes the metadata.
+    ///
+    /// # Errors
+    /// The reason why that is not known after 20 s.
+    pub fn confirm(self: Arc<Self>, before: Arc<Image>) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async move {
+            let Some(incarnation) = written_backup(&self.image.get()) else { return Ok(()) };
+            let mut why = "the store or the controller does not answer".to_owned();
+            let waited = timeout(PATIENCE, self.wait(incarnation, &before, &mut why)).await;
+            waited.unwrap_or(Err(why))
+        })
+    }
+
+    /// Waits without a limit. Keeps the latest obstacle in `why`.
+    async fn wait(&self, incarnation: TopicId, before: &Image, why: &mut String) -> Result<(), String> {
+        if let Some(controller) = &self.controller
+            && !controller.catch_up().await
+        {
+            return Err("the brokers' principal needs Describe on the cluster".to_owned());
+        }
+        let wanted = Access::of(&self.image.get());
+        if !admits_the_same(&before.security, &wanted.security) {
+            self.changed_after.fetch_max(before.position.offset, Ordering::Relaxed);
+        }
+        let changed_after = self.changed_after.load(Ordering::Relaxed);
+        let is_enough =
+            |stored: &Access| stored.includes(&wanted, changed_after, self.image.get().position.offset);
+        let mut reader = self.reader.lock().await;
+        let reader = match &mut *reader {
+            Some(reader) => reader,
+            empty => empty.insert(Reader::open(&self.config)?),
+        };
+        if reader.last.as_ref().is_some_and(|(_, stored)| stored.offset >= wanted.offset && is_enough(stored))
+        {
+            return Ok(());
+        }
+        let mut pause = PAUSE;
+        loop {
+            *why = match reader.newest(incarnation).await {
+                Ok(Some(stored)) if is_enough(stored) => return Ok(()),
+                Ok(_) => format!("the leader of {REMOTE_METADATA_TOPIC}-0 has not stored it. Check its log"),
+                Err(why) => why,
+            };
+            sleep(pause).await;
+            pause += PAUSE;
+        }
+    }
+}
+
+/// Returns the id of the backup. `None` before backups begin, and while a broker of Kafka would be the
+/// writer.
+fn written_backup(image: &Image) -> Option<TopicId> {
+    let catalog = image.topic(REMOTE_METADATA_TOPIC)?;
+    let writer = image.brokers.get(&catalog.partition(0)?.leader);
+    writer.is_none_or(|broker| broker.runs_ottla()).then_some(catalog.id)
+}
+
+/// The bucket, with the path and the contents of the last download.
+struct Reader {
+    bucket: Bucket,
+    last: Option<(String, Access)>,
+}
+
+impl Reader {
+    fn open(config: &BrokerConfig) -> Result<Self, String> {
+        let store = config.remote.store.as_ref();
+        let store = store.ok_or("this controller has no ottla.remote.storage.url. Ask a broker")?;
+        let bucket = block_in_place(|| Bucket::open(store)).map_err(|error| error.to_string())?;
+        Ok(Self { bucket: bucket.read_only(), last: None })
+    }
+
+    /// Returns the newest stored state. The writer has stored its other copy before.
+    async fn newest(&mut self, incarnation: TopicId) -> Result<Option<&Access>, String> {
+        let dir = one_backup(self.bucket.prefix(), incarnation);
+        let objects = self.bucket.list(&dir).await.map_err(|error| error.to_string())?;
+        let names = objects.iter().filter_map(|it| Name::parse(it.name.strip_prefix(dir.as_str())?));
+        let Some(name) = names.filter(|name| name.part == Part::Metadata).max() else { return Ok(None) };
+        let path = format!("{dir}{name}");
+        if self.last.as_ref().is_none_or(|(known, _)| *known != path) {
+            let object = self.bucket.get(&path, MAX_OBJECT_BYTES).await.map_err(|error| error.to_string())?;
+            let decoded = block_in_place(|| contents::decode_metadata(&name.decode(object)?));
+            let (_, image, _) = decoded.map_err(|why| format!("{path} is damaged: {why}"))?;
+            self.last = Some((path, Access::of(&image)));
+        }
+        Ok(self.last.as_ref().map(|(_, stored)| stored))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn access(offset: Offset, user: &str) -> Access {
+        let scram = [((user.to_owned(), 1), Default::default())].into();
+        Access { offset, security: Arc::new(Security { scram, ..Security::default() }) }
+    }
+
+    #[test]
+    fn confirms_only_when_the_backup_is_from_after_the_change() {
+        let includes =
+            |user| [10, 11, 20, 31].map(|at| access(at, user).includes(&access(20, "ann"), 10, 30));
+        assert_eq!(includes("ann"), [false, true, true, true]);
+        assert_eq!(includes("eve"), [false, false, true, false]);
+    }
+}

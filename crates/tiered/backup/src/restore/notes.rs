@@ -1,0 +1,72 @@
+//! The notes that a restore leaves in the new cluster's metadata. Nodes read them without the bucket.
+
+use ottla_codec::{
+    StrBytes,
+    persisted::metadata::{ConfigRecord, MetadataRecord},
+};
+use ottla_config::kept::Values;
+use ottla_metadata::{Image, ResourceType, restored};
+use ottla_tiered_manager::guards;
+use ottla_types::Millis;
+
+use super::{Plan, UnknownGroups};
+
+/// Maximum number of characters in a note. Further ones go to the next, because a record's text has 32 kB.
+const PIECE_CHARS: usize = 8000;
+
+impl Plan {
+    /// Returns the notes. The time is the last one, so an image with the time has all of them.
+    pub(super) fn notes(&self, now: Millis) -> Vec<MetadataRecord> {
+        let mut notes = guard_notes(&guards::of(&self.config));
+        if self.unknown_groups == Some(UnknownGroups::Earliest) {
+            notes.push(note(restored::EARLIEST_UNTIL.into(), self.positions_expire(now).0.to_string()));
+        }
+        notes.push(note(restored::AT.into(), now.0.to_string()));
+        notes
+    }
+
+    /// Returns the wall clock at which the restored positions of absent groups expire.
+    pub(super) fn positions_expire(&self, now: Millis) -> Millis {
+        now.plus(self.config.layers.number("offsets.retention.minutes") * 60_000)
+    }
+}
+
+fn guard_notes(guards: &Values) -> Vec<MetadataRecord> {
+    // A dollar sign could begin a variable of a config provider.
+    let json = serde_json::to_string(guards).expect("all keys are texts").replace('$', "\\u0024");
+    let characters: Vec<char> = json.chars().collect();
+    let pieces = characters.chunks(PIECE_CHARS).enumerate();
+    pieces.map(|(number, piece)| note(guard_key(number), piece.iter().collect())).collect()
+}
+
+/// Returns the guards of a restored cluster's first node. `None` if an operator has removed their notes.
+pub(super) fn noted_guards(image: &Image) -> Option<Values> {
+    let notes = image.configs.broker_default();
+    let pieces = (0..notes.len()).map_while(|number| notes.get(guard_key(number).as_str()));
+    serde_json::from_str(&pieces.map(|piece| &**piece).collect::<String>()).ok()
+}
+
+fn guard_key(number: usize) -> String {
+    format!("{}{number}", restored::GUARDS)
+}
+
+fn note(key: String, value: String) -> MetadataRecord {
+    MetadataRecord::from(ConfigRecord {
+        resource_type: ResourceType::BROKER.0,
+        name: StrBytes::from_string(key),
+        value: Some(StrBytes::from_string(value)),
+        ..Default::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::contents::tests::image;
+
+    #[test]
+    fn reads_guards_back_when_they_need_many_notes() {
+        let guards = Values::from([("super.users".to_owned(), "User:${ä} ;".repeat(PIECE_CHARS))]);
+        assert_eq!(noted_guards(&image(guard_notes(&guards))), Some(guards));
+    }
+}
