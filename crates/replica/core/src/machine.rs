@@ -244,15 +244,17 @@ impl Partition {
     /// Returns the time at which [`on_deadline`](Self::on_deadline) must be called. Returns `None` if this is
     /// the only replica.
     pub fn deadline(&self) -> Option<Millis> {
-        self.leader()?.deadline()
+        self.leader()?.deadline(self.rules.replica_lag_time_max_ms)
     }
 
-    /// Proposes to remove lagging replicas from the in-sync set, if a check is due.
+    /// Stops waiting for replicas that lag, if a check is due. In-sync replicas are proposed for removal.
     pub fn on_deadline(&mut self, now: Millis, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state
-            && leader.deadline().is_some_and(|at| at <= now)
+            && leader.deadline(self.rules.replica_lag_time_max_ms).is_some_and(|at| at <= now)
         {
-            out.propose_isr = leader.shrink(self.log_end, now, self.rules.replica_lag_time_max_ms);
+            out.propose_isr = leader
+                .on_deadline(self.log_end, now, self.rules.replica_lag_time_max_ms)
+                .or_else(|| leader.report_sync());
             self.publish_if_advanced(now, out);
         }
     }
@@ -271,7 +273,7 @@ impl Partition {
         match &mut self.state {
             State::Leader(leader) if leader.leader_epoch > term.leader_epoch => return,
             State::Leader(leader) if leader.leader_epoch == term.leader_epoch => {
-                leader.renew(self.node, term, now)
+                leader.renew(self.node, term, self.log_end, now)
             }
             state => {
                 let leader_epoch = term.leader_epoch;
@@ -290,8 +292,8 @@ impl Partition {
             }
         }
         self.trusted(out);
-        if recovering && let State::Leader(leader) = &mut self.state {
-            out.propose_isr = leader.recovered();
+        if let State::Leader(leader) = &mut self.state {
+            out.propose_isr = if recovering { leader.recovered() } else { leader.report_sync() };
         }
         self.advance(now);
         out.moved = true;
@@ -313,7 +315,8 @@ impl Partition {
     fn follower_fetched(&mut self, now: Millis, fetch: &FollowerFetch, out: &mut Effects) {
         let State::Leader(leader) = &mut self.state else { return };
         if leader.fetched(now, fetch, self.log_end) {
-            out.propose_isr = leader.expand(fetch.broker, self.high_watermark);
+            out.propose_isr =
+                leader.report_sync().or_else(|| leader.expand(fetch.broker, self.high_watermark));
             self.publish_if_advanced(now, out);
         }
     }

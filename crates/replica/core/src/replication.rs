@@ -64,6 +64,8 @@ pub struct LeaderTerm {
     pub isr: Vec<NodeId>,
     /// Replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
     pub newcomers: Vec<NodeId>,
+    /// True if a reassignment removes replicas as soon as this leader reports that its log is synced.
+    pub awaits_sync: bool,
     /// True if the leader was elected uncleanly and has not reported its recovery yet (KIP-704).
     pub recovering: bool,
     /// The registered brokers. [`Event::Brokers`](crate::Event::Brokers) replaces them.
@@ -214,6 +216,12 @@ impl RemoteReplica {
         self.leader_end_at_last_fetch = leader_end;
     }
 
+    /// Ends the high watermark's wait for a replica outside the in-sync set, until it catches up again.
+    fn give_up(&mut self) {
+        self.last_caught_up = LONG_AGO;
+        self.last_fetch = LONG_AGO;
+    }
+
     fn is_caught_up(&self, leader_end: Offset, now: Millis, lag_max_ms: i64) -> bool {
         self.log_end == leader_end || now.since(self.last_caught_up) <= lag_max_ms
     }
@@ -230,6 +238,9 @@ pub(crate) struct Leader {
     term_start: Offset,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
     pending: Option<Box<IsrProposal>>,
+    /// The log end from which [`LeaderTerm::awaits_sync`] holds. Later records are acknowledged as if the
+    /// leader were alone.
+    pub(crate) awaited_sync: Option<Offset>,
     brokers: Brokers,
     next_check: Millis,
 }
@@ -264,6 +275,7 @@ impl Leader {
             remotes,
             term_start,
             pending: None,
+            awaited_sync: term.awaits_sync.then_some(term_start),
             brokers: term.brokers,
             next_check: now.plus((lag_max_ms / 2).max(1)),
         }
@@ -271,7 +283,7 @@ impl Leader {
 
     /// Updates the term after the controller published the partition again, with another in-sync set or other
     /// replicas. Ignores replicas and in-sync set of an older partition epoch.
-    pub(crate) fn renew(&mut self, node: NodeId, term: LeaderTerm, now: Millis) {
+    pub(crate) fn renew(&mut self, node: NodeId, term: LeaderTerm, log_end: Offset, now: Millis) {
         self.brokers = term.brokers;
         let is_newer = term.partition_epoch > self.partition_epoch;
         // The same partition epoch can still bring new replicas, because the answer to a proposal does not
@@ -280,6 +292,7 @@ impl Leader {
             return;
         }
         self.partition_epoch = term.partition_epoch;
+        self.awaited_sync = term.awaits_sync.then_some(log_end);
         self.remotes.retain(|remote| term.replicas.contains(&remote.broker));
         for broker in term.replicas {
             if broker != node && !self.remotes.iter().any(|remote| remote.broker == broker) {
@@ -306,7 +319,9 @@ impl Leader {
     }
 
     pub(crate) fn is_alone(&self) -> bool {
-        self.isr.len() <= 1 || self.pending.as_ref().is_some_and(|asked| asked.isr.len() <= 1)
+        self.isr.len() <= 1
+            || self.awaited_sync.is_some()
+            || self.pending.as_ref().is_some_and(|asked| asked.isr.len() <= 1)
     }
 
     fn is_counted(&self, broker: NodeId) -> bool {
@@ -386,19 +401,47 @@ impl Leader {
         Some(self.propose(isr))
     }
 
+    /// Proposes the unchanged in-sync set if a reassignment waits for a sync. The driver syncs first.
+    pub(crate) fn report_sync(&mut self) -> Option<IsrProposal> {
+        (self.awaited_sync.is_some() && self.pending.is_none()).then(|| self.propose(self.isr.clone()))
+    }
+
     /// Reports that this leader has recovered from an unclean election (KIP-704).
     pub(crate) fn recovered(&mut self) -> Option<IsrProposal> {
         self.pending.is_none().then(|| self.propose(self.isr.clone()))
     }
 
-    /// Returns the time at which [`shrink`](Self::shrink) must be called. Returns `None` if there is no other
-    /// replica.
-    pub(crate) fn deadline(&self) -> Option<Millis> {
-        (!self.remotes.is_empty()).then_some(self.next_check)
+    /// Returns the time until which the high watermark waits for the next fetch of a replica that is about to
+    /// join. The controller cannot end that wait after a cut, because the replica is in no in-sync set.
+    fn awaited_until(&self, remote: &RemoteReplica, lag_max_ms: i64) -> Option<Millis> {
+        let may_be_awaited = remote.last_caught_up != LONG_AGO && !self.is_counted(remote.broker);
+        may_be_awaited.then(|| remote.last_fetch.max(remote.last_caught_up).plus(lag_max_ms / 3))
+    }
+
+    /// Returns the time at which [`on_deadline`](Self::on_deadline) must be called. Returns `None` if there
+    /// is no other replica.
+    pub(crate) fn deadline(&self, lag_max_ms: i64) -> Option<Millis> {
+        let awaited = self.remotes.iter().filter_map(|remote| self.awaited_until(remote, lag_max_ms));
+        (!self.remotes.is_empty()).then(|| awaited.fold(self.next_check, Millis::min))
+    }
+
+    /// Gives up silent replicas that were about to join. Proposes a smaller in-sync set if that is due.
+    pub(crate) fn on_deadline(
+        &mut self,
+        leader_end: Offset,
+        now: Millis,
+        lag_max_ms: i64,
+    ) -> Option<IsrProposal> {
+        for index in 0..self.remotes.len() {
+            if self.awaited_until(&self.remotes[index], lag_max_ms).is_some_and(|until| until <= now) {
+                self.remotes[index].give_up();
+            }
+        }
+        if now < self.next_check { None } else { self.shrink(leader_end, now, lag_max_ms) }
     }
 
     /// Proposes to remove in-sync replicas that lag behind.
-    pub(crate) fn shrink(&mut self, leader_end: Offset, now: Millis, lag_max_ms: i64) -> Option<IsrProposal> {
+    fn shrink(&mut self, leader_end: Offset, now: Millis, lag_max_ms: i64) -> Option<IsrProposal> {
         self.next_check = now.plus((lag_max_ms / 2).max(1));
         if self.pending.is_some() {
             return None;
@@ -442,6 +485,10 @@ impl Leader {
                 let keeps_all = self.isr.iter().all(|member| isr.contains(member));
                 let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
                 if keeps_all && newer {
+                    if asked.isr == self.isr {
+                        // The controller keeps all replicas, so another report would change nothing.
+                        self.awaited_sync = None;
+                    }
                     self.partition_epoch = partition_epoch;
                     self.remotes
                         .iter_mut()
@@ -455,10 +502,7 @@ impl Leader {
                 let is_refused = |remote: &&mut RemoteReplica| {
                     asked.isr.contains(&remote.broker) && !self.isr.contains(&remote.broker)
                 };
-                for remote in self.remotes.iter_mut().filter(is_refused) {
-                    remote.last_caught_up = LONG_AGO;
-                    remote.last_fetch = LONG_AGO;
-                }
+                self.remotes.iter_mut().filter(is_refused).for_each(RemoteReplica::give_up);
                 self.pending = None;
             }
         }
