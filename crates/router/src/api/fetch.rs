@@ -16,8 +16,9 @@
 //!
 //! With `replica.selector.class`, the leader sends consumers to an in-sync replica in their rack (KIP-392). A
 //! follower serves consumers from version 11 on, up to the high watermark that it knows. For an offset
-//! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Brokers
-//! can fetch only from the leader, and only partitions of which they have a replica.
+//! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Outside
+//! the in-sync set, it sends consumers with a rack back with NOT_LEADER_OR_FOLLOWER. Brokers can fetch only
+//! from the leader, and only partitions of which they have a replica.
 //!
 //! Records in remote storage come from a cache (KIP-405). Their downloads run side by side, and outlive the
 //! request. The request waits for them at least `remote.fetch.max.wait.ms`, unless other partitions have

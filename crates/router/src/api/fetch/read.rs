@@ -121,7 +121,7 @@ impl FetchContext {
                 from: wanted.fetch_offset,
                 current_leader_epoch: wanted.current_leader_epoch,
                 last_fetched_epoch: wanted.last_fetched_epoch,
-                leader_only: terms.leader_only,
+                leader_only: terms.leader_only || self.has_lost_preference(replica, wanted, terms),
             },
             // A consumer that should read elsewhere gets no records. Neither does a throttled follower
             // (KIP-73).
@@ -152,6 +152,18 @@ impl FetchContext {
         };
         let preferred = if fetched.is_final() { None } else { preferred };
         Found { replica: held, fetched: Ok(fetched), preferred, settled }
+    }
+
+    /// True if the consumer reads by rack, and this follower has left the in-sync set. It may get no more
+    /// records, and only an error makes the consumer return to the leader.
+    fn has_lost_preference(&self, replica: &Replica, wanted: &Wanted, terms: &Terms) -> bool {
+        if terms.rack.is_none() || replica.view().is_leader {
+            return false;
+        }
+        let image = self.replicas.image();
+        let topic = terms.topic(&wanted.key).find(&image).ok();
+        let partition = topic.and_then(|topic| topic.partition(wanted.key.partition));
+        partition.is_some_and(|partition| !partition.is_in_sync(self.replicas.node()))
     }
 
     /// Returns the replica that a consumer should read from instead of this one.
