@@ -178,6 +178,10 @@ class Network:
         """Answers the packets from one host to another with a TCP reset, or only those to one port."""
         self._rule([(source, target)], "meta l4proto tcp reject with tcp reset", port)
 
+    def reject_new(self, source: int, target: int, port: int) -> None:
+        """Refuses new connections from one host to a port of another. Open connections go on."""
+        self._rule([(source, target)], "tcp flags & (syn | ack) == syn reject with tcp reset", port)
+
     def split(self, one: list[int], other: list[int]) -> None:
         """Drops all packets between two groups of hosts."""
         self._rule([*itertools.product(one, other), *itertools.product(other, one)], "drop")
@@ -225,6 +229,11 @@ class Network:
     def drop_large(self, node: int) -> None:
         """Drops packets of over 1000 bytes between a node and the others, as a wrong MTU does."""
         self._rule(self._links(node), "meta length > 1000 drop")
+
+    def drop_requests(self, node: int, port: int, api_key: int) -> None:
+        """Drops the other nodes' requests of one API to a port without TLS."""
+        # The key follows a TCP header of 32 bytes, and the frame's length.
+        self._rule([(other, node) for other in self.others(node)], f"tcp doff 8 @th,288,16 {api_key} drop", port)
 
     def delay(self, ms: float, jitter_ms: float = 0, node: int | None = None) -> None:
         """Delays each packet by `ms` plus or minus `jitter_ms`, between all nodes or between one node and the others.

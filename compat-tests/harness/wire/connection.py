@@ -51,7 +51,7 @@ class Request(NamedTuple):
 
 
 class Connection:
-    """A TCP connection to a broker or a Place. With a `login`, it uses TLS and authenticates."""
+    """A TCP connection to a broker or a Place. With a `login`, it uses TLS, SASL or both."""
 
     def __init__(
         self,
@@ -71,12 +71,16 @@ class Connection:
         if login := getattr(broker, "login", None):
             self._log_in(broker.host, login)
 
-    def _log_in(self, host: str, login: dict[str, str]) -> None:
+    def _start_tls(self, host: str, login: dict[str, str]) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(login["ssl.ca.location"])
         if "ssl.key.location" in login:
             context.load_cert_chain(login["ssl.certificate.location"], login["ssl.key.location"])
         self.socket = context.wrap_socket(self.socket, server_hostname=host)
+
+    def _log_in(self, host: str, login: dict[str, str]) -> None:
+        if login.get("security.protocol") != "SASL_PLAINTEXT":
+            self._start_tls(host, login)
         if "sasl.mechanism" in login:
             assert self.ask("SaslHandshake", 1, {"Mechanism": "PLAIN"})["ErrorCode"] == 0
             token = "\0".join(["", login["sasl.username"], login["sasl.password"]])

@@ -27,8 +27,6 @@ const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Security {
     /// For connections to the listener between brokers.
     pub(crate) brokers: Arc<PeerSecurity>,
-    /// For probes of that listener that skip the login. `None` if it needs no login.
-    pub(crate) brokers_without_login: Option<Arc<PeerSecurity>>,
     /// For connections to the first of the controllers' listeners.
     pub(crate) controllers: Arc<PeerSecurity>,
     /// Keys that sign the OAuth tokens of clients.
@@ -137,7 +135,6 @@ impl Security {
         };
         Ok(Self {
             brokers: peers(Some(&config.listeners.to_brokers), &login),
-            brokers_without_login: login.is_some().then(|| peers(Some(&config.listeners.to_brokers), &None)),
             controllers: peers(config.listeners.controllers.first(), &config.sasl.to_controllers),
             keys: Arc::default(),
             listeners: Arc::new(Listeners { current: Mutex::new(listeners), updating: Mutex::default() }),

@@ -1,10 +1,6 @@
 //! Drives this broker's standing: probes silent brokers, and steps aside when it is cut off (ADR 0048).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -13,14 +9,14 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_metadata::{Image, ImageCell};
-use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions, PeerSecurity};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
 use ottla_replica_manager::{OtherBroker, ReachReport, ReplicaManager, STANDING_TAG, SharedStanding};
 use ottla_service::Task;
 use ottla_types::{NodeId, Offset, millis};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, info, warn};
 
-use crate::Losses;
+use crate::{Losses, quorum::Quorum};
 
 /// Longest time that a probe waits without progress. Then the next probe opens a new connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,8 +34,8 @@ pub struct StandingParts {
     pub losses: Arc<Losses>,
     /// Settings of connections to the inter-broker listener.
     pub peers: PeerOptions,
-    /// The protection of those connections without the login. `None` if they need no login.
-    pub without_login: Option<Arc<PeerSecurity>>,
+    /// The metadata quorum, if this node is a controller.
+    pub quorum: Option<Arc<dyn Quorum>>,
     /// Ends the requests that wait. Called when this broker has stepped aside.
     pub end_requests: Box<dyn Fn() + Send + Sync>,
 }
@@ -49,34 +45,23 @@ pub fn start(parts: StandingParts) -> Task {
     Task::start("standing", async move {
         parts.image.watch().until(|image| image.brokers.len() > 1).await;
         let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
-        let without_login = parts.without_login.clone().map(|security| {
-            Connections::new(PeerOptions { security, is_optional: true, ..options.clone() }, 0)
-        });
         let connections = Connections::new(options, 0);
         let (asked, failures, probes, report) = Default::default();
-        Driver { parts, connections, without_login, asked, failures, probes, report }.run().await;
+        Driver { parts, connections, asked, failures, probes, report }.run().await;
     })
 }
 
 /// The result of [`probe`].
 type Probed = Result<bool, PeerError>;
 
-/// The connection that a probe uses.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Way {
-    Usual,
-    WithoutLogin,
-}
-
 struct Driver {
     parts: StandingParts,
     connections: Connections<NodeId>,
-    without_login: Option<Connections<NodeId>>,
-    /// The probes in flight.
-    asked: BTreeSet<(NodeId, Way)>,
-    /// The brokers whose last usual probe has failed. Their connections stay, because a login may go on.
-    failures: BTreeMap<NodeId, PeerError>,
-    probes: FuturesUnordered<BoxFuture<'static, (NodeId, Way, Probed)>>,
+    /// The brokers with a probe in flight.
+    asked: BTreeSet<NodeId>,
+    /// The brokers whose last probe has failed. Their connections stay, because a login may go on.
+    failures: BTreeSet<NodeId>,
+    probes: FuturesUnordered<BoxFuture<'static, (NodeId, Probed)>>,
     /// The last report that the heartbeats were told of.
     report: ReachReport,
 }
@@ -88,7 +73,7 @@ impl Driver {
         loop {
             tokio::select! {
                 _ = ticks.tick() => self.tick(),
-                Some((id, way, probed)) = self.probes.next() => self.note(id, way, probed),
+                Some((id, probed)) = self.probes.next() => self.note(id, probed),
             }
             self.publish();
         }
@@ -104,47 +89,37 @@ impl Driver {
         if is_left_out(node, image.alive_brokers().map(|broker| broker.id).collect()) {
             rules.seen_fenced(node);
         }
+        if rules.is_in_doubt()
+            && let Some(quorum) = &self.parts.quorum
+        {
+            let voters: Vec<NodeId> = quorum.view().voters.iter().map(|voter| voter.id).collect();
+            rules.set_voters(node, &voters);
+        }
         let newer_than = if rules.is_in_doubt() { image.position.offset } else { Offset::MAX };
         drop(rules);
-        self.failures.retain(|id, _| image.broker(*id).is_some());
-        let is_needed = |id: &NodeId| {
-            due.contains(id) || self.asked.contains(&(*id, Way::Usual)) || self.failures.contains_key(id)
-        };
-        self.connections.retain(is_needed);
-        if let Some(connections) = &self.without_login {
-            connections.retain(is_needed);
-        }
+        self.failures.retain(|id| image.broker(*id).is_some());
+        self.connections
+            .retain(|id| due.contains(id) || self.asked.contains(id) || self.failures.contains(id));
         for id in due {
-            if self.may_wait_for_login(&image, id) {
-                self.send(&image, id, Way::WithoutLogin, Offset::MAX);
-            }
-            self.send(&image, id, Way::Usual, newer_than);
+            self.send(&image, id, newer_than);
         }
     }
 
-    /// True if a probe without a login should tell a slow login from silence. Kafka answers no such probe. A
-    /// broker that has stepped aside needs the login, to learn whether it is fenced.
-    fn may_wait_for_login(&self, image: &Image, id: NodeId) -> bool {
-        let is_slow = match self.failures.get(&id) {
-            Some(PeerError::Refused(_)) => false,
-            Some(_) => true,
-            None => self.asked.contains(&(id, Way::Usual)),
+    /// Sends a probe, unless one is in flight.
+    fn send(&mut self, image: &Image, id: NodeId, newer_than: Offset) {
+        let replicas = &self.parts.replicas;
+        let Some(peer) = self.connections.to_broker(image, id, &replicas.config().listeners.to_brokers)
+        else {
+            return;
         };
-        is_slow && !self.parts.replicas.is_aside() && image.broker(id).is_some_and(|it| it.runs_ottla())
-    }
-
-    /// Sends a probe, unless one is in flight on that connection.
-    fn send(&mut self, image: &Image, id: NodeId, way: Way, newer_than: Offset) {
-        let connections = match way {
-            Way::Usual => Some(&self.connections),
-            Way::WithoutLogin => self.without_login.as_ref(),
-        };
-        let config = self.parts.replicas.config();
-        if let Some(peer) = connections.and_then(|it| it.to_broker(image, id, &config.listeners.to_brokers))
-            && self.asked.insert((id, way))
-        {
-            let sent = probe(peer, self.parts.replicas.node(), newer_than);
-            self.probes.push(sent.map(move |probed| (id, way, probed)).boxed());
+        // A slow identity provider is no fault of that broker. But a broker that has stepped aside needs the
+        // login, to learn whether it is fenced.
+        if peer.waits_for_credential() && !replicas.is_aside() {
+            replicas.standing().rules.lock().answered(id);
+        }
+        if self.asked.insert(id) {
+            self.probes
+                .push(probe(peer, replicas.node(), newer_than).map(move |probed| (id, probed)).boxed());
         }
     }
 
@@ -163,11 +138,9 @@ impl Driver {
             .collect()
     }
 
-    fn note(&mut self, id: NodeId, way: Way, probed: Probed) {
-        self.asked.remove(&(id, way));
-        if way == Way::Usual {
-            self.failures.remove(&id);
-        }
+    fn note(&mut self, id: NodeId, probed: Probed) {
+        self.asked.remove(&id);
+        self.failures.remove(&id);
         match probed {
             Ok(shows_fenced) => {
                 let mut rules = self.parts.replicas.standing().rules.lock();
@@ -178,9 +151,7 @@ impl Driver {
             }
             Err(error) => {
                 debug!("Broker {id} did not answer a probe: {error}");
-                if way == Way::Usual {
-                    self.failures.insert(id, error);
-                }
+                self.failures.insert(id);
             }
         }
     }

@@ -87,6 +87,9 @@ impl Node {
             controller.on_time(env, &mut self.disk);
         }
         if let Some(broker) = &mut self.broker {
+            if let Some(controller) = &self.controller {
+                broker.learn_voters(controller);
+            }
             broker.on_time(env, &mut self.disk);
             if env.variant.balances && balancer::is_host(broker) && broker.has_session(env.now) {
                 self.balancer.get_or_insert_with(|| Balancer::new(env.now)).on_time(env, broker);

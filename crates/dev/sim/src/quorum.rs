@@ -293,6 +293,11 @@ impl Controller {
         controller
     }
 
+    /// Returns the voters that this controller knows.
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.core.quorum(Millis(0)).voters.iter().map(|voter| voter.id).collect()
+    }
+
     fn leader(&self) -> Option<NodeId> {
         self.core.leader()
     }

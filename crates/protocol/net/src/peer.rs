@@ -16,8 +16,8 @@ mod login;
 mod lost_name;
 mod names;
 mod network;
+mod outage;
 mod patience;
-mod reach;
 mod refusals;
 mod security;
 mod setup;
@@ -39,7 +39,7 @@ pub use contact::{Contact, contact};
 pub use erased::{AnyRequest, AnyResponse};
 pub use login::{Credentials, Login};
 pub use network::{Network, PeerId, PeerState};
-pub use reach::Outage;
+pub use outage::Outage;
 pub use security::PeerSecurity;
 
 use crate::BufferPool;
@@ -190,6 +190,11 @@ impl Peer {
     pub fn address(&self) -> (&str, u16) {
         let (host, port) = &self.0.target.address;
         (host, *port)
+    }
+
+    /// True if the peer has agreed to a login, for which this node still waits for its own token or ticket.
+    pub fn waits_for_credential(&self) -> bool {
+        Arc::strong_count(&self.0.target.credential_waits) > 1
     }
 
     /// Sends a request in the highest version within `versions` that both sides support. `request` builds the

@@ -84,6 +84,8 @@ pub struct Standing {
     watched: BTreeMap<NodeId, Watched>,
     /// The first proof that the cluster goes on without this broker, since the session is in doubt.
     proof: Option<Aside>,
+    /// The other voters of the quorum. `None` unless this node is a voter.
+    other_voters: Option<Vec<NodeId>>,
 }
 
 impl Standing {
@@ -97,6 +99,7 @@ impl Standing {
             last_tick: now,
             watched: BTreeMap::new(),
             proof: None,
+            other_voters: None,
         }
     }
 
@@ -212,6 +215,21 @@ impl Standing {
         self.proof.get_or_insert(Aside::Replaced);
     }
 
+    /// Notes the voters that the controller of this `node` knows.
+    pub fn set_voters(&mut self, node: NodeId, voters: &[NodeId]) {
+        self.other_voters =
+            voters.contains(&node).then(|| voters.iter().copied().filter(|id| *id != node).collect());
+    }
+
+    /// True if half of the voters are this node and brokers that answer. Each quorum then has one of them,
+    /// whose metadata would show this broker as fenced.
+    fn reaches_half_of_voters(&self) -> bool {
+        let Some(others) = &self.other_voters else { return false };
+        let answers = |one: &&Watched| !one.broker.is_fenced && one.silent_ms < self.settings.session_ms;
+        let reached = others.iter().filter_map(|id| self.watched.get(id)).filter(answers).count() + 1;
+        2 * reached > others.len()
+    }
+
     /// Returns the reason why this broker must send its clients elsewhere. `None` if it serves them.
     pub fn aside(&self) -> Option<Aside> {
         if !self.has_lapsed() {
@@ -220,7 +238,8 @@ impl Standing {
         let running = self.watched.values().filter(|one| !one.broker.is_fenced && !one.broker.has_ended);
         let all = running.clone().count() + 1;
         let silent = running.filter(|one| one.silent_ms >= self.settings.session_ms).count();
-        self.proof.or((2 * silent >= all).then_some(Aside::Minority { silent, all }))
+        let may_be_replaced = 2 * silent >= all && !self.reaches_half_of_voters();
+        self.proof.or(may_be_replaced.then_some(Aside::Minority { silent, all }))
     }
 
     /// Returns the report for the next heartbeat.

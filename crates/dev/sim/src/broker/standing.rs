@@ -6,7 +6,12 @@ use ottla_replica_core::standing::{OtherBroker, STANDING_TAG, SessionGrant, Stan
 use ottla_types::{Millis, NodeId};
 
 use super::{Broker, fetch::Fetcher};
-use crate::{PlantedFault, env::Env, message::Message, quorum::SESSION_MS};
+use crate::{
+    PlantedFault,
+    env::Env,
+    message::Message,
+    quorum::{Controller, SESSION_MS},
+};
 
 /// Time between two ticks.
 const TICK_MS: i64 = 50;
@@ -24,6 +29,13 @@ impl Broker {
     /// True if this broker serves no client.
     pub(crate) fn is_aside(&self) -> bool {
         self.standing.aside().is_some()
+    }
+
+    /// Tells the standing the voters that the controller of the same node knows.
+    pub(crate) fn learn_voters(&mut self, controller: &Controller) {
+        if self.standing.is_in_doubt() {
+            self.standing.set_voters(self.id, &controller.voters());
+        }
     }
 
     pub(super) fn renew_session(&mut self, env: &Env<'_>, sent: Millis, answer: &BrokerHeartbeatResponse) {

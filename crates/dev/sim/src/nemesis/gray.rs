@@ -33,7 +33,10 @@ pub(crate) fn hold_one_cut(world: &mut World) -> Result<(), Violation> {
         isolate(world, victim, &nodes);
         return wait_for(world, "steps-aside", victim, &|world| {
             let node = &world.nodes[&victim];
-            node.balancer.is_none() && node.broker.as_ref().is_some_and(|broker| broker.is_aside())
+            let voters = node.controller.as_ref().map(|it| it.voters()).unwrap_or_default();
+            let is_in_each_quorum = voters.len() <= 2 && voters.contains(&victim);
+            let is_aside = node.broker.as_ref().is_some_and(|broker| broker.is_aside());
+            node.balancer.is_none() && (is_aside || is_in_each_quorum)
         });
     }
     let cut = close_port(world, victim);

@@ -95,7 +95,7 @@ impl Contact {
             return self.link.probe(&self.options.client_id).await;
         }
         self.link.greet(&self.target, &self.options).await?;
-        self.link.log_in(&self.options).await?;
+        self.link.log_in(&self.target, &self.options).await?;
         self.needs_greeting = false;
         Ok(())
     }

@@ -75,8 +75,6 @@ struct InFlight(Mutex<VecDeque<Waiting>>);
 
 /// An open connection with known versions.
 pub(super) struct Link {
-    /// Host name or IP address of the peer.
-    host: Arc<str>,
     /// The address that was reached.
     pub(super) socket: SocketAddr,
     pub(super) meter: Meter,
@@ -116,7 +114,6 @@ impl Link {
         let reader = Reader { read, max: options.max_response_bytes, pool, meter: meter.clone() };
         Task::start("peer-connection", run(target.to_string(), reader, write, queue, closing)).detach();
         Self {
-            host: target.address.0.clone(),
             socket,
             meter,
             epoch: options.network.epoch_of(target.id),
@@ -131,11 +128,6 @@ impl Link {
             metrics: options.metrics.clone(),
             previous: Mutex::default(),
         }
-    }
-
-    /// Returns the peer's host name or IP address.
-    pub(super) fn host(&self) -> &str {
-        &self.host
     }
 
     /// Agrees on versions, and lets the peer check that it is the wanted node.
@@ -155,9 +147,9 @@ impl Link {
     }
 
     /// Authenticates this node if the peer needs that.
-    pub(super) async fn log_in(&mut self, options: &PeerOptions) -> Result<(), PeerError> {
+    pub(super) async fn log_in(&mut self, target: &Target, options: &PeerOptions) -> Result<(), PeerError> {
         if let Some(login) = &options.security.login {
-            let lifetime = login.authenticate(self, &options.client_id).await?;
+            let lifetime = login.authenticate(self, target, &options.client_id).await?;
             self.renew = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWAL));
         }
         if let Some(user) = &options.user

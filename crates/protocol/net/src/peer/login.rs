@@ -12,7 +12,7 @@ use ottla_config::{KerberosLogin, SaslLogin, TokenSource};
 use ottla_security_core::sasl::{Client, Random, SecurityContext};
 use parking_lot::Mutex;
 
-use super::{PeerError, link::Link};
+use super::{PeerError, link::Link, target::Target};
 
 /// Maximum number of characters of a peer's error message in the log.
 const SHOWN: usize = 200;
@@ -65,6 +65,7 @@ impl Login {
     pub(super) async fn authenticate(
         &self,
         link: &Link,
+        target: &Target,
         client_id: &str,
     ) -> Result<Option<Duration>, PeerError> {
         let settings = self.settings.load_full();
@@ -84,7 +85,10 @@ impl Login {
             }));
         }
         let version = version_of::<SaslAuthenticateRequest>(link, 0..=2)?;
-        let (mut client, mut token) = self.begin(&settings, link.host()).await.map_err(PeerError::Refused)?;
+        let wait = target.credential_waits.clone();
+        let (mut client, mut token) =
+            self.begin(&settings, &target.address.0).await.map_err(PeerError::Refused)?;
+        drop(wait);
         loop {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
             let answer = link.ask(version, client_id, &request).await?;

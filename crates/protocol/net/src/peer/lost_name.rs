@@ -29,8 +29,8 @@ async fn watch(network: Arc<Network>, target: Arc<Target>) {
     let host = &target.address.0;
     // An unreachable peer has a warning of its own.
     let is_in_use = || {
-        let reach = target.reach.lock();
-        !reach.is_failing() && reach.answered.is_some_and(|at| at.elapsed() < IN_USE)
+        let history = target.history.lock();
+        !history.is_failing() && history.answered.is_some_and(|at| at.elapsed() < IN_USE)
     };
     let mut has_warned = false;
     let mut error = network.names.error(host).await;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_metadata::{BrokerRegistration, ImageCell};
+use ottla_metadata::{BrokerRegistration, Image, ImageCell};
 use ottla_metrics::{Labels, Source, Text};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{
     Address,
     names::Names,
-    reach::{Outage, Standing},
+    outage::{Listing, Outage},
     target::{Target, host_and_port},
 };
 
@@ -98,9 +98,14 @@ impl Network {
     pub fn peers(&self) -> Vec<PeerState> {
         let now = Instant::now();
         let state = |target: &Arc<Target>| {
-            let reach = target.reach.lock();
-            let answered = reach.answered.map(|at| now - at);
-            PeerState { id: target.id, address: target.address.clone(), answered, outage: reach.outage(now) }
+            let history = target.history.lock();
+            let answered = history.answered.map(|at| now - at);
+            PeerState {
+                id: target.id,
+                address: target.address.clone(),
+                answered,
+                outage: history.outage(now),
+            }
         };
         self.targets.lock().values().map(state).collect()
     }
@@ -127,33 +132,46 @@ impl Network {
         is_broker && self.epoch_of(id).is_none_or(|now| epoch.is_some_and(|epoch| epoch != now))
     }
 
-    pub(super) fn standing(&self, target: &Target) -> Standing {
+    pub(super) fn listing(&self, target: &Target) -> Listing {
         let image = self.image.get();
         let (host, port) = &target.address;
         let listens = |broker: &BrokerRegistration| {
             broker.listeners.iter().any(|at| at.host == *host && at.port == *port)
         };
+        if self.is_stopped_controller(&image, &target.address) {
+            return Listing::Gone;
+        }
         let Some(id) = target.id else {
             // The connections that know the node's id report it, so that there is only one warning.
             let is_broker = image.brokers.values().any(|broker| listens(broker));
             let is_reported = is_broker || self.fails_with_id(&target.address);
-            return if is_reported { Standing::Gone } else { Standing::Unlisted };
+            return if is_reported { Listing::Gone } else { Listing::Unlisted };
         };
         // An older stop proves nothing: the node may be back, and unable to register.
-        let has_answered = target.reach.lock().answered.is_some();
+        let has_answered = target.history.lock().answered.is_some();
         match (id, image.broker(id.node())) {
-            (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => Standing::Gone,
-            (PeerId::Controller(_), _) => Standing::Unlisted,
-            (PeerId::Broker(_), Some(broker)) if listens(broker) && broker.fenced => Standing::Fenced,
-            (PeerId::Broker(_), Some(broker)) if listens(broker) => Standing::Active,
-            (PeerId::Broker(_), _) => Standing::Gone,
+            (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => Listing::Gone,
+            (PeerId::Controller(_), _) => Listing::Unlisted,
+            (PeerId::Broker(_), Some(broker)) if listens(broker) && broker.fenced => Listing::Fenced,
+            (PeerId::Broker(_), Some(broker)) if listens(broker) => Listing::Active,
+            (PeerId::Broker(_), _) => Listing::Gone,
         }
+    }
+
+    /// True if a controller has answered at this address, and has announced its stop. Without an answer, the
+    /// stop may be old: the controller may be back, and unable to register.
+    fn is_stopped_controller(&self, image: &Image, address: &Address) -> bool {
+        let targets = self.targets.lock();
+        let stopped = image.controllers.values().filter(|controller| controller.incarnation_id.is_nil());
+        stopped
+            .filter_map(|controller| targets.get(&(Some(PeerId::Controller(controller.id)), address.clone())))
+            .any(|target| target.history.lock().answered.is_some())
     }
 
     /// True if the requests to a known node at this address fail.
     fn fails_with_id(&self, address: &Address) -> bool {
         let targets = self.targets.lock();
-        targets.values().any(|it| it.id.is_some() && it.address == *address && it.reach.lock().is_failing())
+        targets.values().any(|it| it.id.is_some() && it.address == *address && it.history.lock().is_failing())
     }
 }
 

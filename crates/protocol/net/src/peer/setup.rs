@@ -50,7 +50,7 @@ impl<'a> Setup<'a> {
     pub(super) fn for_requests(self) -> BoxFuture<'a, Result<Link, PeerError>> {
         Box::pin(async move {
             let mut link = self.any_address().await?;
-            let login = within(self.limit, link.log_in(self.options)).await;
+            let login = within(self.limit, link.log_in(self.target, self.options)).await;
             login.unwrap_or_else(|| Err(timed_out("the login timed out".to_owned())))?;
             Ok(link)
         })

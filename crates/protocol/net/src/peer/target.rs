@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use super::{
     Address, Outage, PeerError, PeerId, PeerOptions,
-    reach::{End, FailedProbe, Reach},
+    outage::{End, FailedProbe, History},
     setup::Setup,
     socket::NETWORK_TIMEOUT,
 };
@@ -28,9 +28,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Target {
     pub(super) id: Option<PeerId>,
     pub(super) address: Address,
-    pub(super) reach: Mutex<Reach>,
+    pub(super) history: Mutex<History>,
     /// The IP address that last seemed to belong to another node. New connections begin with the next one.
     pub(super) suspect: Mutex<Option<SocketAddr>>,
+    /// Each login at this peer holds a clone while it waits for this node's token or ticket.
+    pub(super) credential_waits: Arc<()>,
 }
 
 impl fmt::Display for Target {
@@ -48,7 +50,13 @@ pub(super) fn host_and_port((host, port): &Address) -> String {
 
 impl Target {
     pub(super) fn new(id: Option<PeerId>, address: Address) -> Arc<Self> {
-        Arc::new(Self { id, address, reach: Mutex::default(), suspect: Mutex::default() })
+        Arc::new(Self {
+            id,
+            address,
+            history: Mutex::default(),
+            suspect: Mutex::default(),
+            credential_waits: Arc::default(),
+        })
     }
 
     /// True if the host is not an IP address.
@@ -58,14 +66,14 @@ impl Target {
 
     /// Records a response.
     pub(super) fn succeeded(&self) {
-        self.reach.lock().succeeded(Instant::now());
+        self.history.lock().succeeded(Instant::now());
     }
 
     /// Records a request without a response. Only the probes decide, because the request itself may be the
     /// cause.
     pub(super) fn failed(self: &Arc<Self>, options: &PeerOptions) {
         let is_reported = options.network.cluster_id.is_some() && !options.is_optional;
-        if is_reported && self.reach.lock().failed(Instant::now()) {
+        if is_reported && self.history.lock().failed(Instant::now()) {
             let options = PeerOptions { user: None, metrics: Arc::default(), ..options.clone() };
             Task::start("peer-probes", self.clone().watch(options)).detach();
         }
@@ -77,8 +85,8 @@ impl Target {
         let mut has_warned = false;
         let end = loop {
             sleep(PROBE_INTERVAL).await;
-            let standing = options.network.standing(&self);
-            if let Some(end) = self.reach.lock().end(standing, Instant::now()) {
+            let listing = options.network.listing(&self);
+            if let Some(end) = self.history.lock().end(listing, Instant::now()) {
                 break end;
             }
             if let Some(Outage { duration, cause }) = self.probe(&options).await
@@ -106,10 +114,10 @@ impl Target {
             return None;
         };
         let is_closed = matches!(&error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
-        let standing = options.network.standing(self);
-        self.reach.lock().probed(
+        let listing = options.network.listing(self);
+        self.history.lock().probed(
             FailedProbe { cause: error.to_string(), is_closed },
-            standing,
+            listing,
             Instant::now(),
         )
     }

@@ -85,6 +85,20 @@ fn steps_aside_only_when_half_of_brokers_are_silent() {
 }
 
 #[test]
+fn goes_on_when_silent_voters_are_no_majority() {
+    let is_aside = |brokers, silent: &[NodeId], voters: &[NodeId]| {
+        let mut scene = Scene::cut_off(brokers, silent);
+        scene.standing.set_voters(0, voters);
+        scene.run(60_000).aside().is_some()
+    };
+    assert!(!is_aside(2, &[1], &[0, 1]));
+    assert!(!is_aside(4, &[2, 3], &[0, 1, 2, 3]));
+    assert!(is_aside(4, &[2, 3], &[0, 2, 3]));
+    assert!(is_aside(2, &[1], &[0, 1, 9]), "a voter without the broker role may be on the other side");
+    assert!(is_aside(2, &[1], &[1]));
+}
+
+#[test]
 fn stays_aside_when_only_a_fetch_is_answered() {
     let mut scene = Scene::cut_off(3, &[1, 2]);
     scene.run(20_000);

@@ -22,7 +22,7 @@ pub struct Outage {
 
 /// The state of a peer in the cluster's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Listing {
     /// A broker that should run.
     Active,
     /// A fenced broker.
@@ -49,7 +49,7 @@ pub(super) enum End {
 
 /// The responses and failures of all connections to one peer.
 #[derive(Default)]
-pub(super) struct Reach {
+pub(super) struct History {
     pub(super) answered: Option<Instant>,
     failure: Option<Failure>,
     is_watched: bool,
@@ -64,7 +64,7 @@ struct Failure {
     cause: Option<String>,
 }
 
-impl Reach {
+impl History {
     pub(super) fn succeeded(&mut self, now: Instant) {
         self.answered = Some(now);
         self.failure = None;
@@ -86,27 +86,27 @@ impl Reach {
     }
 
     /// Counts a failed probe. Returns the outage if it deserves a warning.
-    pub(super) fn probed(&mut self, probe: FailedProbe, standing: Standing, now: Instant) -> Option<Outage> {
+    pub(super) fn probed(&mut self, probe: FailedProbe, listing: Listing, now: Instant) -> Option<Outage> {
         let failure = self.failure.as_mut()?;
         // The controller has reported the end of such a broker, which may have been a clean stop.
-        if standing == Standing::Fenced && probe.is_closed && failure.cause.is_none() {
+        if listing == Listing::Fenced && probe.is_closed && failure.cause.is_none() {
             self.failure = None;
             return None;
         }
-        if standing == Standing::Gone || now < failure.first + OUTAGE_AFTER {
+        if listing == Listing::Gone || now < failure.first + OUTAGE_AFTER {
             return None;
         }
         failure.cause = Some(probe.cause);
-        let may_restart = standing == Standing::Unlisted && probe.is_closed;
+        let may_restart = listing == Listing::Unlisted && probe.is_closed;
         self.outage(now).filter(|outage| !may_restart || outage.duration >= RESTART)
     }
 
     /// Ends the probes if there is a reason.
-    pub(super) fn end(&mut self, standing: Standing, now: Instant) -> Option<End> {
-        let end = match (&self.failure, standing) {
+    pub(super) fn end(&mut self, listing: Listing, now: Instant) -> Option<End> {
+        let end = match (&self.failure, listing) {
             (None, _) => End::Reached,
-            (Some(_), Standing::Gone) => End::Unneeded,
-            (Some(failure), Standing::Unlisted) if now >= failure.last + NEEDED => End::Unneeded,
+            (Some(_), Listing::Gone) => End::Unneeded,
+            (Some(failure), Listing::Unlisted) if now >= failure.last + NEEDED => End::Unneeded,
             (Some(_), _) => return None,
         };
         self.failure = None;
@@ -123,54 +123,54 @@ mod tests {
         FailedProbe { cause: "a cause".to_owned(), is_closed }
     }
 
-    fn failing(start: Instant) -> Reach {
-        let mut reach = Reach::default();
-        assert!(reach.failed(start) && !reach.failed(start), "probes begin once");
-        reach
+    fn failing(start: Instant) -> History {
+        let mut history = History::default();
+        assert!(history.failed(start) && !history.failed(start), "probes begin once");
+        history
     }
 
     /// Returns the second in which the warning is due, if all probes fail.
-    fn warning(standing: Standing, is_closed: bool) -> Option<u64> {
+    fn warning(listing: Listing, is_closed: bool) -> Option<u64> {
         let start = Instant::now();
-        let mut reach = failing(start);
+        let mut history = failing(start);
         (1..99)
-            .find(|at| reach.probed(probe(is_closed), standing, start + Duration::from_secs(*at)).is_some())
+            .find(|at| history.probed(probe(is_closed), listing, start + Duration::from_secs(*at)).is_some())
     }
 
     #[test]
     fn warns_when_failures_last() {
-        for standing in [Standing::Active, Standing::Fenced, Standing::Unlisted] {
-            assert_eq!(warning(standing, false), Some(5));
+        for listing in [Listing::Active, Listing::Fenced, Listing::Unlisted] {
+            assert_eq!(warning(listing, false), Some(5));
         }
-        assert_eq!(warning(Standing::Active, true), Some(5));
+        assert_eq!(warning(Listing::Active, true), Some(5));
     }
 
     #[test]
     fn holds_the_warning_back_when_a_peer_has_stopped() {
-        assert_eq!(warning(Standing::Gone, false), None);
-        assert_eq!(warning(Standing::Fenced, true), None);
-        assert_eq!(warning(Standing::Unlisted, true), Some(30));
+        assert_eq!(warning(Listing::Gone, false), None);
+        assert_eq!(warning(Listing::Fenced, true), None);
+        assert_eq!(warning(Listing::Unlisted, true), Some(30));
     }
 
     #[test]
     fn ends_an_outage_when_any_connection_answers() {
         let start = Instant::now();
         let now = start + OUTAGE_AFTER;
-        let mut reach = failing(start);
-        assert!(reach.probed(probe(true), Standing::Active, now).is_some());
-        assert!(reach.probed(probe(true), Standing::Fenced, now).is_some());
-        reach.succeeded(now);
-        assert_eq!(reach.probed(probe(false), Standing::Active, now), None);
-        assert_eq!(reach.end(Standing::Active, now), Some(End::Reached));
-        assert!(reach.failed(now));
+        let mut history = failing(start);
+        assert!(history.probed(probe(true), Listing::Active, now).is_some());
+        assert!(history.probed(probe(true), Listing::Fenced, now).is_some());
+        history.succeeded(now);
+        assert_eq!(history.probed(probe(false), Listing::Active, now), None);
+        assert_eq!(history.end(Listing::Active, now), Some(End::Reached));
+        assert!(history.failed(now));
     }
 
     #[test]
     fn ends_the_probes_when_a_peer_is_not_needed() {
         let start = Instant::now();
-        assert_eq!(failing(start).end(Standing::Gone, start), Some(End::Unneeded));
-        assert_eq!(failing(start).end(Standing::Unlisted, start), None);
-        assert_eq!(failing(start).end(Standing::Unlisted, start + NEEDED), Some(End::Unneeded));
-        assert_eq!(failing(start).end(Standing::Fenced, start + NEEDED), None);
+        assert_eq!(failing(start).end(Listing::Gone, start), Some(End::Unneeded));
+        assert_eq!(failing(start).end(Listing::Unlisted, start), None);
+        assert_eq!(failing(start).end(Listing::Unlisted, start + NEEDED), Some(End::Unneeded));
+        assert_eq!(failing(start).end(Listing::Fenced, start + NEEDED), None);
     }
 }
