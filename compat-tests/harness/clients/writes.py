@@ -12,17 +12,10 @@ LIMIT = 2
 
 def create(cluster: Cluster, topic: str, replicas: list[list[int]], config: dict[str, str] | None = None) -> None:
     """Creates a topic with these replicas for each partition, and waits until all are in sync."""
-    new = {
-        "Name": topic,
-        "NumPartitions": -1,
-        "ReplicationFactor": -1,
-        "Assignments": [{"PartitionIndex": index, "BrokerIds": ids} for index, ids in enumerate(replicas)],
-        "Configs": [{"Name": key, "Value": value} for key, value in (config or {}).items()],
-    }
 
     def created() -> bool:
         with Connection(view.askable(cluster)[0]) as connection:
-            [result] = connection.ask("CreateTopics", 7, {"Topics": [new], "timeoutMs": 30_000})["Topics"]
+            [result] = connection.ask(*requests.create_topic(7, topic, replicas, config))["Topics"]
         return result["ErrorCode"] in (0, view.TOPIC_ALREADY_EXISTS)
 
     until(f"the creation of {topic}", created)

@@ -50,8 +50,16 @@ def error_in(answer) -> int:
 class Client:
     """Connections to the brokers of a cluster, for one thread."""
 
-    def __init__(self, cluster: Cluster, timeout: float = settings.PATIENCE, max_backoff: float = MAX_BACKOFF):
-        """After `timeout` seconds without an answer, the client gives up a connection."""
+    def __init__(
+        self,
+        cluster: Cluster,
+        timeout: float = settings.PATIENCE,
+        max_backoff: float = MAX_BACKOFF,
+        verify: bool = False,
+    ):
+        """After `timeout` seconds without an answer, the client gives up a connection. With `verify`, it also gives up
+        a new connection that has reached another node."""
+        self._verify = verify
         self._timeout = timeout
         self._max_backoff = max_backoff
         self.cluster, self.closed = cluster, False
@@ -69,6 +77,8 @@ class Client:
         try:
             if node not in self._connections:
                 self._connections[node] = Connection(node, self._timeout)
+                if self._verify:
+                    assert not error_in(self._connections[node].ask(*requests.identity(node.cluster_id, node.number)))
             return self._connections[node].ask(api, version, body)
         except (OSError, AssertionError):
             if broken := self._connections.pop(node, None):
@@ -114,14 +124,7 @@ class Client:
 
     def create(self, topic: str, replicas: list[list[int]], config: dict[str, str] | None = None) -> None:
         """Creates a topic. `replicas` has the nodes of each partition, the leader first."""
-        new = {
-            "Name": topic,
-            "NumPartitions": -1,
-            "ReplicationFactor": -1,
-            "Assignments": [{"PartitionIndex": index, "BrokerIds": ids} for index, ids in enumerate(replicas)],
-            "Configs": [{"Name": key, "Value": value} for key, value in (config or {}).items()],
-        }
-        self.insist((), "CreateTopics", 4, {"Topics": [new], "timeoutMs": 30_000}, (TOPIC_ALREADY_EXISTS,))
+        self.insist((), *requests.create_topic(4, topic, replicas, config), (TOPIC_ALREADY_EXISTS,))
 
     def delete(self, topic: str) -> None:
         body = {"TopicNames": [topic], "TimeoutMs": 30_000}

@@ -23,7 +23,9 @@ class Leaders:
         self._sent = [0.0] * count
         self._closed = threading.Event()
         for node in cluster.brokers:
-            threading.Thread(target=self._write, args=(Client(cluster, writes.LIMIT), node), daemon=True).start()
+            # A connection to the wrong broker would look like an outage.
+            client = Client(cluster, writes.LIMIT, verify=True)
+            threading.Thread(target=self._write, args=(client, node), daemon=True).start()
 
     def _write(self, client: Client, node: Node) -> None:
         while not self._closed.wait(PACE):

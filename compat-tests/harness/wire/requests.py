@@ -11,10 +11,17 @@ def metadata(version: int, topic: str | bytes, may_create: bool = False) -> Requ
     return Request("Metadata", version, {"Topics": [{"Name": topic}], "AllowAutoTopicCreation": may_create})
 
 
-def create_topic(version: int, topic: str, replicas: list[list[int]]) -> Request:
+def identity(cluster_id: str, node: int) -> Request:
+    """Gets an error from each node except this one (KIP-1242)."""
+    software = {"ClientSoftwareName": "wire", "ClientSoftwareVersion": "1"}
+    return Request("ApiVersions", 5, software | {"ClusterId": cluster_id, "NodeId": node})
+
+
+def create_topic(version: int, topic: str, replicas: list[list[int]], config: dict[str, str] | None = None) -> Request:
     """Creates a topic. `replicas` has the nodes of each partition, the leader first."""
     assignments = [{"PartitionIndex": index, "BrokerIds": nodes} for index, nodes in enumerate(replicas)]
     new = {"Name": topic, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": assignments}
+    new["Configs"] = [{"Name": key, "Value": value} for key, value in (config or {}).items()]
     return Request("CreateTopics", version, {"Topics": [new], "timeoutMs": 30_000})
 
 
