@@ -4,7 +4,7 @@ pub(crate) mod telemetry_client;
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicI64, Ordering},
+    atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
 use ottla_metrics::{CountedSoftware, Software, SoftwareCounts};
@@ -33,6 +33,7 @@ pub struct ClientFacts {
     paused_until: AtomicI64,
     /// Monotonic time in milliseconds until which the connection stays open, even if it is idle.
     open_until: AtomicI64,
+    has_verified_node: AtomicBool,
 }
 
 impl ClientFacts {
@@ -48,6 +49,7 @@ impl ClientFacts {
             at_close: Mutex::default(),
             paused_until: AtomicI64::new(0),
             open_until: AtomicI64::new(0),
+            has_verified_node: AtomicBool::new(false),
         })
     }
 
@@ -60,6 +62,16 @@ impl ClientFacts {
     /// Sets the client's software. Only the first call has an effect.
     pub(crate) fn set_software(&self, name: &str, version: &str) {
         self.software.get_or_init(|| self.counts.count(&self.listener, name, version));
+    }
+
+    /// Notes that the client has named this cluster and this node (KIP-1242).
+    pub(crate) fn set_verified_node(&self) {
+        self.has_verified_node.store(true, Ordering::Relaxed);
+    }
+
+    /// True if the client is known to have reached the node that it expects.
+    pub(crate) fn has_verified_node(&self) -> bool {
+        self.has_verified_node.load(Ordering::Relaxed)
     }
 
     /// Lets the connection's next request wait until this time.

@@ -16,6 +16,7 @@ use crate::{
     ClientFacts,
     loopback::RemoteClient,
     quotas::{Charge, MeteredClient},
+    wrong_broker::Refusals,
 };
 
 /// One connection.
@@ -39,6 +40,8 @@ pub struct Session {
     pub(crate) sasl: Option<Box<Authentication>>,
     /// Quotas of the client's last request. `None` if there were none.
     pub(crate) quotas: Option<Arc<MeteredClient>>,
+    /// Refusals that send the client to another broker. `None` on the listeners of a controller.
+    pub(crate) refusals: Option<Arc<Refusals>>,
 }
 
 impl Session {
@@ -58,7 +61,13 @@ impl Session {
             remote_client: None,
             sasl: uses_sasl.then(Box::default),
             quotas: None,
+            refusals: None,
         }
+    }
+
+    /// True if the client seems to take this broker for another one.
+    pub(crate) fn is_at_wrong_broker(&self) -> bool {
+        self.refusals.as_deref().is_some_and(Refusals::are_lasting) && !self.client.has_verified_node()
     }
 
     /// Returns the kind of frame that the client must send next.

@@ -25,7 +25,7 @@ use tracing::{debug, error, warn};
 use crate::{
     Authenticator, AuthorizerCell, RequestContext, Session, Table, api::api_versions, aside, client::Purpose,
     erased::Encoded, handler::Reply, loopback::LoopbackListeners, quotas::Meter, request_log::Logged,
-    unsupported::UnsupportedVersions,
+    unsupported::UnsupportedVersions, wrong_broker::Refusals,
 };
 
 /// Reads request headers and calls the handlers.
@@ -39,7 +39,7 @@ pub struct Router {
     authenticator: Authenticator,
     meter: Arc<Meter>,
     unsupported: UnsupportedVersions,
-    /// Tells whether the broker has stepped aside. `None` on the listeners of a controller.
+    /// Tells the leaders, and whether the broker has stepped aside. `None` on the listeners of a controller.
     replicas: Option<Arc<ReplicaManager>>,
 }
 
@@ -79,6 +79,7 @@ impl Router {
     }
 
     /// Closes the connections of clients while the broker of these replicas has stepped aside (ADR 0048).
+    /// Also closes those of clients that take it for another broker (ADR 0046).
     #[must_use]
     pub fn stepping_aside_with(self, replicas: Arc<ReplicaManager>) -> Self {
         Self { replicas: Some(replicas), ..self }
@@ -172,7 +173,7 @@ impl Router {
             charge: metered.map(|client| client.begin_charge(key, frame_bytes)),
             now: arrived.into(),
         };
-        let reply = entry.serve(&ctx, frame);
+        let reply = entry.serve(&ctx, frame, session.refusals.clone());
         let reply = reply.map_err(|e| format!("{} version {version}: {e}", entry.served.name))?;
         let name = entry.served.name;
         let handled = self.clock.monotonic();
@@ -215,7 +216,8 @@ impl FrameService for Router {
 
     fn open(&self, connection: ConnectionInfo) -> Session {
         let remote_client = self.loopback.observe(&connection).map(Box::new);
-        Session { remote_client, ..Session::new(connection, &self.anonymous, &self.software) }
+        let refusals = self.replicas.clone().map(|replicas| Refusals::new(replicas, self.clock.clone()));
+        Session { remote_client, refusals, ..Session::new(connection, &self.anonymous, &self.software) }
     }
 
     fn is_authenticated(&self, session: &Session) -> bool {
@@ -258,6 +260,14 @@ impl FrameService for Router {
     }
 
     fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
+        if session.is_at_wrong_broker() {
+            warn!(
+                "Closing the connection of {}, because the client takes this broker for another one. If this \
+                 repeats, check advertised.listeners, the client's DNS, and proxies",
+                session.peer
+            );
+            return Outcome::Close;
+        }
         if let Some(remote_client) = &mut session.remote_client
             && let Ok((key, ..)) = header::peek(&frame)
             && let Some(warning) = remote_client.request(key)

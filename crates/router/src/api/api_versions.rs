@@ -79,7 +79,9 @@ impl Handler for ApiVersions {
             (None, -1) => {}
             // A client must name both cluster and node, or neither.
             (None, _) | (_, -1) => return refused(ErrorCode::INVALID_REQUEST),
-            (Some(cluster), node) if *cluster == self.cluster_id && node == self.node_id => {}
+            (Some(cluster), node) if *cluster == self.cluster_id && node == self.node_id => {
+                ctx.client.set_verified_node();
+            }
             _ => return refused(ErrorCode::REBOOTSTRAP_REQUIRED),
         }
         let mut listed = self.listed();

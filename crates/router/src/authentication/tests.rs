@@ -55,6 +55,7 @@ fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcom
         remote_client: None,
         sasl: Some(sasl),
         quotas: None,
+        refusals: None,
     };
     let (mut client, mut token) = Client::with_password(login, &[7; 32]);
     loop {

@@ -57,6 +57,11 @@ impl<const FETCH: bool> ShareReply<FETCH> {
         self.partitions.entry(id).or_default()
     }
 
+    /// Returns each partition with its error code.
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (TopicPartitionId, ErrorCode)> {
+        self.partitions.iter().map(|(id, partition)| (*id, partition.errors()[usize::from(!FETCH)]))
+    }
+
     /// Adds the leaders of the partitions that this broker does not lead (KIP-951).
     pub(crate) fn with_leaders(mut self, image: &Image, listener: &str) -> Self {
         for (id, partition) in &mut self.partitions {
@@ -132,7 +137,7 @@ impl<const FETCH: bool> IntoFrame for ShareReply<FETCH> {
 impl<const FETCH: bool> ErrorCodes for ShareReply<FETCH> {
     fn error_codes(&self, _: i16, each: &mut dyn FnMut(i16)) {
         each(self.error.0);
-        self.partitions.values().for_each(|partition| each(partition.errors()[usize::from(!FETCH)].0));
+        self.errors().for_each(|(_, code)| each(code.0));
     }
 }
 

@@ -1,0 +1,63 @@
+//! Notices a client that takes this broker for another one (ADR 0046).
+//!
+//! An outdated address can lead a client here. After each refusal, the metadata names the broker that the
+//! client believes to have reached. So the client never connects again, unless this broker closes the
+//! connection.
+
+mod roles;
+mod streak;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use ottla_replica_manager::ReplicaManager;
+use ottla_types::{Clock, ErrorCode};
+use parking_lot::Mutex;
+
+use crate::erased::AnyResponse;
+use streak::Streak;
+
+/// True if this error code sends a client to another broker.
+pub(crate) fn is_refusal(code: i16) -> bool {
+    matches!(ErrorCode(code), ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_COORDINATOR)
+}
+
+/// The refusals on one connection.
+pub(crate) struct Refusals {
+    replicas: Arc<ReplicaManager>,
+    clock: Arc<dyn Clock>,
+    streak: Mutex<Streak>,
+    are_lasting: AtomicBool,
+}
+
+impl Refusals {
+    pub(crate) fn new(replicas: Arc<ReplicaManager>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self { replicas, clock, streak: Mutex::default(), are_lasting: AtomicBool::new(false) })
+    }
+
+    /// Counts a response that has the refusal `code`.
+    #[cold]
+    pub(crate) fn count(&self, code: ErrorCode, response: &dyn AnyResponse) {
+        let image = self.replicas.image();
+        let roles = match code {
+            ErrorCode::NOT_COORDINATOR => vec![roles::coordinator(&image)],
+            _ => roles::other_leaders(response, &image, self.replicas.node()),
+        };
+        if self.streak.lock().refused(&roles, self.clock.ticks()) {
+            self.are_lasting.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// True if the client has insisted for so long that it needs a new connection.
+    pub(crate) fn are_lasting(&self) -> bool {
+        self.are_lasting.load(Ordering::Relaxed)
+    }
+}
+
+impl std::fmt::Debug for Refusals {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Refusals").field(&self.streak).finish()
+    }
+}

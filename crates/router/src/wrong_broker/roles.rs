@@ -1,0 +1,78 @@
+//! Finds the roles of other brokers that a response has refused.
+
+use std::any::Any;
+
+use ottla_codec::messages::{
+    DeleteRecordsResponse, DescribeProducersResponse, ListOffsetsResponse, OffsetForLeaderEpochResponse,
+    ProduceResponse,
+};
+use ottla_metadata::Image;
+use ottla_types::{
+    ErrorCode, NO_LEADER, NodeId, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicId,
+    TopicPartitionId,
+};
+
+use super::streak::Role;
+use crate::{api::fetch::FetchReply, share::ShareReply, topics::topic_ref::TopicRef};
+
+/// Returns the role that `NOT_COORDINATOR` refuses.
+pub(super) fn coordinator(image: &Image) -> Role {
+    let topics = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].map(|name| image.topic(name));
+    let partitions = topics.into_iter().flatten().flat_map(|topic| &topic.partitions);
+    Role::Coordinator { elections: partitions.map(|partition| i64::from(partition.leader_epoch)).sum() }
+}
+
+/// Returns a role for each refused partition that another broker leads. A new connection would not help a
+/// partition without a leader, or one that the broker `own` leads but does not serve yet.
+pub(super) fn other_leaders(response: &dyn Any, image: &Image, own: NodeId) -> Vec<Role> {
+    let mut roles = Vec::new();
+    visit_partitions(response, &mut |topic, partition, code| {
+        if code == ErrorCode::NOT_LEADER_OR_FOLLOWER.0
+            && let Ok(topic) = topic.find(image)
+            && let Some(state) = topic.partition(partition)
+            && ![NO_LEADER, own].contains(&state.leader)
+        {
+            roles.push(Role::Leader(TopicPartitionId { topic: topic.id, partition }, state.leader_epoch));
+        }
+    });
+    roles
+}
+
+/// Calls `visit` with the topic, index and error code of each partition in a leader's response to a client.
+fn visit_partitions(response: &dyn Any, visit: &mut dyn FnMut(TopicRef<'_>, i32, i16)) {
+    if let Some(response) = response.downcast_ref::<ProduceResponse>() {
+        for topic in &response.responses {
+            let named = TopicRef::new(topic.name.is_empty(), TopicId(topic.topic_id), &topic.name);
+            topic.partition_responses.iter().for_each(|one| visit(named, one.index, one.error_code));
+        }
+    } else if let Some(response) = response.downcast_ref::<FetchReply>() {
+        for topic in &response.topics {
+            let named = TopicRef::new(topic.topic.is_empty(), topic.topic_id, &topic.topic);
+            topic.partitions.iter().for_each(|one| visit(named, one.index, one.error.0));
+        }
+    } else if let Some(response) = response.downcast_ref::<ShareReply<true>>() {
+        response.errors().for_each(|(id, code)| visit(TopicRef::Id(id.topic), id.partition, code.0));
+    } else if let Some(response) = response.downcast_ref::<ShareReply<false>>() {
+        response.errors().for_each(|(id, code)| visit(TopicRef::Id(id.topic), id.partition, code.0));
+    } else if let Some(response) = response.downcast_ref::<ListOffsetsResponse>() {
+        for topic in &response.topics {
+            let named = TopicRef::Name(&topic.name);
+            topic.partitions.iter().for_each(|one| visit(named, one.partition_index, one.error_code));
+        }
+    } else if let Some(response) = response.downcast_ref::<OffsetForLeaderEpochResponse>() {
+        for topic in &response.topics {
+            let named = TopicRef::Name(&topic.topic);
+            topic.partitions.iter().for_each(|one| visit(named, one.partition, one.error_code));
+        }
+    } else if let Some(response) = response.downcast_ref::<DeleteRecordsResponse>() {
+        for topic in &response.topics {
+            let named = TopicRef::Name(&topic.name);
+            topic.partitions.iter().for_each(|one| visit(named, one.partition_index, one.error_code));
+        }
+    } else if let Some(response) = response.downcast_ref::<DescribeProducersResponse>() {
+        for topic in &response.topics {
+            let named = TopicRef::Name(&topic.name);
+            topic.partitions.iter().for_each(|one| visit(named, one.partition_index, one.error_code));
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Decides when the refusals on a connection are lasting.
+
+use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
+
+/// Time in milliseconds after which the refusals for one role are lasting. A cut-off broker can misdirect
+/// clients for a session timeout, so this time is longer.
+const LASTING_MS: i64 = 15_000;
+/// Longest time in milliseconds between two refusals of a streak. Clients retry at least with each heartbeat,
+/// by default after 5 s.
+const MAX_GAP_MS: i64 = 7_000;
+
+/// A role of another broker. Each election makes a new role, so a series of elections is no streak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Leader(TopicPartitionId, LeaderEpoch),
+    /// Any coordinator, because most responses do not name their group or transactional id.
+    Coordinator {
+        elections: i64,
+    },
+}
+
+/// The repeated refusals for one role. Successes do not count, because any broker serves some requests.
+#[derive(Debug, Default)]
+pub(super) struct Streak {
+    role: Option<Role>,
+    first: Millis,
+    latest: Millis,
+}
+
+impl Streak {
+    /// Counts a response that refuses these roles. True if the refusals are lasting.
+    pub(super) fn refused(&mut self, roles: &[Role], now: Millis) -> bool {
+        match self.role {
+            Some(role) if now.since(self.latest) <= MAX_GAP_MS => {
+                if roles.contains(&role) {
+                    self.latest = now;
+                }
+            }
+            _ => *self = Self { role: roles.first().copied(), first: now, latest: now },
+        }
+        self.latest.since(self.first) >= LASTING_MS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the second at which refusals become lasting. `refused` numbers the roles of each second.
+    fn lasting_at(refused: impl Fn(i64) -> Vec<i64>) -> Option<i64> {
+        let mut streak = Streak::default();
+        (0..100).find(|second| {
+            let roles = refused(*second).into_iter().map(|elections| Role::Coordinator { elections });
+            streak.refused(&roles.collect::<Vec<_>>(), Millis(second * 1000))
+        })
+    }
+
+    #[test]
+    fn lasts_when_other_refusals_come_in_between() {
+        assert_eq!(lasting_at(|second| vec![second % 5]), Some(15));
+        assert_eq!(lasting_at(|second| vec![second, 0]), Some(15));
+    }
+
+    #[test]
+    fn follows_another_role_when_the_first_one_ends() {
+        assert_eq!(lasting_at(|second| vec![second.min(1)]), Some(23));
+    }
+
+    #[test]
+    fn never_lasts_when_elections_follow_each_other() {
+        assert_eq!(lasting_at(|second| vec![second / 12]), None);
+    }
+
+    #[test]
+    fn never_lasts_when_refusals_are_rare() {
+        assert_eq!(lasting_at(|second| if second % 8 == 0 { vec![0] } else { vec![] }), None);
+    }
+}
