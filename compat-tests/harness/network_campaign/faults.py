@@ -36,6 +36,8 @@ class Fault:
     begin: Callable[[Scene], str | None]
     #: False if the fault may leave no connected majority. Then partitions need a leader only afterwards.
     single: bool = True
+    #: False if a node of Kafka would cause anomalies: it deletes by a wrong clock, and keeps clients that mean another.
+    hits_kafka: bool = True
 
 
 # ---- cuts
@@ -192,12 +194,12 @@ FAULTS = {
     "kill": Fault(lambda scene: scene.victim.kill()),
     "silent-death": Fault(lambda scene: scene.victim.vanish()),
     "new-address": Fault(_new_address),
-    "swap-addresses": Fault(_swap_addresses, single=False),
+    "swap-addresses": Fault(_swap_addresses, single=False, hits_kafka=False),
     "replace-machine": Fault(_replace_machine),
     "slow-dns": Fault(_slow_dns),
     "dead-name-server": Fault(_dead_name_server),
     "no-dns": Fault(_no_dns),
     "lost-name": Fault(_lose_name),
-    "clock-step": Fault(_step_clock),
-    "clock-at-start": Fault(_start_with_wrong_clock),
+    "clock-step": Fault(_step_clock, hits_kafka=False),
+    "clock-at-start": Fault(_start_with_wrong_clock, hits_kafka=False),
 }

@@ -107,7 +107,7 @@ class Site:
         chaos.elect_preferred(self.cluster)
         self._occupy_balancer()
         before = until("an active controller", lambda: health.quorum(self.cluster))
-        scene = self._scene(before.leader)
+        scene = self._scene(fault, before.leader)
         active = " (active controller)" if scene.victim.number == before.leader else ""
         began = time.monotonic()
         one = Round(f"at {time.strftime('%T')} node {scene.victim.number}{active} {fault.begin(scene) or ''}".strip())
@@ -134,9 +134,9 @@ class Site:
         self.client.create(f"lopsided-{self._rounds}", [pair] * 3)
         time.sleep(self.dice.uniform(0, 1))
 
-    def _scene(self, active: int) -> Scene:
+    def _scene(self, fault: Fault, active: int) -> Scene:
         """Chooses the nodes. A standby controller is seldom the victim, because little depends on it."""
-        nodes = list(self.cluster.nodes.values())
+        nodes = [node for node in self.cluster.nodes.values() if fault.hits_kafka or node.target != "kafka"]
         weights = [4 if node.number == active else 3 if node.is_broker else 1 for node in nodes]
         [victim] = self.dice.choices(nodes, weights)
         return Scene(self.cluster, self.dice, victim, self.dice.choice([node for node in nodes if node is not victim]))
@@ -187,6 +187,9 @@ class Site:
         if any(one.kind == "stuck" for one in self.found):
             return self.found + self._work.failures
         self._wait("stuck", "at the end", lambda: health.of_balance(self.client))
+        # A client notices a connection to the wrong broker only when the intended broker leads again.
+        position = self._load.log.stat().st_size
+        self._wait("stuck", "after the balancer's moves", lambda: self._load.idle_since(position))
         self.found += self._work.finish(self.patience)
         history = self._load.finish()
         log = (self.cluster, chaos.TOPIC, self._load.plan.partitions)
