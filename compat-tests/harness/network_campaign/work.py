@@ -183,8 +183,10 @@ def _end(producer: Producer, commit: bool, implicit: bool) -> None:
     answer = producer.client.insist(coordinator, "EndTxn", 5 if implicit else 3, producer.ids | {"Committed": commit})
     if not implicit:
         body = producer.ids | {"TransactionTimeoutMs": 900_000}
-        answer = producer.client.insist(coordinator, "InitProducerId", 4, body, (_PRODUCER_FENCED,))
-    # Kafka's log format lacks the previous epoch, so a new coordinator refuses a repeated InitProducerId.
+        # Kafka neither writes nor reads the previous epoch, so a new coordinator refuses a repeated request.
+        has_kafka = any(node.target == "kafka" for node in producer.client.cluster.brokers)
+        accepted = (_PRODUCER_FENCED,) if has_kafka else ()
+        answer = producer.client.insist(coordinator, "InitProducerId", 4, body, accepted)
     if answer["ErrorCode"]:
         producer.initialize()
     else:

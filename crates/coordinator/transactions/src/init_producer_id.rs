@@ -23,6 +23,10 @@ impl Transaction {
             _ if init.expected.is_some_and(|expected| !self.may_be(expected)) => {
                 Err(ErrorCode::PRODUCER_FENCED)
             }
+            // A delayed copy of an earlier request must not abort the producer's next transaction.
+            State::Ongoing if init.expected.is_some_and(|(_, epoch)| epoch != self.producer_epoch) => {
+                Err(ErrorCode::PRODUCER_FENCED)
+            }
             State::Ongoing => self.abort_and_fence(ids, version, wall_ms),
             State::Empty | State::CompleteCommit | State::CompleteAbort => {
                 let expected = init.expected.map(|(_, epoch)| epoch);

@@ -1,5 +1,5 @@
-//! Records of `__transaction_state` in Kafka's encoding. Writes what Kafka 4.4 writes, and reads what every
-//! older broker wrote.
+//! Records of `__transaction_state` in Kafka's encoding. Writes what Kafka 4.4 writes, with one more tagged
+//! field. Reads what every older broker wrote.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,6 +19,9 @@ use ottla_types::TopicPartition;
 
 use crate::{NO_EPOCH, State, Transaction};
 
+/// Tag of a field with [`Transaction::last_producer_epoch`] as an int16. Kafka ignores it.
+const LAST_EPOCH_TAG: i32 = 10_000;
+
 /// One record about a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -29,7 +32,7 @@ pub enum Record {
         /// The state.
         value: Transaction,
         /// True from `transaction.version` 1 on. Older brokers cannot read such a record, and older records
-        /// lack the previous and next producer id and the client's version.
+        /// lack the previous and next producer id, the previous epoch and the client's version.
         is_flexible: bool,
     },
     /// The transactional id has expired.
@@ -97,6 +100,10 @@ fn encode_value(value: &Transaction, is_flexible: bool) -> Result<Bytes, EncodeE
             .with_previous_producer_id(value.previous_producer_id)
             .with_next_producer_id(value.next_producer_id)
             .with_client_transaction_version(value.client_version);
+        if value.last_producer_epoch != NO_EPOCH {
+            let field = Bytes::copy_from_slice(&value.last_producer_epoch.to_be_bytes());
+            record.unknown_tagged_fields.insert(LAST_EPOCH_TAG, field);
+        }
     }
     encode_versioned(i16::from(is_flexible), &record)
 }
@@ -123,12 +130,13 @@ fn decode_value(value: &TransactionLogValue) -> Result<Transaction, RecordError>
         let name: Arc<str> = topic.topic.as_str().into();
         partitions.extend(topic.partition_ids.iter().map(|id| TopicPartition::new(name.clone(), *id)));
     }
+    let last_epoch = value.unknown_tagged_fields.get(&LAST_EPOCH_TAG).and_then(|field| field.first_chunk());
     Ok(Transaction {
         producer_id: value.producer_id,
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,
         producer_epoch: value.producer_epoch,
-        last_producer_epoch: NO_EPOCH,
+        last_producer_epoch: last_epoch.copied().map_or(NO_EPOCH, i16::from_be_bytes),
         timeout_ms: value.transaction_timeout_ms,
         state: *state.ok_or(RecordError("a transaction has an unknown state"))?,
         partitions,

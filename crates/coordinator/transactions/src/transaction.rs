@@ -80,7 +80,7 @@ pub struct Transaction {
     pub next_producer_id: ProducerId,
     /// The epoch of the producer id. -1 before the first InitProducerId is logged.
     pub producer_epoch: ProducerEpoch,
-    /// The epoch that the producer had before, for repeated requests. Not in the log, so -1 after a restart.
+    /// The epoch that the producer had before, for repeated requests. -1 in a record of Kafka.
     pub last_producer_epoch: ProducerEpoch,
     /// Longest duration of a transaction in milliseconds.
     pub timeout_ms: i32,

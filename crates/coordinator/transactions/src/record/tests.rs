@@ -137,6 +137,7 @@ prop_compose! {
     fn any_transaction()(
         ids in any::<[i64; 3]>(),
         producer_epoch in any::<i16>(),
+        last_producer_epoch in any::<i16>(),
         timeout_ms in any::<i32>(),
         state in proptest::sample::select(&State::ALL[..]),
         partitions in btree_set(("[a-c]{1,2}", any::<i32>()), 0..9),
@@ -150,7 +151,7 @@ prop_compose! {
             previous_producer_id: ids[1],
             next_producer_id: ids[2],
             producer_epoch,
-            last_producer_epoch: NO_EPOCH,
+            last_producer_epoch,
             timeout_ms,
             state,
             partitions: partitions.map(|(topic, id)| TopicPartition::new(topic, id)).collect(),
@@ -173,6 +174,7 @@ proptest! {
             let Record::Transaction { value: read, .. } = read else { panic!("the record has a value") };
             let lost = (read.previous_producer_id, read.next_producer_id, read.client_version);
             prop_assert_eq!(lost, (-1, -1, 0));
+            let value = Transaction { last_producer_epoch: NO_EPOCH, ..value };
             let previous_producer_id = value.previous_producer_id;
             let next_producer_id = value.next_producer_id;
             let client_version = value.client_version;
