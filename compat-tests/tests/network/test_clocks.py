@@ -195,3 +195,47 @@ def test_accepts_timestamps_when_a_step_is_not_confirmed(new_cluster):
         return requests.only_partition(answer, STALE, 0)["ErrorCode"]
 
     assert [error(0), error(MONTH), error(MONTH + DAY)] == [0, 0, INVALID_TIMESTAMP]
+
+
+@pytest.mark.long
+def test_keeps_an_undated_segment_when_a_slow_node_restarts(new_cluster):
+    """The kernel dates the files. So node 1 keeps the kernel's time, and the true time is a month later."""
+    cluster = new_cluster("3", hosts="ipv4")
+    for number in (2, 3):
+        cluster.network.set_clock(number, MONTH)
+    node = cluster.start().nodes[1]
+    until("the metric", lambda: skew(node) == -30)
+    writes.create(cluster, "undated", [[1, 2, 3]])
+    writes.create(cluster, STALE, [[1, 2, 3]])
+    with Connection(node) as connection:
+        answer = connection.ask(*requests.produce(8, "undated", raw.build_batch([b"x"], timestamp=-1), 0, Acks=-1))
+    assert requests.only_partition(answer, "undated", 0)["ErrorCode"] == 0
+    node.terminate()
+    cluster.network.set_clock(1, MONTH)
+    node.overrides |= QUICK
+    node.configure()
+    node.start()
+    until_retention_ran(cluster, node)
+    assert first_offset(node, "undated") == 0
+
+
+@pytest.mark.long
+def test_keeps_producers_when_a_slow_clock_recovers_them(new_cluster):
+    checks = {"producer.id.expiration.check.interval.ms": "100"}
+    cluster = new_cluster("3", hosts="ipv4", overrides=checks).start()
+    node = cluster.nodes[1]
+    writes.create(cluster, FRESH, [[1]])
+    batch = raw.build_batch([b"x"], producer_id=7, epoch=0, sequence=0, timestamp=int(time.time()) * 1000)
+
+    def send() -> dict | None:
+        with Connection(node) as connection:
+            answer = requests.only_partition(connection.ask(*requests.produce(8, FRESH, batch, 0, Acks=1)), FRESH, 0)
+        return None if answer["ErrorCode"] else answer
+
+    assert until("the write", send)["BaseOffset"] == 0
+    node.kill()
+    cluster.network.set_clock(1, -MONTH)
+    node.start()
+    until("the metric", lambda: skew(node) == -30)
+    time.sleep(2)  # The broker looks for expired producers.
+    assert until("the retry", send)["BaseOffset"] == 0

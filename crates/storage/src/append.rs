@@ -167,7 +167,9 @@ impl Log {
         let Some(sealed) = sealed else { return Ok(()) };
         let file = self.reader.open_segment(&sealed.handle)?;
         // Truncating the file to its current size frees the reserved space behind its end.
-        file.set_len(sealed.size).map_err(|e| self.broken("truncate", e))
+        file.set_len(sealed.size).map_err(|e| self.broken("truncate", e))?;
+        self.reader.correct_file_time(sealed.handle.base);
+        Ok(())
     }
 
     /// Seals the active segment and begins a new one at `base`. The index stays in memory until the next
@@ -209,6 +211,9 @@ impl Log {
         }
         if shared.dont_cache.load(Ordering::Relaxed) {
             self.cached.appended(&file, position + bytes as u64, bytes);
+        }
+        if batches[0].header.max_timestamp == NONE {
+            self.reader.correct_file_time(handle.base);
         }
         self.publish(batches, bytes, pin);
         Ok((position, bytes))

@@ -1,8 +1,8 @@
 //! Deletes old segments at the head of a log.
 
-use std::{fs, path::PathBuf, sync::Arc};
+use std::{fs, path::PathBuf, sync::Arc, time::UNIX_EPOCH};
 
-use ottla_types::{Millis, Offset};
+use ottla_types::{Millis, Offset, millis};
 
 use crate::{
     checkpoint,
@@ -94,11 +94,28 @@ impl Log {
 impl LogReader {
     /// Returns the time of the last write to the segment that begins at `base`. Kafka uses this time for
     /// records without timestamps. `None` if the file cannot be read.
+    ///
+    /// If a clock that was behind has dated the file, the file gets the corrected time. A restart would
+    /// otherwise forget the correction (ADR 0049).
     #[must_use]
     pub fn last_write(&self, base: Offset) -> Option<Millis> {
-        let written = fs::metadata(self.segment_path(base)).and_then(|found| found.modified()).ok()?;
-        let since = written.duration_since(std::time::UNIX_EPOCH).ok()?;
-        Some(self.shared.clock.file_time(since.into()))
+        let path = self.segment_path(base);
+        let modified = fs::metadata(&path).and_then(|found| found.modified()).ok()?;
+        let modified = Millis::from(modified.duration_since(UNIX_EPOCH).ok()?);
+        let written = self.shared.clock.file_time(modified);
+        if written != modified {
+            // After a failure, the next check of retention tries again.
+            let _ = fs::File::open(&path).and_then(|file| file.set_modified(UNIX_EPOCH + millis(written.0)));
+        }
+        Some(written)
+    }
+
+    /// Corrects the time of a segment's file after a write, if the machine's clock is behind.
+    pub(crate) fn correct_file_time(&self, base: Offset) {
+        let clock = &self.shared.clock;
+        if clock.wall() > clock.uncorrected() {
+            let _ = self.last_write(base);
+        }
     }
 
     /// Removes the segments that lie completely below the log start from the log, and renames their files to

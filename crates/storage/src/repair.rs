@@ -72,6 +72,7 @@ impl LogReader {
         let file = self.open_segment(&view.handle)?;
         let path = self.segment_path(view.handle.base);
         file.write_all_at(bytes, block.bytes.start).map_err(Fault::io("repair", &path))?;
+        self.correct_file_time(view.handle.base);
         let synced = self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)));
         // Unsynced appends to this file may be lost now.
         synced.inspect_err(|_| self.state.write().broken = true)?;

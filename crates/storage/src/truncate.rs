@@ -66,6 +66,7 @@ impl Log {
             self.remove_segments(&old.segments[kept..], false)?;
             if let Some(file) = &file {
                 file.set_len(position).map_err(Fault::io("truncate a segment of", self.reader.path()))?;
+                self.reader.correct_file_time(old.segments[kept - 1].base);
             }
             leftovers::remove_all(leftovers)?;
             self.sync_cut(file.as_deref())

@@ -10,7 +10,7 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
 use ottla_service::Alarm;
 use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
-use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
+use ottla_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{ReplicaOptions, dirs::Dir, settings::log_config};
@@ -50,7 +50,6 @@ pub(crate) fn load(
     storages: Vec<LogDir>,
     options: &ReplicaOptions,
     alarm: &Arc<Alarm>,
-    clock: &dyn Clock,
 ) -> Result<(Vec<Arc<Dir>>, Logs), Fault> {
     let mut dirs = Vec::new();
     let mut logs = Logs::default();
@@ -63,7 +62,6 @@ pub(crate) fn load(
         dirs.push(Arc::clone(&dir));
         let finder = Finder {
             config: log_config(&options.config.topic_defaults, 0),
-            now: clock.wall(),
             found: Arc::default(),
             futures: Arc::default(),
             damaged: Mutex::default(),
@@ -114,7 +112,6 @@ pub(crate) fn load(
 /// Collects the logs of one dir. Several threads call it at the same time.
 struct Finder {
     config: Arc<LogConfig>,
-    now: Millis,
     found: Arc<Mutex<Vec<Found>>>,
     futures: Arc<Mutex<Vec<Found>>>,
     damaged: Mutex<Vec<TopicPartition>>,
@@ -125,7 +122,6 @@ impl Finder {
     fn load_into(&self, found: &Arc<Mutex<Vec<Found>>>) -> Box<dyn PartitionLoader> {
         Box::new(OneLog {
             config: Arc::clone(&self.config),
-            now: self.now,
             producers: ProducerTable::default(),
             found: Arc::clone(found),
         })
@@ -159,7 +155,6 @@ impl Loader for Finder {
 
 struct OneLog {
     config: Arc<LogConfig>,
-    now: Millis,
     producers: ProducerTable,
     found: Arc<Mutex<Vec<Found>>>,
 }
@@ -175,7 +170,7 @@ impl PartitionLoader for OneLog {
     }
 
     fn batch(&mut self, header: &BatchHeader, control: Option<&Batch>) {
-        replay_batch(&mut self.producers, header, control, self.now);
+        replay_batch(&mut self.producers, header, control);
     }
 
     fn done(self: Box<Self>, log: Log) {
@@ -207,10 +202,11 @@ fn from_snapshot(bytes: &[u8]) -> Option<ProducerTable> {
 }
 
 /// Applies a batch of the log to the producers. The log does not store the time of an append. So the batch's
-/// largest timestamp is used instead, but at most `now`.
-fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Option<&Batch>, now: Millis) {
+/// largest timestamp is used instead, as in Kafka. The node's clock is no limit: at a start, it may be far
+/// behind.
+fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Option<&Batch>) {
     let facts = BatchInfo::from(header);
-    let appended = facts.max_timestamp.min(now);
+    let appended = facts.max_timestamp;
     if !facts.control {
         producers.record(&facts, appended);
     } else if let Some(end) = control.and_then(transaction_end) {
@@ -233,7 +229,7 @@ pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
         match batch {
             Ok(batch) => {
                 next = batch.header.next_offset();
-                replay_batch(&mut producers, &batch.header, Some(&batch), Millis(i64::MAX));
+                replay_batch(&mut producers, &batch.header, Some(&batch));
             }
             Err(ReadError::Fault(fault)) => {
                 error = error.or(Some(fault));

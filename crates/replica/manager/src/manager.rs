@@ -64,7 +64,7 @@ impl ReplicaManager {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Fault> {
         let watchdog = Worker::default();
-        let (dirs, logs) = load::load(dirs, &options, &watchdog.alarm, &*clock)?;
+        let (dirs, logs) = load::load(dirs, &options, &watchdog.alarm)?;
         let parts = Parts::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
