@@ -46,6 +46,7 @@ pub(crate) async fn serve(
     let mut draining = shared.draining.clone();
     draining.mark_unchanged();
     let login_ends = Instant::now() + shared.limits.login;
+    let mut is_unused = true;
     loop {
         if let Err(end) = pause(shared, &transport, &mut *session, &mut draining).await {
             return end;
@@ -58,9 +59,16 @@ pub(crate) async fn serve(
             idle = timeout(login.unwrap_or(shared.limits.idle), transport.readable(1)) => match idle {
                 Err(_) if login.is_some() => return End::Unauthenticated,
                 Err(_) if session.stays_open() => continue,
+                Err(_) if is_unused => {
+                    // A controller takes the orderly close of its silent connection for the end of this
+                    // process (ADR 0047).
+                    transport.reset();
+                    return End::Idle;
+                }
                 Err(_) => return End::Idle,
                 Ok(Err(e)) => return e.into(),
-                Ok(Ok(())) => {}
+                // Tokio assumes that an accepted socket is readable.
+                Ok(Ok(())) => is_unused = is_unused && transport.unread() == 0,
             },
             () = drain_begins(&mut draining) => return End::Drained,
         }

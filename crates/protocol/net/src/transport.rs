@@ -73,6 +73,11 @@ impl Transport {
         Self { stream, encrypted: None }
     }
 
+    /// Ends the connection with a TCP reset. If the kernel refuses that, the connection is closed in order.
+    pub(crate) fn reset(self) {
+        let _ = rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO));
+    }
+
     /// Waits until there is something to read. With TLS, waits for `missing` bytes, but at most for 32 KiB.
     pub(crate) async fn readable(&self, missing: usize) -> io::Result<()> {
         if let Some(encrypted) = &self.encrypted {

@@ -11,7 +11,7 @@ use ottla_net::peer::{Contact, PeerOptions, contact};
 use ottla_service::Task;
 use ottla_types::{Backoff, NodeId};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Timeout for connecting to a broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,10 +95,12 @@ impl ReachedPorts {
     /// Replaces the broker's connection, and returns when the next one is due.
     async fn hold(&self, broker: &BrokerRegistration, contact: Arc<Contact>) {
         self.reached.lock().insert((broker.id, broker.epoch), contact.clone());
-        if timeout(REFRESH, contact.lost()).await.is_ok() {
-            // A process that is ending would reset the next connection, and that proves nothing.
-            sleep(ENDING).await;
-        }
+        let began = Instant::now();
+        let _ = timeout(REFRESH, contact.lost()).await;
+        // A process that is ending would reset the next connection, and that proves nothing. After a reset,
+        // the wait only limits the rate of connections.
+        let since = if contact.was_closed_by_peer() { Instant::now() } else { began };
+        sleep_until(since + ENDING).await;
     }
 
     /// Returns a connection to the first listener that accepts one.
