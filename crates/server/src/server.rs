@@ -221,6 +221,7 @@ impl Server {
             closed = serving.stop(&node).await;
             info!("[BrokerServer id={id}] shut down completed");
         }
+        controller_registration::announce_stop(node.applier.incarnation, &controller).await;
         controller.close();
         metadata.stop().await?;
         drop(dirs);

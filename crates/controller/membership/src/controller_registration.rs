@@ -20,6 +20,8 @@ use crate::controller::ActiveController;
 
 /// Wait before the next attempt to register.
 const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
+/// Longest wait for the announcement of a stop. Afterwards, the controller stops without it.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Registers this controller with the active controller. Returns when the metadata image has the
 /// registration. `incarnation` identifies this start of the process.
@@ -31,24 +33,7 @@ pub fn register(
     image: Arc<ImageCell>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let listeners = endpoints.iter().map(|at| {
-            Listener::default()
-                .with_name(wire(&at.name))
-                .with_host(wire(&at.host))
-                .with_port(at.port)
-                .with_security_protocol(at.security_protocol)
-        });
-        let features = supported_features().into_iter().map(|feature| {
-            Feature::default()
-                .with_name(wire(&feature.name))
-                .with_min_supported_version(feature.min)
-                .with_max_supported_version(feature.max)
-        });
-        let request = ControllerRegistrationRequest::default()
-            .with_controller_id(node_id)
-            .with_incarnation_id(incarnation)
-            .with_listeners(listeners.collect())
-            .with_features(features.collect());
+        let request = request(node_id, incarnation, &endpoints);
         let is_registered = |image: &Image| {
             image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
         };
@@ -73,4 +58,42 @@ pub fn register(
             tokio::time::sleep(backoff.next_wait()).await;
         }
     })
+}
+
+/// Registers this controller without an incarnation id, so that no node reports it as unreachable (ADR 0046).
+/// The only controller announces nothing, because its brokers must report the outage.
+pub fn announce_stop(incarnation: Uuid, controller: &ActiveController) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let access = controller.access();
+        let image = access.image.get();
+        let Some(own) = image.controllers.get(&access.node_id) else { return };
+        let has_leader =
+            access.quorum.as_ref().is_some_and(|quorum| quorum.status().borrow().leader.is_some());
+        // A registration with another incarnation id belongs to a successor.
+        if has_leader && image.controllers.len() > 1 && own.incarnation_id == incarnation {
+            let request = request(own.id, Uuid::nil(), &own.listeners);
+            let _ = tokio::time::timeout(STOP_TIMEOUT, controller.send(request)).await;
+        }
+    })
+}
+
+fn request(node_id: i32, incarnation: Uuid, endpoints: &[Endpoint]) -> ControllerRegistrationRequest {
+    let listeners = endpoints.iter().map(|at| {
+        Listener::default()
+            .with_name(wire(&at.name))
+            .with_host(wire(&at.host))
+            .with_port(at.port)
+            .with_security_protocol(at.security_protocol)
+    });
+    let features = supported_features().into_iter().map(|feature| {
+        Feature::default()
+            .with_name(wire(&feature.name))
+            .with_min_supported_version(feature.min)
+            .with_max_supported_version(feature.max)
+    });
+    ControllerRegistrationRequest::default()
+        .with_controller_id(node_id)
+        .with_incarnation_id(incarnation)
+        .with_listeners(listeners.collect())
+        .with_features(features.collect())
 }

@@ -79,7 +79,7 @@ impl BrokerRegistration {
 pub struct ControllerRegistration {
     /// Node id.
     pub id: NodeId,
-    /// Random id of the process; new with every start.
+    /// Random id of the process; new with every start. Nil after the clean stop of an Ottla controller.
     pub incarnation_id: Uuid,
     /// Left over from the migration from ZooKeeper. Kept because the record has the field.
     pub zk_migration_ready: bool,

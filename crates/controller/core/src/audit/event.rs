@@ -33,6 +33,7 @@ macro_rules! events {
 
 events! {
     ControllerRegistered: "controller_registered", "Registered", "controller", "";
+    ControllerStopping: "controller_stopping", "Noted the stop of", "controller", "";
     ControllerUnregistered: "controller_unregistered", "Unregistered", "controller", "";
     Registered: "broker_registered", "Registered", "broker", "";
     Unregistered: "broker_unregistered", "Unregistered", "broker", "";

@@ -32,6 +32,9 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
         MetadataRecord::FenceBroker(it) => changes.add(Event::Fenced, it.id),
         MetadataRecord::UnfenceBroker(it) => changes.add(Event::Unfenced, it.id),
         MetadataRecord::BrokerRegistrationChange(it) => registration(image, it, changes),
+        MetadataRecord::RegisterController(it) if it.incarnation_id.is_nil() => {
+            changes.add(Event::ControllerStopping, it.controller_id);
+        }
         MetadataRecord::RegisterController(it) => changes.add(Event::ControllerRegistered, it.controller_id),
         MetadataRecord::UnregisterController(it) => {
             changes.add(Event::ControllerUnregistered, it.controller_id);

@@ -78,17 +78,20 @@ pub(crate) fn parse_command(
         "assign_dirs" => assign_dirs(state, args)?,
         "replace" => replace(args)?,
         "register_controller" => Command::RegisterController(
-            ControllerRegistrationRequest::default().with_controller_id(key(args, "id", 1)?).with_features(
-                supported_features()
-                    .into_iter()
-                    .map(|range| {
-                        controller_registration_request::Feature::default()
-                            .with_name(text(&range.name))
-                            .with_min_supported_version(range.min)
-                            .with_max_supported_version(range.max)
-                    })
-                    .collect(),
-            ),
+            ControllerRegistrationRequest::default()
+                .with_incarnation_id(Uuid::from_u128(key(args, "incarnation", 1)?))
+                .with_controller_id(key(args, "id", 1)?)
+                .with_features(
+                    supported_features()
+                        .into_iter()
+                        .map(|range| {
+                            controller_registration_request::Feature::default()
+                                .with_name(text(&range.name))
+                                .with_min_supported_version(range.min)
+                                .with_max_supported_version(range.max)
+                        })
+                        .collect(),
+                ),
         ),
         "unregister_controller" => Command::UnregisterController(
             UnregisterControllerRequest::default().with_controller_id(key(args, "id", 1)?),
