@@ -249,14 +249,18 @@ class Cluster:
         node.place(host.name, 9092, 9093, host.prefix)
 
     def successor(self, old: Node) -> Node:
-        """Gives a node's id and name to a new host with an empty disk, without a start. The old node may run on."""
+        """Gives a node's id and name to a new host with an empty disk, without a start. The old node may run on.
+        Without hosts, the successor gets other ports."""
         self.replaced.append(old)
         node = Node(self, old.number, old.roles, old.target, old.version, machine=100 + len(self.replaced))
         self.nodes[old.number] = node
         node.overrides = dict(old.overrides)
         node.binary = old.binary
         node.jvm = old.jvm
-        self._give_host(node)
+        if self.network:
+            self._give_host(node)
+        else:
+            node.place("127.0.0.1", free_port(), free_port(), ())
         node.configure()
         return node
 

@@ -228,7 +228,8 @@ mod tests {
         }
         let mut found = quorum;
         found.learn(&parse(&voters(&[voter(3)], Millis(9)))).expect("valid batch");
-        assert_eq!(found, Membership::new(1, vec![voter(3)]));
+        let replaced = vec![voter(2).directory_id, voter(1).directory_id];
+        assert_eq!(found, Membership { replaced, ..Membership::new(1, vec![voter(3)]) });
         let fixed = Membership::new(0, vec![voter(1)]);
         let mut found = Membership::default();
         found.learn(&parse(&election(1, &fixed, true, Millis(5)))).expect("valid batch");

@@ -41,7 +41,7 @@ pub struct Membership {
     pub kraft_version: i16,
     /// Current voters.
     pub voters: Vec<Voter>,
-    /// Directories that have lost their vote to another one, newest first. Their machines may return.
+    /// Directories that have lost their vote, newest first. Their machines may return.
     pub replaced: Vec<Uuid>,
 }
 
@@ -51,10 +51,10 @@ impl Membership {
         Self { kraft_version, voters, replaced: Vec::new() }
     }
 
-    /// Sets the voters, and remembers the directories that they replace.
+    /// Sets the voters, and remembers the directories that leave. A successor may be added much later.
     pub(crate) fn set_voters(&mut self, voters: Vec<Voter>) {
         for old in std::mem::replace(&mut self.voters, voters) {
-            if self.voter(old.id).is_some() && !old.directory_id.is_nil() {
+            if !old.directory_id.is_nil() {
                 self.replaced.insert(0, old.directory_id);
             }
         }

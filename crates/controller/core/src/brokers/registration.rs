@@ -105,11 +105,15 @@ impl DecisionBuilder<'_, '_> {
     /// old log dirs, or is for its own node. Otherwise each election would let a replaced process take the id
     /// back.
     fn keeps_its_id(&self, old: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
-        let is_restart = old.id == self.state.settings.node_id
-            || old.log_dirs.is_empty()
-            || old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
+        let is_own = old.id == self.state.settings.node_id;
+        let has_old_dir = old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
+        let is_restart = is_own || has_old_dir || old.log_dirs.is_empty();
         let may_be_running = self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart);
-        let is_replaced = !is_restart && self.state.replaced_dirs.has_any(old.id, &request.log_dirs);
+        // No second machine can have the metadata of the only controller.
+        let is_only_controller = is_own && self.image().controllers.keys().all(|id| *id == old.id);
+        let is_replaced = !has_old_dir
+            && !is_only_controller
+            && self.state.replaced_dirs.has_any(old.id, &request.log_dirs);
         is_replaced || (may_be_running && !old.in_controlled_shutdown)
     }
 
