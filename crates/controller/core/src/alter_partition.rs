@@ -60,11 +60,13 @@ impl DecisionBuilder<'_, '_> {
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = wanted_isr(wanted);
         self.check_report(from, &partition, wanted, &isr)?;
+        let is_synced = shows_sync(&partition, &isr);
         let isr = self.without_deposed(&topic, &partition, isr)?;
         let after = match wanted.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
             None => self.change(&topic, index, |change| {
                 change.isr = isr;
+                change.is_synced = is_synced;
                 change.recovery = LeaderRecoveryState::from_value(wanted.leader_recovery_state);
             }),
         };
@@ -153,6 +155,17 @@ impl DecisionBuilder<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// True if a request for `isr` shows that a replica that outlasts the reassignment has synced its log.
+///
+/// A leader reports its own sync with an unchanged set. A new replica syncs before it joins.
+fn shows_sync(partition: &Partition, isr: &[NodeId]) -> bool {
+    let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|node| partition.is_in_sync(*node));
+    let keeps_added =
+        partition.adding_replicas.iter().all(|node| !partition.removing_replicas.contains(node));
+    let has_newcomer = keeps_added && partition.newcomers().any(|node| isr.contains(&node));
+    has_newcomer || (is_unchanged && partition.awaits_sync())
 }
 
 /// Returns the requested in-sync set. From version 3 on, another field has the set, with broker epochs.

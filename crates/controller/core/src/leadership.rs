@@ -55,6 +55,12 @@ pub(crate) struct Change<'a> {
     new_dir: &'a dyn Fn(NodeId) -> Uuid,
     /// Returns the number of replicas that cannot reach a broker. Elections avoid such brokers.
     pub(crate) cuts: &'a dyn Fn(NodeId) -> usize,
+    /// True if a broker, as leader, reports the sync that a reassignment waits for. Kafka's brokers do not.
+    pub(crate) reports_syncs: &'a dyn Fn(NodeId) -> bool,
+    /// True if a replica that stays has synced all committed records.
+    pub(crate) is_synced: bool,
+    /// True if the reassignment is cancelled. It then ends even if some remaining replicas are not in sync.
+    pub(crate) is_cancelled: bool,
     /// Rule for the election, if the change needs an election.
     pub(crate) election: Election,
     /// True if the last known leader must not lead just because it led last. Another log may be more
@@ -95,6 +101,9 @@ impl<'a> Change<'a> {
             may_lead,
             new_dir,
             cuts: &|_| 0,
+            reports_syncs: &|_| false,
+            is_synced: false,
+            is_cancelled: old.is_cancelled(),
             election: rules.election(),
             waits_for_reports: false,
             most_complete: None,
@@ -120,9 +129,9 @@ impl<'a> Change<'a> {
             ..Default::default()
         };
         let untouched = record.clone();
-        self.complete_reassignment();
+        let successor = self.complete_reassignment();
         let mut elr = self.eligible();
-        self.elect(&mut elr, &mut record);
+        self.elect(successor, &mut elr, &mut record);
         if !self.rules.elr_enabled && !self.isr.is_empty() {
             elr.clear();
         }
@@ -148,21 +157,29 @@ impl<'a> Change<'a> {
         (record != untouched).then_some(record)
     }
 
-    /// Completes the reassignment once all remaining replicas are in sync.
-    fn complete_reassignment(&mut self) {
+    /// Completes the reassignment once all remaining replicas are in sync, and one has synced its log.
+    ///
+    /// If only the sync is missing, returns the remaining replica that must lead and report it.
+    fn complete_reassignment(&mut self) -> Option<NodeId> {
         if self.adding.is_empty() && self.removing.is_empty() {
-            return;
+            return None;
         }
         let stays = |node: &&NodeId| !self.removing.contains(node);
         let isr: Vec<NodeId> = self.isr.iter().filter(stays).copied().collect();
         let replicas: Vec<NodeId> = self.replicas.iter().filter(stays).copied().collect();
-        if isr.is_empty() || replicas.is_empty() || replicas.iter().any(|node| !isr.contains(node)) {
-            return;
+        let lags = !self.is_cancelled && replicas.iter().any(|node| !isr.contains(node));
+        if isr.is_empty() || replicas.is_empty() || lags {
+            return None;
+        }
+        let successor = self.clean_leader(&isr, &[]);
+        if !self.removing.is_empty() && !self.is_synced && successor.is_some_and(self.reports_syncs) {
+            return successor;
         }
         self.isr = isr;
         self.replicas = replicas;
         self.adding.clear();
         self.removing.clear();
+        None
     }
 
     /// Returns the eligible leader replicas for the requested in-sync set; none while that set has `min_isr`
@@ -186,9 +203,14 @@ impl<'a> Change<'a> {
     }
 
     /// Elects a leader if necessary: first without data loss, then uncleanly if that is allowed, else none.
-    fn elect(&mut self, elr: &mut Vec<NodeId>, record: &mut PartitionChangeRecord) {
+    fn elect(
+        &mut self,
+        successor: Option<NodeId>,
+        elr: &mut Vec<NodeId>,
+        record: &mut PartitionChangeRecord,
+    ) {
         let old = self.old;
-        if let Some(leader) = self.clean_leader(elr) {
+        if let Some(leader) = successor.or_else(|| self.clean_leader(&self.isr, elr)) {
             if elr.contains(&leader) {
                 self.isr = vec![leader];
                 elr.retain(|node| *node != leader);
@@ -209,9 +231,9 @@ impl<'a> Change<'a> {
     }
 
     /// Returns a leader that has all committed records.
-    fn clean_leader(&self, elr: &[NodeId]) -> Option<NodeId> {
+    fn clean_leader(&self, isr: &[NodeId], elr: &[NodeId]) -> Option<NodeId> {
         let valid = |node: &NodeId| {
-            (self.isr.contains(node) || (self.isr.is_empty() && elr.contains(node))) && (self.may_lead)(*node)
+            (isr.contains(node) || (isr.is_empty() && elr.contains(node))) && (self.may_lead)(*node)
         };
         let preferred =
             (self.election == Election::Preferred).then(|| self.replicas.first().copied()).flatten();

@@ -139,3 +139,26 @@ fn omits_directories_when_level_is_old() {
     let moved = after(&undirected, rules, &[1, 2, 3], |change| change.replicas = vec![4, 1, 2, 3]);
     assert!(moved.directories.is_empty());
 }
+
+#[test]
+fn removes_replicas_only_when_a_remaining_one_has_synced() {
+    let waiting = after(&partition(&[1, 2, 3], 3), RULES, &[1, 2, 3], |change| {
+        change.reports_syncs = &|_| true;
+        change.removing = vec![2, 3];
+    });
+    assert!(waiting.awaits_sync());
+    assert_eq!((&waiting.isr[..], waiting.leader), (&[1, 2, 3][..], 1));
+    let synced = after(&waiting, RULES, &[1, 2, 3], |change| {
+        change.reports_syncs = &|_| true;
+        change.is_synced = true;
+    });
+    assert_eq!(synced.replicas, [1]);
+    assert_eq!(after(&waiting, RULES, &[1, 2, 3], |_| {}), synced, "a leader of Kafka reports no sync");
+}
+
+#[test]
+fn ends_cancellation_when_an_earlier_replica_lags() {
+    let old = Partition { adding_replicas: vec![1], removing_replicas: vec![1], ..partition(&[1, 2], 2) };
+    assert!(old.awaits_sync());
+    assert_eq!(after(&old, RULES, &[1, 2], |change| change.is_synced = true).replicas, [2, 3]);
+}

@@ -79,6 +79,10 @@ impl State {
         }
     }
 
+    fn runs_ottla(&self, node: NodeId) -> bool {
+        self.image.broker(node).is_some_and(|broker| broker.runs_ottla())
+    }
+
     /// True if a broker is registered, unfenced and not shutting down.
     pub(crate) fn is_active(&self, node: NodeId) -> bool {
         self.image.broker(node).is_some_and(|broker| broker.is_active())
@@ -146,8 +150,10 @@ impl DecisionBuilder<'_, '_> {
         };
         let new_dir = |node| state.new_dir(node);
         let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
+        let reports_syncs = |node| state.runs_ottla(node);
         let mut change = Change::new(&old, rules, &may_lead, &new_dir);
         change.cuts = &cuts;
+        change.reports_syncs = &reports_syncs;
         change.waits_for_reports = reports.is_awaited(&old);
         change.crashed = reports.crashed_in_sync(&old, rules.min_isr);
         intent(&mut change);
@@ -183,8 +189,10 @@ impl DecisionBuilder<'_, '_> {
                         && !reports.has_lost(node, id, partition)
                 };
                 let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
+                let reports_syncs = |node| state.runs_ottla(node);
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
                 change.cuts = &cuts;
+                change.reports_syncs = &reports_syncs;
                 change.waits_for_reports = reports.is_awaited(partition);
                 change.crashed = reports.crashed_in_sync(partition, rules.min_isr);
                 change.isr.retain(|node| Some(*node) != affected.without);

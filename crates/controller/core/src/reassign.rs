@@ -127,13 +127,16 @@ impl DecisionBuilder<'_, '_> {
         let mut adding = without(target, &partition.replicas);
         removing.sort_unstable();
         adding.sort_unstable();
+        // Kafka would have completed this reassignment already, so none of it carries over.
+        let is_over = partition.awaits_sync() || partition.is_cancelled();
         self.change(topic, index, |change| {
             change.election = Election::Online;
+            change.is_cancelled = false;
             change.replicas = target.iter().chain(&removing).copied().collect();
-            if !removing.is_empty() {
+            if is_over || !removing.is_empty() {
                 change.removing = removing;
             }
-            if !adding.is_empty() {
+            if is_over || !adding.is_empty() {
                 change.adding = adding;
             }
         });
@@ -147,27 +150,28 @@ impl DecisionBuilder<'_, '_> {
         }
         let refuse = |why: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
         let replicas = without(&partition.replicas, &partition.adding_replicas);
-        let mut isr = without(&partition.isr, &partition.adding_replicas);
+        let is_unclean = without(&partition.isr, &partition.adding_replicas).is_empty();
         let Some(first) = replicas.first() else {
             return refuse("Invalid replica assignment: addingReplicas contains all replicas.".into());
         };
-        if isr.is_empty() {
-            // The reassignment has added all in-sync replicas. The earlier replicas may lack committed
-            // records.
-            if !self.rules(topic).unclean_election {
-                return refuse(format!(
-                    "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
-                     election.",
-                    topic.name
-                ));
-            }
-            isr.push(*first);
+        // If the reassignment has added all in-sync replicas, the earlier ones may lack committed records.
+        if is_unclean && !self.rules(topic).unclean_election {
+            return refuse(format!(
+                "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
+                 election.",
+                topic.name
+            ));
         }
         self.change(topic, index, |change| {
-            change.isr = isr;
-            change.replicas = replicas;
-            change.removing.clear();
-            change.adding.clear();
+            if is_unclean {
+                change.isr = vec![*first];
+                change.replicas.clone_from(&replicas);
+                change.adding.clear();
+            } else {
+                change.replicas = [&partition.adding_replicas[..], &replicas].concat();
+            }
+            change.removing.clone_from(&change.adding);
+            change.is_cancelled = true;
         });
         Ok(())
     }

@@ -72,6 +72,22 @@ impl Partition {
             .filter(|node| !self.is_in_sync(*node) && !self.elr.contains(node))
     }
 
+    /// True if a cancelled reassignment still has its added replicas. They are then also being removed, and
+    /// come first. A reassignment lists the replicas that it removes last.
+    pub fn is_cancelled(&self) -> bool {
+        self.removing_replicas.contains(&self.preferred_replica())
+            && self.adding_replicas == self.removing_replicas
+    }
+
+    /// True if a reassignment removes its replicas as soon as the leader has synced its log (docs/adr/0024).
+    pub fn awaits_sync(&self) -> bool {
+        let is_ready = |node: &NodeId| self.is_in_sync(*node) || self.removing_replicas.contains(node);
+        !self.removing_replicas.is_empty()
+            && self.has_leader()
+            && !self.removing_replicas.contains(&self.leader)
+            && (self.is_cancelled() || self.replicas.iter().all(is_ready))
+    }
+
     /// True if `node` has a replica.
     pub fn is_replica(&self, node: NodeId) -> bool {
         self.replicas.contains(&node)

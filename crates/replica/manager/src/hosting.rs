@@ -400,7 +400,7 @@ impl Hosting {
 }
 
 /// True if a reassignment removes an in-sync replica, and few remain. Acknowledgements have relied on its
-/// copy.
+/// copy, and Kafka's controllers do not wait for a sync.
 fn removes_needed_copy(before: &Assigned, after: &Assigned, settings: &TopicConfig) -> bool {
     after.isr.len() < settings.min_insync_replicas.max(2)
         && before.isr.iter().any(|node| !after.is_replica(*node))

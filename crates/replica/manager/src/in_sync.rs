@@ -15,7 +15,7 @@ use ottla_codec::messages::{
 };
 use ottla_metrics::Metrics;
 use ottla_replica_core::{Event, IsrAnswer, IsrOutcome, IsrProposal};
-use ottla_service::Task;
+use ottla_service::{Task, spawn_job};
 use ottla_types::{ErrorCode, FirstFew, Millis, NodeId, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify};
@@ -32,7 +32,7 @@ pub(crate) struct InSync {
     registry: Arc<Registry>,
     metrics: Arc<Metrics>,
     leaders: Followed<Replica>,
-    proposals: Mutex<HashSet<TopicPartitionId>>,
+    proposals: Arc<Mutex<HashSet<TopicPartitionId>>>,
     /// Wakes the task when there is something to send.
     signal: Arc<Notify>,
     task: OnceLock<Task>,
@@ -93,8 +93,29 @@ impl InSync {
     /// Removes and returns the proposals that still wait for an answer.
     pub(crate) fn take(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         let waiting = std::mem::take(&mut *self.proposals.lock());
-        let pending = |id| self.unlocked(id)?.with(|owned| owned.partition.pending_isr().cloned());
-        waiting.into_iter().filter_map(|id| Some((id, pending(id)?))).collect()
+        waiting.into_iter().filter_map(|id| Some((id, self.sendable(id)?))).collect()
+    }
+
+    /// Returns a leader's proposal. If it needs a sync, starts that and leaves the proposal for later.
+    fn sendable(&self, id: TopicPartitionId) -> Option<IsrProposal> {
+        let replica = self.unlocked(id)?;
+        let (proposal, awaited) = replica
+            .with(|owned| Some((owned.partition.pending_isr()?.clone(), owned.partition.awaited_sync())))?;
+        if awaited.is_none_or(|end| end <= replica.place().reader.recovery_point()) {
+            return Some(proposal);
+        }
+        let ticket = replica.sync_ticket();
+        let proposals = Arc::clone(&self.proposals);
+        let signal = Arc::clone(&self.signal);
+        spawn_job(async move {
+            let is_synced = ticket.done().await == ErrorCode::NONE;
+            proposals.lock().insert(id);
+            // After a failure, the next check for lag tries again.
+            if is_synced {
+                signal.notify_one();
+            }
+        });
+        None
     }
 
     /// Returns a replica, unless a stalled disk keeps it locked. Its proposal then waits, so that others need
@@ -116,7 +137,7 @@ impl InSync {
         for (id, asked, answer) in answers {
             let Some(replica) = self.unlocked(id) else { continue };
             match &answer {
-                // The leader has only reported the end of its recovery. After a crash, all partitions may do
+                // The leader has only reported a sync, or the end of its recovery. All partitions may do
                 // that.
                 IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
                 IsrAnswer::Decided { isr, .. } => {

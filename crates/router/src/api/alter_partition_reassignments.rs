@@ -3,19 +3,26 @@
 //! Moves partitions to other brokers, or cancels such moves. Version 1 can forbid a change of the replication
 //! factor.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use ottla_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
 };
+use ottla_metadata::{Image, ImageCell};
 use ottla_types::{ApiError, millis};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    controller_request::{CommandRequest, ControllerRequest, OnController},
+    Authorization, Handler, RawRequest, Reply, RequestContext,
+    controller_request::{CommandRequest, ControllerRequest, OnController, PendingChange},
+    controllers::Forwarded,
     text::message,
 };
+
+/// Longest time for which a response waits for syncs. The reassignments then go on in the background.
+const MAX_SYNC_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) type AlterPartitionReassignments = OnController<AlterPartitionReassignmentsRequest>;
 
@@ -47,4 +54,48 @@ impl ControllerRequest for AlterPartitionReassignmentsRequest {
 
 impl CommandRequest for AlterPartitionReassignmentsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=1;
+}
+
+/// Serves the API on a broker.
+///
+/// Kafka removes replicas at once if it need not copy records. Ottla first lets the leader sync. The response
+/// waits for that, so that the client's next request sees the same as on Kafka.
+pub(crate) struct OnBroker {
+    pub(crate) controller: Forwarded<AlterPartitionReassignments>,
+    pub(crate) image: Arc<ImageCell>,
+}
+
+impl Handler for OnBroker {
+    type Request = AlterPartitionReassignmentsRequest;
+    type Response = AlterPartitionReassignmentsResponse;
+    const VERSIONS: RangeInclusive<i16> = AlterPartitionReassignments::VERSIONS;
+
+    fn work(&self, request: RawRequest<'_>) -> ottla_net::Work {
+        self.controller.work(request)
+    }
+
+    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::InHandler
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        let deadline = Instant::now() + MAX_SYNC_WAIT.min(millis(request.timeout_ms) / 2);
+        let answer = self.controller.ask(ctx, request.clone());
+        let mut images = self.image.watch();
+        let synced = async move {
+            let response = answer.await?;
+            let _ = timeout_at(deadline, images.until(|image| !awaits_sync(image, &response))).await;
+            Ok(response)
+        };
+        PendingChange::new(synced).reply_to(request, ctx.api_version)
+    }
+}
+
+/// True if a partition that the controller has accepted waits for its leader's sync.
+fn awaits_sync(image: &Image, response: &AlterPartitionReassignmentsResponse) -> bool {
+    response.responses.iter().any(|answer| {
+        let topic = image.topic(&answer.name);
+        let accepted = answer.partitions.iter().filter(|partition| partition.error_code == 0);
+        accepted.filter_map(|it| topic?.partition(it.partition_index)).any(|it| it.awaits_sync())
+    })
 }

@@ -73,10 +73,25 @@ where
         if request.is_malformed() {
             return Reply::Close;
         }
-        let typed = TypedRequest { here: self.here.clone(), request: request.clone() };
+        PendingChange::new(self.ask(ctx, request.clone())).reply_to(request, ctx.api_version)
+    }
+}
+
+impl<H, R> Forwarded<H>
+where
+    H: Handler<Request = R, Response = R::Response>,
+    R: ControllerRequest,
+    R::Response: IntoFrame,
+{
+    /// Returns the active controller's response.
+    pub(crate) fn ask(
+        &self,
+        ctx: &RequestContext,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ApiError>> + Send + use<H, R> {
+        let typed = TypedRequest { here: self.here.clone(), request };
         let answer = self.controllers.forward(ctx.clone(), Box::new(typed));
-        let answer = answer.map(|answer| answer.map(restore_type).map_err(ApiError::from));
-        PendingChange::new(answer).reply_to(request, ctx.api_version)
+        answer.map(|answer| answer.map(restore_type).map_err(ApiError::from))
     }
 }
 

@@ -55,7 +55,9 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
     }
     for ((topic, index), (old, new)) in &changed {
         let topic = Safe(topic);
-        if let Some(event) = reassignment(old, new) {
+        if old.is_cancelled() && new.replicas.len() < old.replicas.len() {
+            // The cancellation was logged when it was requested.
+        } else if let Some(event) = reassignment(old, new) {
             // A cancellation leads away from the target, and the other events lead to it.
             let from = match event {
                 Event::MoveCancelled => without(&old.replicas, &old.removing_replicas),
@@ -131,7 +133,7 @@ fn reassignment(old: &Partition, new: &Partition) -> Option<Event> {
         return None;
     }
     if is_moving(new) {
-        return Some(Event::MoveStarted);
+        return Some(if new.is_cancelled() { Event::MoveCancelled } else { Event::MoveStarted });
     }
     let is_undone = is_moving(old) && new.replicas == without(&old.replicas, &old.adding_replicas);
     Some(if is_undone { Event::MoveCancelled } else { Event::MoveCompleted })

@@ -202,11 +202,16 @@ impl Broker {
         if env.hangs || (env.is_full && !batches.is_empty()) {
             return core.pause(&tp, false, env.now);
         }
+        let assigned = self.image.partition_by_id(tp.topic, tp.partition);
+        let is_newcomer = assigned.is_some_and(|it| it.newcomers().any(|node| node == self.id));
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             if let Some(end) = diverging {
                 return replica.on(env, log, Event::Diverged(end), done);
             }
             replica.append_as_follower(env, log, (batches, log_start), done);
+            if is_newcomer && log.end() >= high_watermark {
+                log.sync_to(log.end());
+            }
             replica.on(env, log, Event::LeaderProgress { high_watermark, log_start }, done)
         });
         let epoch = sent.leader_epoch;

@@ -193,6 +193,7 @@ pub(super) fn term(image: &Image, assigned: &Assigned, rules: Rules) -> LeaderTe
         replicas: assigned.replicas.clone(),
         isr: assigned.isr.clone(),
         newcomers: assigned.newcomers().collect(),
+        awaits_sync: assigned.awaits_sync(),
         recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
         brokers: registrations(image),
         rules,

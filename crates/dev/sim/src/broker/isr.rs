@@ -51,6 +51,11 @@ impl Broker {
         if asked.is_empty() {
             return;
         }
+        for tp in asked.keys() {
+            if let Some((end, log)) = replicas[tp].partition.awaited_sync().zip(disk.logs.get_mut(tp)) {
+                log.sync_to(end);
+            }
+        }
         let request = self.alter_request(env, &asked);
         let id = env.id();
         env.send(self.hint, Message::Command { id, command: Box::new(Command::AlterPartition(request)) });

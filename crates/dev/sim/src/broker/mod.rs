@@ -114,7 +114,8 @@ impl Broker {
     /// Starts a process on its disk.
     pub(crate) fn start(env: &mut Env<'_>, disk: &mut Disk, controllers: &[NodeId]) -> Self {
         let id = env.node;
-        let incarnation = env.with_ctx(|ctx| Uuid::from_u128(ctx.random_u128()));
+        let random = env.with_ctx(|ctx| ctx.random_u128());
+        let incarnation = uuid::Builder::from_custom_bytes(random.to_be_bytes()).into_uuid();
         let has_crashed = disk.clean.is_none();
         let previous_epoch = disk.recover(env).unwrap_or(-1);
         let combined = controllers.contains(&id);

@@ -116,7 +116,10 @@ impl Oracle {
                 let minimum = before.configs.topic_value(&topic.name, "min.insync.replicas");
                 let minimum = minimum.and_then(|value| value.parse().ok()).unwrap_or(1);
                 let text = || format!("{}-{}: from {old:?} to {after:?}", topic.name, tp.partition);
-                if after.isr.len() < minimum && old.isr.iter().any(|member| !after.is_replica(*member)) {
+                let in_sync = after.isr.iter().filter(|member| stays(after, **member)).count();
+                if in_sync < minimum
+                    && old.isr.iter().any(|member| stays(old, *member) && !stays(after, *member))
+                {
                     return wrong("moves-keep-minimum", format!("the minimum is {minimum}; {}", text()));
                 }
                 if factor(after) != factor(old) {
@@ -126,6 +129,11 @@ impl Oracle {
         }
         Ok(())
     }
+}
+
+/// True if `node` has a replica that no cancellation has given up.
+fn stays(partition: &Partition, node: NodeId) -> bool {
+    partition.is_replica(node) && !(partition.is_cancelled() && partition.adding_replicas.contains(&node))
 }
 
 /// Returns the number of replicas that stay.

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
@@ -14,8 +13,7 @@ pub(super) struct Durability {
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
-    /// Nodes that lost unsynced records or started over, or whose copy a reassignment took from a single
-    /// replica.
+    /// Nodes that lost unsynced records or started over.
     hit: BTreeSet<NodeId>,
     /// True if a node lost files.
     has_lost_files: bool,
@@ -112,26 +110,19 @@ impl Oracle {
         if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
     }
 
-    /// Notes reassignments that leave one in-sync replica. Its power cut is then the loss of a second copy.
-    pub(super) fn note_removed_copies(&mut self, before: &Image, tps: &[TopicPartitionId]) {
-        for tp in tps {
-            let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
-            if let Some((old, after)) = old.zip(after).filter(|(_, after)| after.isr.len() < 2) {
-                let removed = old.isr.iter().filter(|node| !after.is_replica(**node));
-                self.partitions.entry(*tp).or_default().durability.hit.extend(removed);
-            }
-        }
-    }
-
     /// Returns a partition without a leader that has lost files or a broker. Its election may wait for an
     /// operator.
     pub(crate) fn needs_operator(&self) -> Option<(Arc<str>, i32)> {
-        self.partitions.iter().find_map(|(tp, history)| {
-            let topic = self.image.topic_by_id(tp.topic)?;
-            let partition = topic.partition(tp.partition).filter(|it| !it.has_leader())?;
+        let all = self.image.topics.iter().flat_map(|topic| topic.iter().map(move |it| (topic, it)));
+        let waiting = all.filter_map(|(topic, (index, partition))| {
+            // A partition has no history if its first leader has died before it led.
+            let history = self.partitions.get(&TopicPartitionId { topic: topic.id, partition: index });
+            let has_lost_files = history.is_some_and(|it| it.durability.has_lost_files);
             let has_dead = self.balance.dead.iter().any(|node| partition.is_replica(*node));
-            (history.durability.has_lost_files || has_dead).then(|| (Arc::clone(&topic.name), tp.partition))
-        })
+            (!partition.has_leader() && (has_lost_files || has_dead))
+                .then(|| (Arc::clone(&topic.name), index))
+        });
+        waiting.min()
     }
 
     /// True if a partition of a topic has lost files.

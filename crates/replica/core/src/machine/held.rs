@@ -101,6 +101,7 @@ mod tests {
             replicas: vec![1],
             isr: vec![1],
             newcomers: Vec::new(),
+            awaits_sync: false,
             recovering: false,
             brokers: Brokers::default(),
             rules: Rules::default(),

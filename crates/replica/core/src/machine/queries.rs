@@ -118,7 +118,7 @@ impl Partition {
 
     /// True if the controller may know this leader as the only in-sync replica. While a proposal is pending,
     /// either set may be the valid one. No other replica is then bound to keep the records, so they need a
-    /// sync.
+    /// sync. Also true while a reassignment is about to remove replicas.
     pub fn is_alone(&self) -> bool {
         self.leader().is_some_and(Leader::is_alone)
     }
@@ -130,6 +130,12 @@ impl Partition {
     pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
         let is_only = self.isr() == [self.node] && self.pending_isr().is_none();
         self.role() == Role::Leader(epoch) && is_only && self.has_min_isr()
+    }
+
+    /// Returns the offset up to which the log must be synced before a proposal is sent. The proposal may make
+    /// other brokers delete their copies.
+    pub fn awaited_sync(&self) -> Option<Offset> {
+        self.leader()?.awaited_sync
     }
 
     /// Returns the proposed in-sync set that waits for the controller's answer.

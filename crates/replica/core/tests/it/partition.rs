@@ -157,6 +157,7 @@ impl Runner for Node {
                     partition_epoch: args.take_key("partition_epoch").map_or(Ok(0), str::parse)?,
                     replicas: list(args.take_key("replicas").ok_or("replicas")?)?,
                     isr: list(args.take_key("isr").ok_or("isr")?)?,
+                    awaits_sync: args.take_key("awaits_sync").is_some(),
                     newcomers: args.take_key("newcomers").map_or(Ok(Vec::new()), list)?,
                     recovering: args.take_key("recovering").map_or(Ok(false), str::parse)?,
                     brokers: self.brokers.clone(),

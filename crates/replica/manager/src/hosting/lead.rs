@@ -17,6 +17,7 @@ impl Hosting {
             replicas: assigned.replicas.clone(),
             isr: assigned.isr.clone(),
             newcomers: assigned.newcomers().collect(),
+            awaits_sync: assigned.awaits_sync(),
             recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
             brokers: self.brokers.clone(),
             rules: self.rules(settings),
