@@ -49,7 +49,7 @@ pub(crate) const DELETED: &str = "-delete";
 pub(crate) enum Aside {
     /// The log will be deleted.
     Delete,
-    /// The log is not in the cluster metadata. Its files are kept for the operator.
+    /// The files may be the only copy of their records, and are kept for the operator.
     Stray,
 }
 

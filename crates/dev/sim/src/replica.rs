@@ -439,7 +439,7 @@ impl ReplicaLog for Log {
         Some(())
     }
 
-    fn start_from(&mut self, head: &RemoteHead) -> Option<()> {
+    fn start_from(&mut self, _: &Partition, head: &RemoteHead) -> Option<()> {
         self.start_from(head);
         Some(())
     }

@@ -11,7 +11,7 @@ pub trait ReplicaLog {
     /// Stores the partition's loss, removes all records, and continues at the offset `at`.
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()>;
     /// Removes all records, and continues after the remote ones.
-    fn start_from(&mut self, head: &RemoteHead) -> Option<()>;
+    fn start_from(&mut self, partition: &Partition, head: &RemoteHead) -> Option<()>;
     /// Notes that a leader epoch begins at `start`.
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset);
     /// Deletes the records before `to`.
@@ -37,7 +37,7 @@ impl Partition {
             self.on(Millis(0), Event::StartedOver { at }, effects);
         }
         if let Some(head) = effects.start_from.take()
-            && log.start_from(&head).is_some()
+            && log.start_from(self, &head).is_some()
         {
             self.on(Millis(0), Event::StartedFrom(head), effects);
         }

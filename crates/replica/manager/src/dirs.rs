@@ -45,6 +45,7 @@ pub(crate) struct Dir {
     pub(crate) counts: Counts,
     /// Set if this broker has tiered storage.
     pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
+    pub(crate) kept: crate::kept::Kept,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     health: Arc<Health>,
@@ -122,6 +123,7 @@ impl Dir {
             threads,
             counts: Counts::default(),
             remote: std::sync::OnceLock::new(),
+            kept: Default::default(),
             suspects: Mutex::default(),
             health,
         })

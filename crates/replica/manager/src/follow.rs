@@ -149,7 +149,7 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
-            if std::mem::take(&mut owned.must_start_over) && owned.partition.loss().is_some() {
+            if owned.must_start_over {
                 owned.partition.on(now, Event::StartOver, &mut effects);
                 self.perform(owned, &mut effects);
                 return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));

@@ -45,6 +45,7 @@ mod future;
 mod hang;
 mod hosting;
 mod in_sync;
+mod kept;
 mod leaderless;
 mod load;
 mod manager;

@@ -41,8 +41,8 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
                 0 => millis(MAX_SLEEP_MS),
                 _ => due.saturating_sub(registry.clock.monotonic()),
             };
-            if !own.threads.scrub.alarm.sleep(repairs.run().map_or(next_step, |ms| millis(ms).min(next_step)))
-            {
+            let waits = repairs.run().into_iter().chain(own.kept.release(&registry));
+            if !own.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
                 break;
             }
         }

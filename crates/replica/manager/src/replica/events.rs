@@ -91,7 +91,13 @@ impl Replica {
     pub(crate) fn perform(&self, owned: &mut Owned, effects: &mut Effects) {
         let Some(log) = &mut owned.log else { return };
         let future = owned.future.as_deref();
-        let mut log = DiskLog { replica: self, log, future, lacks_producers: &mut owned.lacks_producers };
+        let mut log = DiskLog {
+            replica: self,
+            log,
+            future,
+            lacks_producers: &mut owned.lacks_producers,
+            must_start_over: &mut owned.must_start_over,
+        };
         owned.partition.perform(&mut log, effects);
     }
 
@@ -134,7 +140,7 @@ impl Replica {
             pending.set_replicated();
             let place = self.place();
             if owned.partition.is_alone() && place.dir.acks_all_fsync == AcksAllFsync::Alone {
-                // All followers have left the in-sync set since the append, so this broker must sync the
+                // The followers have left since the append, or may leave. So this broker must sync the
                 // records.
                 place.dir.syncer.sync(Arc::clone(&place.reader), end, pending);
             } else {
@@ -150,10 +156,28 @@ struct DiskLog<'a> {
     log: &'a mut Log,
     future: Option<&'a FutureLog>,
     lacks_producers: &'a mut bool,
+    must_start_over: &'a mut bool,
+}
+
+impl DiskLog<'_> {
+    /// Keeps the segments that a follower gives up only because of its loss: those after a hole, or all.
+    /// A held replica has compared its log with the bucket instead.
+    fn keep_segments(&self, partition: &Partition, all: bool) -> Option<()> {
+        let after = if all { Some(Offset::MIN) } else { partition.loss().and_then(|loss| loss.hole) };
+        if let Some(after) = after
+            && partition.held_in().is_none()
+        {
+            let dir = &self.replica.place().dir;
+            self.replica.on_disk(|| dir.kept.add(self.replica, self.log, after))?;
+            dir.threads.scrub.alarm.ring();
+        }
+        Some(())
+    }
 }
 
 impl ReplicaLog for DiskLog<'_> {
     fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable> {
+        self.keep_segments(partition, false)?;
         let name = &self.replica.name;
         let before = partition.log_end();
         let high_watermark = partition.high_watermark();
@@ -175,13 +199,17 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
+        self.keep_segments(partition, *self.must_start_over)?;
         tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
         self.future.iter().for_each(|future| future.truncate_to(0));
         self.replica.on_disk(|| self.log.set_loss(partition.loss()))?;
-        self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
+        self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))?;
+        *self.must_start_over = false;
+        Some(())
     }
 
-    fn start_from(&mut self, head: &RemoteHead) -> Option<()> {
+    fn start_from(&mut self, partition: &Partition, head: &RemoteHead) -> Option<()> {
+        self.keep_segments(partition, false)?;
         let at = head.local_start;
         tracing::info!(
             "{}: continues at offset {at}, after the records in remote storage",
@@ -210,6 +238,7 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn store_loss(&mut self, partition: &Partition) {
+        *self.must_start_over &= partition.loss().is_some();
         let _ = self.replica.on_disk(|| self.log.set_loss(partition.loss()));
         let name = &self.replica.name;
         match (partition.loss(), partition.role()) {

@@ -1,0 +1,84 @@
+//! Segments that followers with lost records have given up. Each stays until its batches are fetched again
+//! (docs/adr/0024).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_storage::{Fault, KeptSegments, Log};
+use ottla_types::{Offset, TopicPartitionId};
+use parking_lot::Mutex;
+
+use crate::{Replica, registry::Registry};
+
+/// Time in ms after which the progress of the replicas is checked again.
+const CHECK_MS: i64 = 500;
+
+/// The kept segments in one log dir.
+#[derive(Default)]
+pub(crate) struct Kept(Mutex<BTreeMap<TopicPartitionId, KeptSegments>>);
+
+impl Kept {
+    /// Keeps the segments of a locked replica whose base offsets are above `after`.
+    pub(crate) fn add(&self, replica: &Replica, log: &Log, after: Offset) -> Result<(), Fault> {
+        let mut all = self.0.lock();
+        let kept = all.entry(replica.id()).or_insert_with(|| {
+            let kept = KeptSegments::new(log);
+            let path = kept.path().display();
+            tracing::info!("{} keeps segments in {path} until it has fetched them again", replica.name);
+            kept
+        });
+        kept.add(log, after)
+    }
+
+    /// Compares one segment of each replica. Returns the time in ms until the next call; `None` if no segment
+    /// waits.
+    pub(crate) fn release(&self, registry: &Registry) -> Option<i64> {
+        let ids: Vec<_> = self.0.lock().keys().copied().collect();
+        ids.into_iter().filter_map(|id| self.release_one(id, registry.by_id(id))).min()
+    }
+
+    fn release_one(&self, id: TopicPartitionId, replica: Option<Arc<Replica>>) -> Option<i64> {
+        let Some(replica) = replica else {
+            let kept = self.0.lock().remove(&id)?;
+            finish(&kept);
+            return None;
+        };
+        let Some(up_to) = fetched_end(&replica) else { return Some(CHECK_MS) };
+        // Fetchers must not wait for the comparison.
+        let mut kept = self.0.lock().remove(&id)?;
+        let reader = Arc::clone(&replica.place().reader);
+        let was_due = kept.release_next(&reader, up_to).unwrap_or_else(|fault| {
+            tracing::warn!("{} cannot compare a kept segment, which therefore stays: {fault}", replica.name);
+            true
+        });
+        if !was_due && up_to == Offset::MAX {
+            finish(&kept);
+            return None;
+        }
+        self.0.lock().insert(id, kept);
+        Some(if was_due { 1 } else { CHECK_MS })
+    }
+}
+
+/// Returns the offset up to which the log has the leader's batches: [`Offset::MAX`] once it has caught up.
+/// `None` while the log is offline, or still has the old segments.
+fn fetched_end(replica: &Replica) -> Option<Offset> {
+    if replica.is_offline() {
+        return None;
+    }
+    replica.with(|owned| match owned.partition.loss() {
+        None => Some(Offset::MAX),
+        Some(loss) if loss.hole.is_some() || owned.must_start_over => None,
+        Some(_) => Some(owned.partition.log_end()),
+    })
+}
+
+fn finish(kept: &KeptSegments) {
+    if !kept.remove_if_empty() {
+        tracing::warn!(
+            "{} may have the only copy of some records: the leader did not send them again. It has lost or \
+             compacted them, or they were never committed. Read the files with kafka-dump-log, and delete the \
+             directory if its data is not needed",
+            kept.path().display()
+        );
+    }
+}
