@@ -178,6 +178,23 @@ def test_keeps_the_backup_when_the_only_replica_is_lost(node):
 
 
 @pytest.mark.long
+def test_keeps_the_copy_when_a_leader_has_lost_old_files(node, store):
+    config = COMPACT | {"internal.segment.bytes": "1400", "min.compaction.lag.ms": str(2**60)}
+    topic = rdkafka.create_topic(node.bootstrap, "state", config=config)
+    for _ in range(3):
+        add(node, topic, 1, size=1000)
+    away = store.rename(store.with_name("away"))
+    tiering.fill(node, topic, 1, key=b"key", size=1000)
+    node.terminate()
+    away.rename(store)
+    node.segments(topic)[1].unlink()
+    tiering.until_served(node.start(), topic)
+    until("a fourth copy", lambda: add(node, topic, 1, size=100) or 3 in series(store), 300)
+    until("the deletion of the second copy", lambda: 1 not in series(store))
+    assert 0 in series(store)
+
+
+@pytest.mark.long
 def test_continues_the_copy_when_the_leader_changes(new_cluster, store):
     cluster = new_cluster("3", quorum="dynamic", overrides=tiering.properties(store, 3) | BACKUPS)
     first, second, _ = cluster.brokers

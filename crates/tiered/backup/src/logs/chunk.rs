@@ -26,6 +26,13 @@ pub(super) struct SeriesId {
     pub(super) leader_epoch: LeaderEpoch,
 }
 
+impl SeriesId {
+    /// Returns the whole name of the empty object that keeps later series from replacing this one.
+    pub(super) fn keep_marker(&self, directory: &str) -> String {
+        format!("{directory}{}.{}.{}.keep", self.generation, self.number, self.leader_epoch)
+    }
+}
+
 /// The name of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Chunk {

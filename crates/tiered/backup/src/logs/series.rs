@@ -27,6 +27,8 @@ pub(super) struct Series {
     pub(super) chain: Vec<Stored>,
     /// True if the predecessor of a chunk is missing.
     pub(super) has_gap: bool,
+    /// True if a marker says that later series may lack records of this one.
+    pub(super) is_kept: bool,
 }
 
 impl Series {
@@ -38,11 +40,15 @@ impl Series {
         };
         let mut all: Vec<Stored> = listed.iter().filter_map(parse).collect();
         all.sort_unstable_by_key(|stored| stored.chunk);
-        all.chunk_by(|a, b| a.chunk.series == b.chunk.series).map(Self::link).collect()
+        let link = |chunks: &[Stored]| {
+            let marker = chunks[0].chunk.series.keep_marker(directory);
+            Self::link(chunks, listed.iter().any(|object| object.name == marker))
+        };
+        all.chunk_by(|a, b| a.chunk.series == b.chunk.series).map(link).collect()
     }
 
     /// Links the sorted chunks of one series. A later leader wins over a longer log, as in an election.
-    fn link(all: &[Stored]) -> Self {
+    fn link(all: &[Stored], is_kept: bool) -> Self {
         let mut reached: HashMap<(u32, Offset), Stored> = HashMap::new();
         let before = |chunk: &Chunk| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
         let mut has_gap = false;
@@ -58,7 +64,7 @@ impl Series {
         let backwards = std::iter::successors(newest, |stored| reached.get(&before(&stored.chunk)?));
         let mut chain: Vec<Stored> = backwards.copied().collect();
         chain.reverse();
-        Self { id: all[0].chunk.series, all: all.to_vec(), chain, has_gap }
+        Self { id: all[0].chunk.series, all: all.to_vec(), chain, has_gap, is_kept }
     }
 
     /// Returns the end of the newest whole chunk, even if a gap is before it. `None` if there is none.
@@ -80,12 +86,13 @@ pub(super) fn restorable(chain: &[Stored]) -> &[Stored] {
 /// Returns the chunks that can be deleted. `now` is the store's clock.
 ///
 /// A series goes once it has two usable successors, and one of them is older than the grace period. A series
-/// with later offsets than the newest one stays: it has records that the cluster has lost.
+/// with later offsets than the newest one, or with a marker, stays: it has records that the cluster has lost.
 pub(super) fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk> {
     let mut usable = all.iter().rev().filter_map(|series| Some((series, series.usable_since()?)));
     let Some((newest, _)) = usable.next() else { return Vec::new() };
     let Some((kept, _)) = usable.find(|(_, since)| now >= since.plus(grace_ms)) else { return Vec::new() };
     let end = newest.written_end();
-    let replaced = all.iter().filter(|series| series.id < kept.id && series.written_end() <= end);
+    let replaced =
+        all.iter().filter(|series| series.id < kept.id && !series.is_kept && series.written_end() <= end);
     replaced.flat_map(|series| series.all.iter().map(|stored| stored.chunk)).collect()
 }

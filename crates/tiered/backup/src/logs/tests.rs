@@ -97,6 +97,12 @@ fn deletes_series_when_two_replace_it_and_grace_is_over() {
 }
 
 #[test]
+fn keeps_replaced_series_when_it_has_a_marker() {
+    let all = series(&[FIRST, "1.0.3.keep", "1.1.3.0.3.0.20.0.whole", "1.2.3.0.3.0.30.0.whole"]);
+    assert_eq!(obsolete(&all, Millis(99_000), 5000), []);
+}
+
+#[test]
 fn continues_series_only_when_log_has_its_history() {
     for (log, step) in [
         (log(0, 10, &[(3, 0)]), Step::Rest),

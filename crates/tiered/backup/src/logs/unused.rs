@@ -72,7 +72,9 @@ async fn unused_objects(parts: &CompactedParts, replica: &Replica) -> Result<Opt
     let all = Series::find(&directory, &listed);
     let chunks = || all.iter().flat_map(|series| &series.all).map(|stored| stored.chunk);
     let is_passed = chunks().map(|chunk| chunk.end).max().is_some_and(|end| end <= replica.view().log_start);
-    Ok(is_passed.then(|| chunks().map(|chunk| chunk.path(bucket.prefix(), replica.id())).collect()))
+    let markers = all.iter().filter(|series| series.is_kept).map(|series| series.id.keep_marker(&directory));
+    Ok(is_passed
+        .then(|| markers.chain(chunks().map(|chunk| chunk.path(bucket.prefix(), replica.id()))).collect()))
 }
 
 async fn delete(parts: &CompactedParts, id: TopicPartitionId, paths: &[String]) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! Gives an elected replica the records that it has lost, and that the backup has.
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
 use ottla_net::blocking::block_in_place;
@@ -35,7 +36,8 @@ impl CompactedBackups for Refills {
             let log = block_in_place(|| held.log()).ok_or(NO_DISK)?;
             let all = Series::find(&directory, &listed);
             let mut chunks = all.iter().flat_map(|series| &series.all);
-            Ok(last_epoch(&log) >= held.leader_epoch || chunks.any(|stored| is_behind(&log, &stored.chunk)))
+            let has_more = |stored: &Stored| may_have_hole(held, &log) || is_behind(&log, &stored.chunk);
+            Ok(last_epoch(&log) >= held.leader_epoch || chunks.any(has_more))
         })
     }
 
@@ -57,9 +59,13 @@ impl CompactedBackups for Refills {
             if !backup.damage.is_empty() {
                 warn!("{name} cannot use all of its backup: {}. Check the store", backup.damage.join(", "));
             }
-            let Some(last) = backup.last().filter(|last| is_behind(&log, last)) else {
+            let Some(last) = backup.last() else { return Ok(Refill::Needless) };
+            if !is_behind(&log, &last) {
+                if may_have_hole(held, &log) && !bucket.is_read_only() {
+                    keep(bucket, held, &last).await?;
+                }
                 return Ok(Refill::Needless);
-            };
+            }
             write(bucket, held, &backup.chains[0], &last, last.log_start.max(log.lineage.log_start)).await?;
             warn!(
                 "{name} was behind the bucket: its log ended at offset {}. It has the records of its backup \
@@ -69,6 +75,22 @@ impl CompactedBackups for Refills {
             Ok(Refill::Done)
         })
     }
+}
+
+/// Marks the series of `last`. Once the replica leads, its hole looks like a gap of compaction.
+async fn keep(bucket: &Bucket, held: &Held, last: &Chunk) -> Result<(), String> {
+    let marker = last.series.keep_marker(&directory(bucket.prefix(), held.replica.id()));
+    bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;
+    warn!(
+        "{} has lost records that its backup may have. That copy stays in the bucket. Get the records from a \
+         drill, and then delete {marker}",
+        held.replica.name()
+    );
+    Ok(())
+}
+
+fn may_have_hole(held: &Held, log: &HeldLog) -> bool {
+    log.is_incomplete && held.replica.view().has_loss
 }
 
 fn last_epoch(log: &HeldLog) -> LeaderEpoch {
