@@ -22,6 +22,7 @@ from harness.disks.machines import Machines
 from harness.disks.watched import HANGS, IS_FULL
 from harness.nodes import retention
 from harness.nodes.cluster import Node
+from harness.tiering import EARLIEST_LOCAL, LATEST
 from harness.wire.share import STATE_TOPIC
 
 #: The faults for one node and for three, and how often each is in a shuffled deck. With three nodes, they hit one
@@ -134,6 +135,8 @@ class Campaign:
             began, number = time.monotonic(), self.outcome.rounds.total()
             if number % ROUNDS_PER_LOAD == 0 or self.kept is not None:
                 self._new_load(str(number))
+            if self.plan.tiered:
+                self._until_offloading()
             deck = deck or list(self.plan.faults) or self._shuffled()
             fault, victim = deck.pop(0), self.dice.choice(self.everyone)
             self.outcome.rounds[fault] += 1
@@ -172,6 +175,21 @@ class Campaign:
         self.load.start(self.client)
         self.load.flow(10)
         self.load.finish()
+        checks.until_in_sync(self.machines, self.client, self.load.ledger.topics)
+
+    def _until_offloading(self) -> None:
+        """Writes until a new record is only in the store, so that the next fault meets copies and deletions.
+
+        A restarted broker first watches for a clone of itself, which takes longer than most rounds."""
+        partition = self.load.consumed
+        end = self.client.list_offset(partition, LATEST)
+
+        def offloaded() -> bool:
+            self.load.flow(10)
+            self.load.finish()
+            return self.client.list_offset(partition, EARLIEST_LOCAL) > end
+
+        self.machines.until(f"offset {end} of {partition} to be only in the store", offloaded)
         checks.until_in_sync(self.machines, self.client, self.load.ledger.topics)
 
     # ---- faults
