@@ -11,6 +11,7 @@ from harness.disks.client import OFFSET_OUT_OF_RANGE, RETRIABLE, TRANSACTION, Cl
 from harness.disks.logs import CONTROL, TRANSACTIONAL, Partition, records
 from harness.disks.machines import Machines
 from harness.nodes.cluster import Node
+from harness.tiering import LATEST
 from harness.wire import requests
 from harness.wire.raw import Batch, batches, build_batch
 
@@ -135,6 +136,13 @@ class Originals(dict[Partition, Original]):
         self._producers[TRANSACTIONS] = self.client.insist((TRANSACTION, TRANSACTIONS), "EndTxn", 5, body)
         for partition in [] if body["Committed"] else partitions:
             self[partition].aborted.add(self[partition].end)
+        self.machines.until("all markers of the transaction", self._is_transaction_complete)
+
+    def _is_transaction_complete(self) -> bool:
+        """Until then, the coordinator may repeat a marker, because its partition has got another leader."""
+        body = {"TransactionalIds": [TRANSACTIONS]}
+        answer = self.client.insist((TRANSACTION, TRANSACTIONS), "DescribeTransactions", 0, body)
+        return answer["TransactionStates"][0]["TransactionState"] in ("CompleteCommit", "CompleteAbort")
 
     def _remember(self, original: Original, sent: bytes) -> None:
         """Fetches the new batch, because the leader chooses its epoch and writes its marker."""
@@ -146,7 +154,10 @@ class Originals(dict[Partition, Original]):
 
         new, *markers = fetched(original.end)
         if partition[0] == TRANSACTIONS:
-            markers = markers or fetched(offsets(new).stop)
+            end = self.client.list_offset(partition, LATEST)
+            while not markers or offsets(markers[-1]).stop < end:
+                markers += fetched(offsets(new).stop + len(markers))
+            assert len({next(records(marker)).key for marker in markers}) == 1, f"markers of {partition} disagree"
         if (new.base_offset, new.data[16:]) != (original.end, sent[16:]):
             raise WrongBytes(f"the leader of {partition} has wrong bytes for the new offset {original.end}")
         assert all(marker.crc_holds and marker.attributes & CONTROL for marker in markers), partition
