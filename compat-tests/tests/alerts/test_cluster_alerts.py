@@ -144,6 +144,8 @@ def test_fires_when_the_bucket_has_an_unknown_topic(tmp_path, watch):
 def test_fires_when_a_cordoned_broker_cannot_be_emptied(tmp_path, watch):
     """Both other brokers have a replica of each partition already."""
     balancing = {"ottla.balance.enable": "true", "ottla.balance.interval.ms": "200"}
+    # The nodes share their disk with other programs, whose files must not cause the alert.
+    balancing["ottla.balance.disk.limit.percent"] = "100"
     with Rotting(tmp_path, "3", balancing) as machines:
         prometheus, client = watch(*machines.brokers), Client(machines)
         client.create("everywhere", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
