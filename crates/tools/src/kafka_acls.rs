@@ -129,8 +129,9 @@ async fn add(client: &Client, given: &Given, console: &mut Console) -> Result<()
         let new = entries - &existing;
         if !new.is_empty() {
             console.line(format_args!("Adding ACLs for resource `{pattern}`: \n {}\n", show_entries(&new)));
-            requests::create(client, pattern, &new).await?;
         }
+        // An existing ACL is sent too, because an earlier attempt may have ended without its backup.
+        requests::create(client, pattern, entries).await?;
     }
     Ok(())
 }

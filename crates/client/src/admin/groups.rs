@@ -11,7 +11,7 @@ use ottla_codec::{
         OffsetFetchRequest, consumer_group_describe_response as modern, describe_groups_response as classic,
         offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
         offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
-        offset_fetch_request::OffsetFetchRequestGroup,
+        offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
     },
 };
 use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
@@ -193,11 +193,34 @@ impl Client {
         &'a self,
         group: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
+        self.fetch_offsets(group, None)
+    }
+
+    /// Returns the offsets at which a group continues in these partitions. Consumers need this call, because
+    /// a restored cluster corrects only the positions of named partitions.
+    ///
+    /// # Errors
+    /// The coordinator's error.
+    pub fn committed_in<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: &[TopicPartition],
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
+        let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
+            OffsetFetchRequestTopics::default().with_name(topic_name(topic)).with_partition_indexes(indexes)
+        });
+        self.fetch_offsets(group, Some(topics.collect()))
+    }
+
+    fn fetch_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        topics: Option<Vec<OffsetFetchRequestTopics>>,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
         Box::pin(async move {
             let request = |_| {
-                let wanted =
-                    OffsetFetchRequestGroup::default().with_group_id(text(group).into()).with_topics(None);
-                OffsetFetchRequest::default().with_groups(vec![wanted])
+                let wanted = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
+                OffsetFetchRequest::default().with_groups(vec![wanted.with_topics(topics.clone())])
             };
             self.call("offsetFetch", To::Group(group), request, |_, answer| {
                 let mut offsets = BTreeMap::new();

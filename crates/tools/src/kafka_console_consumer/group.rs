@@ -81,7 +81,7 @@ impl Run<'_> {
     /// Reads exactly these partitions. Those that the consumer has already go on at their positions.
     async fn read_only(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         let Some(member) = &self.member else { return Ok(()) };
-        let committed = self.client.committed(member.group()).await?;
+        let committed = self.client.committed_in(member.group(), &partitions).await?;
         let known = |at: &TopicPartition| {
             let position = self.consumer.positions().get(at).copied();
             let offset =
