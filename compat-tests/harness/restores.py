@@ -9,7 +9,7 @@ from harness.ports import free_port
 from harness.waiting import until
 
 BACKUPS = {"ottla.remote.backup.interval.ms": "100", "offsets.topic.num.partitions": "2"}
-#: Without a choice, a restore shortly after a write may ask for one.
+#: By default, a lost position looks like a restored one at the log start. Tests must tell them apart.
 UNKNOWN_GROUPS = ("--unknown-groups", "reset")
 
 

@@ -212,7 +212,7 @@ def _restore_all(site: Site) -> None:
 
 
 def _restore(node: Node, *options: str) -> None:
-    done = node.storage("restore", "-c", str(node.config), "--unknown-groups", "earliest", *options)
+    done = node.storage("restore", "-c", str(node.config), *options)
     assert done.returncode == 0, done.stderr
 
 

@@ -9,7 +9,6 @@ import pytest
 from harness import settings, tiering
 from harness.checks import metrics
 from harness.ports import free_port
-from harness.restores import UNKNOWN_GROUPS
 from harness.waiting import until
 
 pytestmark = [
@@ -36,8 +35,7 @@ def test_restores_all_records_when_power_is_cut(new_machines, tmp_path, file_sys
     # Each round then restores from the same backup.
     node.overrides["ottla.remote.backup.interval.ms"] = "-1"
     node.configure()
-    arguments = ["restore", "-c", str(node.config), *UNKNOWN_GROUPS]
-    command = [*node.binary, "storage", *arguments]
+    command = [*node.binary, "storage", "restore", "-c", str(node.config)]
 
     def restore_and_cut(seconds: float) -> float:
         """Cuts the power after that time, or after the end of the command. Returns the time of the cut."""
@@ -54,7 +52,7 @@ def test_restores_all_records_when_power_is_cut(new_machines, tmp_path, file_sys
         disk.remount()
         assert status in (None, 0)
         if status is None:
-            again = node.storage(*arguments)
+            again = node.storage(*command[-3:])
             assert again.returncode == 0 or "already formatted" in again.stderr, again.stderr
         machines.boot()
         tiering.check(node, "orders", 0, 30)

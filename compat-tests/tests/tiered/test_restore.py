@@ -13,7 +13,7 @@ from harness.clients import rdkafka
 from harness.nodes import acls, sasl, view, voters
 from harness.nodes.broker import Broker
 from harness.ports import free_port
-from harness.restores import BACKUPS, UNKNOWN_GROUPS, lose, metric, refusal, restore, with_metrics
+from harness.restores import BACKUPS, lose, metric, refusal, restore, with_metrics
 from harness.stores import s3
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -142,7 +142,7 @@ def test_restores_settings_from_s3_with_variables(new_broker, proxy, unique):
     lose(node)
 
     variables = {f"KAFKA_{key.upper().replace('.', '_')}": value for key, value in node.properties.items()}
-    command = [*node.binary, "storage", "restore", *UNKNOWN_GROUPS]
+    command = [*node.binary, "storage", "restore"]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=settings.PATIENCE)
     assert done.returncode == 0, done.stderr
     tiering.check(node.start(), "orders", 0, 30)
@@ -178,7 +178,7 @@ def test_starts_over_when_the_restore_was_killed(node):
 
     def killed_halfway() -> bool:
         shutil.rmtree(node.data, ignore_errors=True)
-        command = [*node.binary, "storage", "restore", *UNKNOWN_GROUPS, "-c", str(node.config)]
+        command = [*node.binary, "storage", "restore", "-c", str(node.config)]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
             while process.poll() is None and not (stage / "orders-0").exists():
                 time.sleep(0.0005)

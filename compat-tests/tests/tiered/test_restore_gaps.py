@@ -1,6 +1,7 @@
 """A restore neither opens the cluster nor skips input, also if the backup was late or the nodes differ."""
 
 import shutil
+import subprocess
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -9,6 +10,7 @@ from harness import settings, tiering
 from harness.clients import rdkafka
 from harness.nodes import acls, sasl, view
 from harness.nodes.broker import Broker
+from harness.nodes.mixed import KAFKA_OLD, RELEASE, version
 from harness.ports import free_port
 from harness.restores import BACKUPS, lose, metric, refusal, restore, until_backed_up, with_metrics
 from harness.stores import s3
@@ -63,6 +65,21 @@ def position(node: Broker, group: str) -> int:
     return found.offset
 
 
+def tool(node: Broker, line: str) -> subprocess.CompletedProcess:
+    command = [*node.binary, *line.split(), "--bootstrap-server", node.bootstrap]
+    return subprocess.run(command, capture_output=True, text=True, timeout=2 * settings.PATIENCE)
+
+
+@pytest.fixture
+def restored(new_broker, store) -> Broker:
+    """A restored node that starts unknown groups at the log start of `input`."""
+    node = new_broker(tiering.properties(store) | BACKUPS | with_metrics()).start()
+    tiering.offloaded(node, "input")
+    lose(node)
+    restore(node, choice=("--unknown-groups", "earliest"))
+    return node.start()
+
+
 def writes_backup(request) -> bool:
     return request.method == "PUT" and "/ottla-backup/" in request.name
 
@@ -81,7 +98,7 @@ def test_keeps_revocation_when_lost_right_after_it(new_broker, store, asked):
     until("the grant in the backup", lambda: set(store.glob("ottla-backup/*/metadata.*")) - before)
     assert change(nodes[-1], REVOKE, node.controller_port if asked == "controller" else None)["ErrorCode"] == 0
     wipe(*nodes)
-    assert " 0 ACLs" in restore(node, "--dry-run", choice=())
+    assert " 0 ACLs" in restore(node, "--dry-run")
 
 
 @pytest.mark.long
@@ -124,7 +141,7 @@ def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
     wipe(further.start())
     until_backed_up(node)
     lose(node)
-    restore(node, choice=())
+    restore(node)
     node.start()
 
     with pytest.raises(AssertionError, match="authorizer.class.name is not set"):
@@ -137,19 +154,18 @@ def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
 
 @pytest.mark.long
 @pytest.mark.xdist_group("s3")
-def test_asks_when_input_is_newer_than_the_known_groups(new_broker, proxy, unique):
+def test_skips_nothing_when_group_began_during_an_outage(new_broker, proxy, unique):
     node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | with_metrics())
-    tiering.create(node.start(), "input")
+    tiering.offloaded(node.start(), "input")
+    # After two rounds, nothing in the bucket hints at a later change.
     until_backed_up(node)
-    with proxy.faulty(Fault.REFUSE, writes_backup):
-        tiering.fill(node, "input", 35)
+    until_backed_up(node)
+    with proxy.faulty(Fault.REFUSE, lambda _: True):
         rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 5))
-        tiering.until_remote(node, "input", 30)
         wipe(node)
 
-    assert "--unknown-groups earliest" in refusal(node) and not node.data.exists()
-    assert "they begin at the log starts" in restore(node, choice=("--unknown-groups", "earliest"))
-    assert position(node.start(), "app") == 0
+    summary = restore(node, choice=())
+    assert position(node.start(), "app") == 0 and "begin at the log starts" in summary
     client = Client(node)
     client.topic_names[client.ask(*requests.metadata(12, "input"))["Topics"][0]["TopicId"]] = "input"
     workers = ShareGroup(client, "workers", {"share.auto.offset.reset": "latest"})
@@ -165,10 +181,64 @@ def test_raises_restored_position_when_log_start_passes_it(new_broker, store):
     rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
     until_backed_up(node)
     lose(node)
-    restore(node, "--offsets", "newest", choice=())
+    restore(node, "--offsets", "newest")
     assert position(node.start(), "app") == 3
 
     tiering.delete_records(node, "input", 10)
     assert position(node, "app") == 10 and position(node, "new") < 0
     rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
+    assert position(node, "app") == 3
+
+
+@pytest.mark.long
+def test_console_consumer_skips_nothing_when_unknown(restored):
+    options = "--group app --max-messages 1 --timeout-ms 30000 --formatter-property print.offset=true"
+    assert tool(restored, f"kafka-console-consumer --topic input {options}").stdout.startswith("Offset:0")
+
+
+@pytest.mark.long
+def test_forgets_earlier_choice_when_restored_again(restored):
+    lose(restored)
+    restore(restored, choice=("--unknown-groups", "reset"))
+    assert position(restored.start(), "new") < 0
+
+
+@pytest.mark.long
+def test_keeps_notes_when_a_tool_writes_all_defaults_back(restored):
+    defaults = {"ResourceType": view.BROKER_CONFIGS, "ResourceName": ""}
+    with Connection(restored) as connection:
+        answer = connection.ask("DescribeConfigs", 4, {"Resources": [defaults | {"ConfigurationKeys": None}]})
+        entries = answer["Results"][0]["Configs"]
+        assert not any(entry["IsSensitive"] for entry in entries)
+        configs = [{"Name": entry["Name"], "Value": entry["Value"]} for entry in entries]
+        answer = connection.ask("AlterConfigs", 2, {"Resources": [defaults | {"Configs": configs}]})
+    assert answer["Responses"][0]["ErrorCode"] == 0, answer
+    assert position(restored, "app") == 0
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_tool_fails_again_when_denial_is_not_backed_up(new_broker, proxy, unique):
+    node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | acls.PROPERTIES)
+    tiering.offloaded(node.start(), "input")
+    deny = "kafka-acls --add --deny-principal User:eve --topic secrets"
+    with proxy.faulty(Fault.REFUSE, writes_backup):
+        for _ in range(2):
+            done = tool(node, deny)
+            assert done.returncode == 1 and "not backed up" in done.stdout + done.stderr
+    until("the backup", lambda: tool(node, deny).returncode == 0)
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_kafka_takes_over_when_the_cluster_was_restored(new_cluster, store):
+    overrides = tiering.aiven_properties(store) | BACKUPS | with_metrics()
+    node = new_cluster("1", release=RELEASE, overrides=overrides).start().nodes[1]
+    tiering.offloaded(node, "input")
+    rdkafka.commit(node.bootstrap, "app", TopicPartition("input", 0, 3))
+    lose(node)
+    restore(node, "--offsets", "newest", choice=())
+    node.start().terminate()
+    node.become("kafka", version(KAFKA_OLD)).start()
+    view.configure(node, view.BROKER_CONFIGS, "", {"log.cleaner.threads": "2"})
     assert position(node, "app") == 3

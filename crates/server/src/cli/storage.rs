@@ -70,8 +70,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "earliest|covered|newest")]
     pub offsets: Option<OffsetChoice>,
     /// Where groups begin that the backup lacks: at the log starts, or by their reset policy
-    #[arg(long, value_name = "earliest|reset")]
-    pub unknown_groups: Option<UnknownGroups>,
+    #[arg(long, value_name = "earliest|reset", default_value = "earliest")]
+    pub unknown_groups: UnknownGroups,
     /// Prints the summary, and writes nothing
     #[arg(long)]
     pub dry_run: bool,

@@ -32,7 +32,7 @@ pub(crate) enum Part {
     Starts(NodeId),
     /// The settings of a broker.
     Settings(NodeId),
-    /// The names of a broker's objects that were still up to date in its last round, and of earlier ends.
+    /// The names of a broker's objects that were still up to date in its last round.
     Valid(NodeId),
 }
 

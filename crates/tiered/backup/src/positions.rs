@@ -13,7 +13,6 @@ mod collect;
 mod ends;
 mod first;
 mod history;
-mod known;
 mod read;
 mod records;
 mod snapshot;
@@ -31,7 +30,6 @@ use self::snapshot::Snapshot;
 pub(crate) use self::{
     collect::{collect_ends, collect_groups, collect_sources},
     history::{has_history, thinned_out},
-    known::earlier_ends,
     read::Stored,
 };
 
@@ -61,9 +59,10 @@ impl FromStr for OffsetChoice {
 }
 
 /// The start of the groups that have no position after a restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnknownGroups {
-    /// The log starts, also for groups that are really new.
+    /// The log starts, also for groups that are really new. No backup can prove that it has all groups.
+    #[default]
     Earliest,
     /// The choice of each group's reset policy.
     Reset,
@@ -110,8 +109,6 @@ pub(crate) struct Positions {
     limited_by: Option<String>,
     /// Names of the topics that had records, and that the bucket lacks.
     outside: BTreeSet<String>,
-    /// True if a group that the backup lacks may have begun within the restored records.
-    pub(crate) may_lack_groups: bool,
     /// Lines for the summary about positions that are left out.
     pub(crate) losses: Vec<String>,
 }

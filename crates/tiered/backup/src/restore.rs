@@ -50,8 +50,8 @@ pub struct Options {
     pub with_deleted: bool,
     /// The positions of consumers. `None` takes the covered ones, unless an application may then skip input.
     pub offsets: Option<OffsetChoice>,
-    /// The start of groups without a position. `None` if the operator has made no choice.
-    pub unknown_groups: Option<UnknownGroups>,
+    /// The start of groups without a position.
+    pub unknown_groups: UnknownGroups,
     /// Wall clock of the restore. Consumers get no position among the records that expire by then.
     pub now: Millis,
 }
@@ -69,7 +69,7 @@ pub struct Plan {
     /// The partitions of compacted topics.
     logs: Logs,
     positions: Positions,
-    unknown_groups: Option<UnknownGroups>,
+    unknown_groups: UnknownGroups,
     /// Damaged segments after the ends of their partitions.
     given_up: Vec<RemoteSegment>,
     last_unowned_copy: Option<Millis>,
@@ -120,7 +120,7 @@ impl Plan {
             deleted: BTreeMap::new(),
             logs: Logs::default(),
             positions: Positions::default(),
-            unknown_groups: None,
+            unknown_groups: UnknownGroups::default(),
             given_up: Vec::new(),
             last_unowned_copy: None,
             added: Vec::new(),

@@ -183,9 +183,7 @@ impl<'a> Round<'a> {
             self.store_metadata(&image, epoch, memory).await?;
         }
 
-        let mut names: Vec<Bytes> =
-            memory.written.values().map(|(name, _)| name.to_string().into()).collect();
-        names.extend(positions::earlier_ends(&self.listed));
+        let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
         memory.written.insert(Part::Valid(node), (self.put(Part::Valid(node), 0, &names).await?, 0));
         Ok(outcome)
     }

@@ -11,12 +11,6 @@ use tokio::runtime::Runtime;
 
 use crate::cli::RestoreArgs;
 
-/// The error that asks for `--unknown-groups`.
-const UNKNOWN_GROUPS: &str = "the bucket has records that may be newer than its list of groups. A group that \
-    began in between could skip them, so nothing was restored. Choose where groups without a position begin:\n  \
-    --unknown-groups earliest   at the log starts. So do new groups, for offsets.retention.minutes\n  \
-    --unknown-groups reset      by their reset policy. With latest, they skip the restored records";
-
 /// Refuses a live owner, reads the plan, and claims the bucket for the new `incarnation`. A plan that is
 /// refused fences no cluster.
 pub(super) fn take(
@@ -38,9 +32,6 @@ pub(super) fn take(
         ));
     }
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
-    if plan.needs_choice_for_unknown_groups() {
-        return Err(UNKNOWN_GROUPS.to_owned());
-    }
     let identity = Identity { cluster_id: plan.cluster_id().to_owned(), incarnation };
     runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(args.from)))?;
     // A broker finishes no copy without a recent heartbeat. So the plan is complete unless one has returned.

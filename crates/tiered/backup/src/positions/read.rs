@@ -12,7 +12,6 @@ use super::{
     OffsetChoice, Positions, RestoredLogs,
     choose::Chooser,
     ends::{AllEnds, Ends, decode_offsets},
-    known::Round,
     snapshot::{self, Snapshot},
 };
 use crate::object::{MAX_OBJECT_BYTES, Name, Part};
@@ -45,10 +44,9 @@ impl Stored<'_> {
     ) -> Result<Positions, String> {
         let mut damaged = Damaged::new();
         let ends = self.read(&|part| matches!(part, Part::Ends(_)), Ends::decode, &mut damaged).await?;
+        let ends = AllEnds::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
         let shards = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
         let shards: Vec<Part> = (0..shards).map(Part::Offsets).collect();
-        let knows_groups = self.knows_groups(&shards, logs, &ends).await?;
-        let ends = AllEnds::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
         let mut groups = BTreeSet::new();
         for some in shards.chunks(PARALLEL_READS) {
             let newest = try_join_all(some.iter().map(|shard| self.newest_groups(*shard))).await?;
@@ -74,9 +72,6 @@ impl Stored<'_> {
         }
 
         let mut positions = chooser.finish()?;
-        let has_damaged_groups = damaged.keys().any(|name| matches!(name.part, Part::Offsets(_)));
-        let has_records = logs.values().any(|log| log.start < log.end);
-        positions.may_lack_groups = has_records && (!knows_groups || has_damaged_groups || missing > 0);
         if missing > 0 {
             positions
                 .losses
@@ -90,20 +85,6 @@ impl Stored<'_> {
             .losses
             .extend(damaged.values().map(|why| format!("{why}. The restore uses other generations")));
         Ok(positions)
-    }
-
-    /// True if all shards were stored after the last restored record. So was the metadata, which names them.
-    async fn knows_groups(
-        &self,
-        shards: &[Part],
-        logs: &RestoredLogs,
-        ends: &[(Name, Ends)],
-    ) -> Result<bool, String> {
-        let decode = |entries: &[Bytes]| Some(Round::decode(entries));
-        let rounds = self.read(&|part| matches!(part, Part::Valid(_)), decode, &mut Damaged::new()).await?;
-        let later = rounds.into_iter().filter(|(_, round)| round.follows(logs, ends));
-        let stored: BTreeSet<Part> = later.flat_map(|(_, round)| round.parts).collect();
-        Ok(stored.contains(&Part::Metadata) && shards.iter().all(|shard| stored.contains(shard)))
     }
 
     /// Returns the groups in the newest intact object of a part.

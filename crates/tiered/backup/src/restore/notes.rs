@@ -18,7 +18,7 @@ impl Plan {
     /// Returns the notes. The time is the last one, so an image with the time has all of them.
     pub(super) fn notes(&self, now: Millis) -> Vec<MetadataRecord> {
         let mut notes = guard_notes(&guards::of(&self.config));
-        if self.unknown_groups == Some(UnknownGroups::Earliest) {
+        if self.unknown_groups == UnknownGroups::Earliest {
             notes.push(note(restored::EARLIEST_UNTIL.into(), self.positions_expire(now).0.to_string()));
         }
         notes.push(note(restored::AT.into(), now.0.to_string()));

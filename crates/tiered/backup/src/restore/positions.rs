@@ -30,12 +30,6 @@ impl Plan {
         Ok(())
     }
 
-    /// True if a group that the backup lacks may skip restored records, and the operator has made no choice.
-    #[must_use]
-    pub fn needs_choice_for_unknown_groups(&self) -> bool {
-        self.positions.may_lack_groups && self.unknown_groups.is_none()
-    }
-
     /// Begins the new cluster's backup with the restored positions. A restore ignores that backup until a
     /// broker adds the metadata.
     ///

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::Topic;
+use ottla_metadata::{Topic, restored::EARLIEST_UNTIL};
 use ottla_tiered_core::scan::Chain;
 use ottla_types::{Millis, TopicPartitionId, is_protected_topic};
 
@@ -25,6 +25,7 @@ impl Plan {
         lines.extend(self.logs.lines());
         lines.extend(self.totals(tiered.len()));
         lines.extend(self.positions.totals());
+        lines.push(self.unknown_groups_line(target.now));
         lines.extend(self.settings_lines(target.now));
         lines.extend(self.expiry_lines(&tiered, target.now));
         lines.push("Not restored:".into());
@@ -91,23 +92,23 @@ impl Plan {
         let seconds = self.config.remote.delete_grace_ms / 1000;
         if seconds > 0 {
             lines.push(format!(
-                "  retention of restored records first waits {seconds} s. Start all consumers until then"
+                "  retention of restored records first waits {seconds} s. Start all consumers in that time"
             ));
         }
         lines
     }
 
     fn unknown_groups_line(&self, now: Millis) -> String {
-        let start = if self.unknown_groups == Some(UnknownGroups::Earliest) {
-            format!("Until {}, they begin at the log starts", show_time(self.positions_expire(now)))
-        } else if self.positions.may_lack_groups {
-            "They may skip restored records, so a restore needs --unknown-groups".to_owned()
-        } else {
-            "All restored records are older, and their reset policy decides".to_owned()
-        };
-        format!(
-            "positions of groups and share groups that began to read a topic after the last backup. {start}"
-        )
+        match self.unknown_groups {
+            UnknownGroups::Earliest => format!(
+                "  until {}, groups without a position begin at the log starts, also new groups with \
+                 auto.offset.reset=latest. To end that sooner, delete the dynamic default {EARLIEST_UNTIL}",
+                show_time(self.positions_expire(now))
+            ),
+            UnknownGroups::Reset => {
+                "  groups without a position follow their reset policy, and may skip input".to_owned()
+            }
+        }
     }
 
     fn losses(&self, target: &Target, empty: &[&Topic]) -> Vec<String> {
@@ -123,7 +124,9 @@ impl Plan {
                     .into(),
             );
         }
-        losses.push(self.unknown_groups_line(target.now));
+        losses.push(
+            "positions of groups and share groups that began to read a topic after the last backup".into(),
+        );
         losses.extend(self.logs.losses());
         losses.extend(self.left_out.iter().cloned());
         let brokers = target.others.len() + 1;
