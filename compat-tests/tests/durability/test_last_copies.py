@@ -43,6 +43,20 @@ def test_keeps_copy_until_remaining_replica_has_synced(new_machines, way):
 
 
 @LONG
+@pytest.mark.root("mounts file systems on loop devices")
+def test_leader_has_synced_when_a_new_replica_ends_a_move(new_machines):
+    """A new replica may return to the in-sync set without a sync, so its join is no evidence."""
+    machines = new_machines("1+3", "xfs", overrides={"min.insync.replicas": "1"})
+    leader, removed, _ = machines.brokers
+    numbers = Numbers(machines, [2, 3])
+    numbers.write(10)
+    reassign(machines, TOPIC, {0: [2, 4]})
+    machines.until("the deletion of the old replica", lambda: not removed.segments(TOPIC))
+    machines.cut_power(leader)
+    assert numbers.stored(leader) == list(range(10))
+
+
+@LONG
 def test_removes_replicas_while_writes_go_on(new_machines):
     machines = new_machines("3", overrides={"min.insync.replicas": "1"})
     numbers, stop = Numbers(machines, [1, 2, 3]), Event()

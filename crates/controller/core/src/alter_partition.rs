@@ -157,15 +157,12 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// True if a request for `isr` shows that a replica that outlasts the reassignment has synced its log.
+/// True if a request for `isr` is the leader's report of the sync that a reassignment waits for.
 ///
-/// A leader reports its own sync with an unchanged set. A new replica syncs before it joins.
+/// The join of a new replica proves no sync. It may have been in sync before, and not know that it has left.
 fn shows_sync(partition: &Partition, isr: &[NodeId]) -> bool {
     let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|node| partition.is_in_sync(*node));
-    let keeps_added =
-        partition.adding_replicas.iter().all(|node| !partition.removing_replicas.contains(node));
-    let has_newcomer = keeps_added && partition.newcomers().any(|node| isr.contains(&node));
-    has_newcomer || (is_unchanged && partition.awaits_sync())
+    is_unchanged && partition.awaits_sync()
 }
 
 /// Returns the requested in-sync set. From version 3 on, another field has the set, with broker epochs.

@@ -1,4 +1,4 @@
-//! Runs fifty seeds, eight with a share group, eight with tiered topics, 16 with the balancer, and 12 with
+//! Runs fifty seeds, eight with a share group, eight with tiered topics, 24 with the balancer, and 12 with
 //! cuts. Each one is a cluster with faults.
 
 use std::{
@@ -18,7 +18,7 @@ const SHARE_SEEDS: u64 = 8;
 /// Number of seeds with tiered topics.
 const TIERED_SEEDS: u64 = 8;
 /// Number of seeds with the balancer.
-const BALANCE_SEEDS: u64 = 16;
+const BALANCE_SEEDS: u64 = 24;
 /// Number of seeds with brokers that are cut off.
 const CUT_SEEDS: u64 = 12;
 

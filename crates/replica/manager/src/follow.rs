@@ -202,7 +202,7 @@ impl Replica {
         records: i64,
         now: Millis,
     ) -> Option<()> {
-        // That Fetch can complete a reassignment. The old replicas then delete their synced copies.
+        // That Fetch can complete a reassignment, and Kafka's controllers wait for no other sync.
         let may_join = owned.is_newcomer && owned.partition.log_end() >= sent.high_watermark;
         owned.owes_sync |= may_join || self.is_catalog();
         if owned.is_newcomer && !may_join && self.place().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {

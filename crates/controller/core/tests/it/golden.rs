@@ -131,6 +131,10 @@ impl Runner {
         let id: i32 = key(args, "id")?.unwrap_or(1);
         let previous: i64 = key(args, "previous")?.unwrap_or(-1);
         let incarnation: u128 = key(args, "incarnation")?.unwrap_or(1);
+        let mut incarnation = uuid::Builder::from_u128(incarnation);
+        if key(args, "ottla")?.unwrap_or(false) {
+            incarnation.set_version(uuid::Version::Custom);
+        }
         let rack: Option<String> = key(args, "rack")?;
         let cluster: Option<String> = key(args, "cluster")?;
         let own = || vec![Uuid::from_u128(1000 + u128::from(id.unsigned_abs()))];
@@ -145,7 +149,7 @@ impl Runner {
             BrokerRegistrationRequest::default()
                 .with_broker_id(BrokerId(id))
                 .with_cluster_id(text(cluster.as_deref().unwrap_or("test")))
-                .with_incarnation_id(Uuid::from_u128(incarnation))
+                .with_incarnation_id(incarnation.into_uuid())
                 .with_listeners(vec![Listener::default().with_name(text("PLAINTEXT")).with_port(9092)])
                 .with_features(features.collect())
                 .with_rack(rack.as_deref().map(text))
