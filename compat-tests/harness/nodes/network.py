@@ -245,10 +245,12 @@ class Network:
             relay = self._delays.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         if not relay.stdout.readline():
             raise NoNetwork("cannot delay packets: the kernel needs /dev/net/tun")
-        routes = [f"link set {device} up" for device in devices]
+        routes = []
         for device, (source, target) in devices.items():
-            routes += [f"route add {to} dev {device} table {self.hosts[source].table}" for to in self.addresses(target)]
-        self._router.ip(*routes)
+            routes += [f"{to} dev {device} table {self.hosts[source].table}" for to in self.addresses(target)]
+        self._router.ip(*(f"link set {device} up" for device in devices), *(f"route add {one}" for one in routes))
+        # The kernel needs over a second to remove the devices of seven nodes. Their routes would cut links meanwhile.
+        self._delays.callback(self._router.ip, *(f"route delete {one}" for one in routes))
 
     def limit(self, node: int, kbit_per_s: int) -> None:
         """Limits the rate at which a host receives."""
