@@ -246,7 +246,9 @@ def test_refuses_undelete_when_a_broker_runs_kafka(new_cluster, store):
     delete(node, tiering.offloaded(node, "orders"))
     cluster.add(2, "broker", "kafka", version(KAFKA_OLD))
     cluster.start()
-    cluster.nodes[2].terminate()
+    # Right after its start with tiered storage, Kafka needs a minute for a clean stop.
+    cluster.nodes[2].kill()
+    until("the fenced broker", lambda: "Fenced broker 2" in node.log)
     assert "Broker 2 runs Kafka" in remote(node, "undelete", "--topic", "orders", code=1)
     with Connection(node) as connection:
         assert connection.ask("UnregisterBroker", 0, {"BrokerId": 2})["ErrorCode"] == 0
