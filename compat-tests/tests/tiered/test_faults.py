@@ -12,6 +12,7 @@ from harness.disks import logs, rot
 from harness.disks.client import error_in
 from harness.nodes import view
 from harness.ports import free_port
+from harness.restores import BACKUPS, restore, until_backed_up
 from harness.stores import s3
 from harness.stores.proxy import Fault
 from harness.waiting import until
@@ -292,6 +293,28 @@ def test_deletes_the_objects_of_a_failed_upload(start, bucket, proxy, prefix, is
     until("the objects of three segments", lambda: len(bucket.names(f"{prefix}/orders-")) == 9)
     assert held[0].name not in bucket.names(f"{prefix}/")
     tiering.check(broker, "orders", 0, 35)
+
+
+@pytest.mark.long
+def test_keeps_an_interrupted_copy_when_it_is_whole(start, new_broker, bucket, proxy, prefix):
+    live = start(BACKUPS | {TIMEOUT: "4000"})
+    tiering.create(live, "orders")
+    until_backed_up(live)
+    with proxy.faulty(Fault.HOLD_RESPONSE, lambda r: r.method == "PUT" and r.name.endswith(".rsm-manifest")) as held:
+        tiering.fill(live, "orders", 35)
+        until("a stored manifest", lambda: held and held[0] in proxy.answered)
+        live.kill()
+    # The drill knows only the copy that the live cluster has not finished.
+    drill = new_broker(tiering.QUICK | BACKUPS | s3.properties(proxy.endpoint, prefix))
+    restore(drill, "--drill")
+
+    tiering.until_remote(live.start(), "orders", 30)
+    until("a decision", lambda: re.search("interrupted copy of offsets 0 to 9|Deleted the remote segment", live.log))
+    assert held[0].name in bucket.names(f"{prefix}/")
+    tiering.check(drill.start(), "orders", 0, 10)
+    tiering.check(live, "orders", 0, 35)
+    tiering.configure(live, "orders", {"retention.ms": "1"})
+    until("the expiry of both copies", lambda: not bucket.names(f"{prefix}/orders-"))
 
 
 @pytest.mark.parametrize("is_killed", [pytest.param(False, marks=pytest.mark.long), True], ids=["down", "killed"])

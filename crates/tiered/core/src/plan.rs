@@ -155,4 +155,13 @@ impl Segments {
             |segment: &RemoteSegment| segment.epochs.iter().all(|(epoch, _)| *epoch <= leader_epoch);
         expired.chain(failed).filter(|(segment, _)| is_known(segment)).collect()
     }
+
+    /// True if the leader finishes an [`obsolete`](Self::obsolete) segment whose objects are whole, instead
+    /// of deleting it. That has the same effect as a late write of the broker that began the copy.
+    pub fn may_finish(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
+        let is_live = segment.offsets.end > log.log_start && segment.shared_end(log) == segment.offsets.end;
+        let is_kept =
+            matches!(self.state(segment.id), Some(SegmentState::CopyStarted | SegmentState::CopyFinished));
+        is_live && is_kept && !segment.is_given_up()
+    }
 }

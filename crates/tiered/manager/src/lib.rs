@@ -36,6 +36,7 @@ mod repair;
 pub mod scan;
 mod shared;
 mod sweep;
+mod verify;
 
 use std::{
     collections::BTreeMap,

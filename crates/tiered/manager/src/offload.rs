@@ -6,13 +6,8 @@
 use std::{collections::HashMap, mem, sync::Arc};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use ottla_bucket::Bucket;
 use ottla_replica_core::Lineage;
-use ottla_tiered_core::{
-    RemoteSegment, SegmentId, Segments,
-    manifest::{MAX_MANIFEST_BYTES, Manifest},
-    names::ObjectNames,
-};
+use ottla_tiered_core::{RemoteSegment, SegmentId, Segments};
 use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute, millis};
 use parking_lot::Mutex;
 use tokio::{
@@ -21,7 +16,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use crate::shared::JobContext;
+use crate::{shared::JobContext, verify::verify};
 
 /// Maximum number of a partition's segments in one request for a check. The next request has the others.
 const MAX_SEGMENTS: usize = 32;
@@ -115,7 +110,7 @@ async fn verify_all(shared: &JobContext, segments: &[Arc<RemoteSegment>]) -> Res
     let mut intact = Vec::new();
     let mut result = Ok(());
     for segment in segments {
-        result = verify(&shared.bucket, segment).await;
+        result = verify(&shared.bucket, segment).await.map_err(|error| error.to_string());
         if result.is_err() {
             break;
         }
@@ -128,24 +123,4 @@ async fn verify_all(shared: &JobContext, segments: &[Arc<RemoteSegment>]) -> Res
         shared.replicas.check_retention_soon();
     }
     result
-}
-
-/// Checks that the store has a segment's manifest, and its other objects with the right sizes.
-async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(), String> {
-    let lacks = |name: &str| {
-        format!("{bucket} has no intact {name}. Check that all brokers see the same ottla.remote.storage.url")
-    };
-    let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| error.0)?;
-    let json = bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await;
-    let json =
-        json.map_err(|error| if error.is_missing { lacks(&names.manifest) } else { error.to_string() })?;
-    let manifest = Manifest::decode(&json).map_err(|why| format!("cannot use {}: {why}", names.manifest))?;
-    let log_bytes = manifest.stored_range(0..manifest.log_bytes()).end;
-    for (name, size) in [(names.log, log_bytes), (names.indexes, manifest.indexes_bytes())] {
-        let listed = bucket.head(&name).await.map_err(|error| error.to_string())?;
-        if listed.is_none_or(|listed| listed.size != size) {
-            return Err(lacks(&name));
-        }
-    }
-    Ok(())
 }

@@ -155,3 +155,14 @@ fn keeps_a_started_copy_when_it_has_other_records() {
     let segments = remote(&[(0..20, &[(1, 0), (2, 10)], &[CopyFinished]), (10..20, &[(1, 10)], &[])]);
     assert!(obsolete(&segments, &log(0, 0, &[(1, 0), (2, 10)]), 2).is_empty());
 }
+
+#[test]
+fn finishes_a_copy_only_when_it_has_live_records() {
+    let may_finish = |states: &[SegmentState], log: Lineage| {
+        remote(&[(0..10, &[(1, 0)], states)]).may_finish(&log, &segment(1, 0..10, &[(1, 0)]))
+    };
+    assert!(may_finish(&[], log(9, 20, &[(1, 9)])));
+    assert!(!may_finish(&[], log(10, 20, &[(1, 10)])), "its records have expired");
+    assert!(!may_finish(&[], log(0, 20, &[(1, 0), (2, 9)])), "a later leader has replaced a record");
+    assert!(!may_finish(&[DeleteStarted], log(0, 20, &[(1, 0)])));
+}

@@ -117,6 +117,11 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
         if is_wanted() && !block_in_place(|| replica.expire_remote(view.leader_epoch, log_start)) {
             return Err(NO_DISK.to_owned());
         }
+        let segments = if is_by_consent {
+            segments
+        } else {
+            expiry::keep_whole_copies(shared, &replica, segments).await?
+        };
         if !is_wanted() {
             return Ok(());
         }
