@@ -185,6 +185,26 @@ def java(tmp_path_factory):
         yield jvm
 
 
+# ---- workers
+
+_port_shares: set[int] = set()
+
+
+def pytest_configure_node(node):
+    """Gives a worker its share of the ports. The successor of a crashed worker gets the share that became free."""
+    node.workerinput["port_share"] = next(share for share in itertools.count() if share not in _port_shares)
+    _port_shares.add(node.workerinput["port_share"])
+
+
+def pytest_testnodedown(node):
+    _port_shares.discard(node.workerinput["port_share"])
+
+
+def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        os.environ["COMPAT_PORT_SHARE"] = str(config.workerinput["port_share"])
+
+
 # ---- selection and report
 
 NOT_APPLICABLE = "not applicable: "

@@ -19,7 +19,7 @@ def own_share(first: int, last: int, worker: int, workers: int) -> tuple[int, in
 
 def free_port() -> int:
     """Returns a free port from this worker's part. Each port is returned once per process."""
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    worker = int(os.environ.get("COMPAT_PORT_SHARE", "0"))
     first, last = own_share(*settings.PORTS, worker, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
     for _ in range(2000):
         port = _dice.randint(first, last)

@@ -13,7 +13,7 @@ def test_workers_have_separate_ports():
 
 
 def test_returns_each_port_of_the_worker_once(monkeypatch):
-    monkeypatch.setenv("PYTEST_XDIST_WORKER", "gw1")
+    monkeypatch.setenv("COMPAT_PORT_SHARE", "1")
     monkeypatch.setenv("PYTEST_XDIST_WORKER_COUNT", "2")
     monkeypatch.setattr(ports, "_taken", set())
     low, high = ports.own_share(*settings.PORTS, 1, 2)
