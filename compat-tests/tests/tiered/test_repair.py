@@ -245,11 +245,16 @@ def test_deletes_objects_when_no_log_uses_them(start, store):
     object_of(store, topic, 10, ".rsm-manifest").unlink()
     forgotten = set(tiering.objects(store, topic))
     broker.start()
-    until("the forgotten copies to go", lambda: not forgotten & set(tiering.objects(store, topic)))
-    assert tiering.segments(store, topic) == [0, 10]
+    # A drill may read the whole copy at offset 0, so it stays as long as its records.
+    whole = {file for file in forgotten if int(file.name[:20]) == 0}
+    until("the partial copy to go", lambda: forgotten & set(tiering.objects(store, topic)) == whole)
+    until("the check of the whole copy", lambda: "interrupted copy of offsets 0 to 9" in broker.log)
+    assert tiering.segments(store, topic) == [0, 0, 10]
     tiering.configure(broker, topic, {"local.retention.bytes": "1"})
     tiering.until_remote(broker, topic, 20)
     tiering.check(broker, topic, 0, 25)
+    tiering.delete_records(broker, topic, 10)
+    tiering.until_segments(store, topic, [10])
 
 
 @pytest.mark.long

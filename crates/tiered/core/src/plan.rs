@@ -156,12 +156,10 @@ impl Segments {
         expired.chain(failed).filter(|(segment, _)| is_known(segment)).collect()
     }
 
-    /// True if the leader finishes an [`obsolete`](Self::obsolete) segment whose objects are whole, instead
-    /// of deleting it. That has the same effect as a late write of the broker that began the copy.
-    pub fn may_finish(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
+    /// True if an [`obsolete`](Self::obsolete) segment has live records, and its deletion has not begun. It
+    /// stays if its objects are whole, because a drill may read it.
+    pub fn stays_if_whole(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
         let is_live = segment.offsets.end > log.log_start && segment.shared_end(log) == segment.offsets.end;
-        let is_kept =
-            matches!(self.state(segment.id), Some(SegmentState::CopyStarted | SegmentState::CopyFinished));
-        is_live && is_kept && !segment.is_given_up()
+        is_live && self.state(segment.id).is_some_and(|state| state < SegmentState::DeleteStarted)
     }
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_net::blocking::block_in_place;
 use ottla_replica_core::Lineage;
-use ottla_replica_manager::{LeaderLog, Replica};
+use ottla_replica_manager::LeaderLog;
 use ottla_tiered_core::{Record, RemoteSegment, SegmentState, Segments, names::ObjectNames};
 use ottla_types::{Millis, Offset};
 use tracing::{info, warn};
 
 use crate::{
+    abandoned,
     metadata::NOT_READY,
     shared::{JobContext, Leadership, NO_DISK, local},
-    verify::{VerifyError, verify},
 };
 
 /// Maximum number of a partition's segments that one job deletes. The next job takes the rest.
@@ -33,10 +33,9 @@ impl Expiry {
         let retention = shared.grace().retention(log.retention, shared.owner.restored_at());
         let log_start = segments.retained_start(&local(log), retention, now);
         let lineage = Lineage { log_start, ..log.lineage.clone() };
-        let abandoned_before = shared.abandoned_before(now);
-        let unused = segments.obsolete(&lineage, log.leader_epoch, abandoned_before);
-        let mut obsolete: Vec<_> = unused.into_iter().map(|(segment, _)| segment).collect();
+        let mut obsolete = abandoned::obsolete(shared, segments, &lineage, log.leader_epoch);
         if retention.ms >= 0 {
+            let abandoned_before = shared.abandoned_before(now);
             let expired_before = now.plus(-retention.ms);
             obsolete.extend(segments.outlived(&lineage, log.leader_epoch, abandoned_before, expired_before));
         }
@@ -69,7 +68,7 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
-    let obsolete = leadership.run(keep_whole_copies(shared, replica, obsolete)).await?;
+    let checked = leadership.run(abandoned::spare_whole(shared, replica, &mut obsolete)).await;
     let log_start = replica.view().log_start;
     let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
     let mut retired: Vec<_> = unpassed.map(|it| Record::retirement(it, shared.clock.wall())).collect();
@@ -78,37 +77,7 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     leadership
         .run(delete(shared, &obsolete, "the log does not need it any more", &|| leadership.lasts()))
         .await
-}
-
-/// Finishes the abandoned copies of live records whose objects are whole, and returns the other segments.
-/// A drill cannot tell such a copy from a finished one, so it may depend on it.
-///
-/// # Errors
-/// The reason with the remedy.
-pub(crate) async fn keep_whole_copies(
-    shared: &JobContext,
-    replica: &Replica,
-    obsolete: Vec<Arc<RemoteSegment>>,
-) -> Result<Vec<Arc<RemoteSegment>>, String> {
-    let log = replica.lineage();
-    let mut whole = Vec::new();
-    let mut others = Vec::new();
-    for segment in obsolete {
-        if !shared.metadata.with(replica.id(), |all| all.may_finish(&log, &segment)).ok_or(NOT_READY)? {
-            others.push(segment);
-            continue;
-        }
-        match verify(&shared.bucket, &segment).await {
-            Ok(()) => whole.push(segment),
-            Err(VerifyError::NotWhole(_)) => others.push(segment),
-            Err(VerifyError::Store(error)) => return Err(error.to_string()),
-        }
-    }
-    shared.metadata.write(&changes(shared, &whole, SegmentState::CopyFinished), &|| false).await?;
-    for segment in &whole {
-        info!("The interrupted copy of {} is whole. It stays until its records expire", describe(segment));
-    }
-    Ok(others)
+        .and(checked)
 }
 
 /// Returns the records that move segments to `state`, unless the topic has them already.
@@ -175,7 +144,8 @@ async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result
         .ok_or_else(|| format!("the new object {marker} is missing. Check the store"))
 }
 
-fn describe(segment: &RemoteSegment) -> String {
+/// Returns the offsets and the partition of a segment, for the log.
+pub(crate) fn describe(segment: &RemoteSegment) -> String {
     let RemoteSegment { topic, partition, offsets, .. } = segment;
     format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition)
 }

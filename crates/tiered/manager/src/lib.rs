@@ -19,6 +19,7 @@
 //! | `repair` | compares logs and the catalog with the bucket, and repairs them |
 //! | `reader` | reads remote records |
 
+mod abandoned;
 mod copy;
 mod counts;
 pub mod descriptions;
@@ -138,6 +139,7 @@ impl Tiering {
             progress: Mutex::default(),
             scrubs: Default::default(),
             markers: Mutex::default(),
+            whole_copies: Mutex::default(),
             stop: watch::Sender::new(false),
         });
         let tasks = vec![

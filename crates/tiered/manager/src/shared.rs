@@ -1,6 +1,9 @@
 //! Parts that the driver and its jobs share.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use ottla_bucket::Bucket;
 use ottla_config::RemoteConfig;
@@ -41,6 +44,8 @@ pub(crate) struct JobContext {
     pub(crate) progress: Mutex<HashMap<TopicPartitionId, Measured>>,
     /// The known markers of the partitions that this broker leads. Lock it after the catalog.
     pub(crate) markers: Mutex<HashMap<TopicPartitionId, Markers>>,
+    /// The abandoned copies whose objects are known to be whole. Lock it after the catalog.
+    pub(crate) whole_copies: Mutex<HashSet<SegmentId>>,
     pub(crate) scrubs: Scrubs,
     pub(crate) stop: watch::Sender<bool>,
 }

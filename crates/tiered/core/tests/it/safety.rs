@@ -157,12 +157,12 @@ fn keeps_a_started_copy_when_it_has_other_records() {
 }
 
 #[test]
-fn finishes_a_copy_only_when_it_has_live_records() {
-    let may_finish = |states: &[SegmentState], log: Lineage| {
-        remote(&[(0..10, &[(1, 0)], states)]).may_finish(&log, &segment(1, 0..10, &[(1, 0)]))
+fn spares_a_whole_copy_only_when_it_has_live_records() {
+    let stays = |states: &[SegmentState], log: Lineage| {
+        remote(&[(0..10, &[(1, 0)], states)]).stays_if_whole(&log, &segment(1, 0..10, &[(1, 0)]))
     };
-    assert!(may_finish(&[], log(9, 20, &[(1, 9)])));
-    assert!(!may_finish(&[], log(10, 20, &[(1, 10)])), "its records have expired");
-    assert!(!may_finish(&[], log(0, 20, &[(1, 0), (2, 9)])), "a later leader has replaced a record");
-    assert!(!may_finish(&[DeleteStarted], log(0, 20, &[(1, 0)])));
+    assert!(stays(&[], log(9, 20, &[(1, 9)])));
+    assert!(!stays(&[], log(10, 20, &[(1, 10)])), "its records have expired");
+    assert!(!stays(&[], log(0, 20, &[(1, 0), (2, 9)])), "a later leader has replaced a record");
+    assert!(!stays(&[DeleteStarted], log(0, 20, &[(1, 0)])));
 }

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use super::{confirm_image, run_all};
 use crate::{
+    abandoned,
     expiry::{self, MAX_SEGMENTS},
     shared::{JobContext, NO_DISK},
 };
@@ -75,16 +76,14 @@ impl Untiered {
         all: &Segments,
     ) -> Option<Deletion> {
         self.has_work |= !all.is_empty();
-        let abandoned_before = shared.abandoned_before(shared.clock.earliest());
         let mut segments: Vec<_> = if has_consent {
-            all.settled(abandoned_before).take(MAX_SEGMENTS).collect()
+            all.settled(shared.abandoned_before(shared.clock.earliest())).take(MAX_SEGMENTS).collect()
         } else {
             let log = replica.lineage();
             if all.ending_after(log.log_start).next().is_some() {
                 self.kept.insert(Arc::clone(&replica.name().topic));
             }
-            let obsolete = all.obsolete(&log, replica.view().leader_epoch, abandoned_before);
-            obsolete.into_iter().map(|(segment, _)| segment).collect()
+            abandoned::obsolete(shared, all, &log, replica.view().leader_epoch)
         };
         let view = replica.view();
         let is_by_consent = has_consent && (!segments.is_empty() || view.log_start < view.local_start);
@@ -107,7 +106,7 @@ fn led_untiered(shared: &JobContext, id: TopicPartitionId) -> Option<(Arc<Replic
 }
 
 async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
-    let Deletion { replica, is_by_consent, segments } = deletion;
+    let Deletion { replica, is_by_consent, mut segments } = deletion;
     let is_wanted =
         || led_untiered(shared, replica.id()).is_some_and(|(_, has_consent)| has_consent || !is_by_consent);
     let deleted = async {
@@ -117,17 +116,17 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
         if is_wanted() && !block_in_place(|| replica.expire_remote(view.leader_epoch, log_start)) {
             return Err(NO_DISK.to_owned());
         }
-        let segments = if is_by_consent {
-            segments
+        let checked = if is_by_consent {
+            Ok(())
         } else {
-            expiry::keep_whole_copies(shared, &replica, segments).await?
+            abandoned::spare_whole(shared, &replica, &mut segments).await
         };
         if !is_wanted() {
             return Ok(());
         }
         // Tiering may be switched on again while these records are on their way.
         shared.metadata.anticipate(&expiry::changes(shared, &segments, SegmentState::DeleteStarted));
-        expiry::delete(shared, &segments, "its topic is not tiered any more", &is_wanted).await
+        expiry::delete(shared, &segments, "its topic is not tiered any more", &is_wanted).await.and(checked)
     };
     deleted.await.inspect_err(|_| shared.counts.of(&replica.name().topic).delete_errors.add(1))
 }
