@@ -94,7 +94,8 @@ class Mask:
             items = [self._scalar(api, each, item) for item in value]
             if api in _ASSIGNING and each.name == "Partitions":
                 return f"<{len(items)} partitions>"
-            return sorted(items) if api == "DescribeTransactions" or api in _ASSIGNING else items
+            is_set = api == "DescribeTransactions" or api in _ASSIGNING or each.name == "RequestedMetrics"
+            return sorted(items) if is_set else items
         items = [self._struct(api, each.fields, item, asked) for item in value]
         names = [one.name for one in each.fields if one.entity in _NAMED or f"{api}.{one.name}" in _NAMED]
         own = [item for item in items if all(self._own(item.get(name), asked) for name in names)]

@@ -68,7 +68,7 @@ class Relay:
 
     def delay(self, key: int) -> None:
         """Holds the next Produce or EndTxn request back, so that the client sends it again.
-        The broker gets the old request after the first Produce of the next transaction."""
+        The broker gets the old request after the first accepted Produce of the next transaction."""
         self._delayed = key
 
     # ---- connections
@@ -123,7 +123,8 @@ class Relay:
         return [(PASS, first)]
 
     def _deliver_late(self, broker: socket.socket) -> None:
-        if self._ended:
+        # A broker refuses the next transaction's Produce until the markers of the last one are written.
+        if self._ended and self.answers[-1:] == [(PASS, 0)]:
             request, self._late, self._ended = self._late, None, False
             answer = _ask(broker, request)
             response = _decoded(request, answer)

@@ -14,7 +14,9 @@ from harness.wire.share import ShareGroup
 @pytest.mark.long
 def test_prints_each_record_once_when_leaders_move(new_cluster):
     cluster = new_cluster("3", overrides={"auto.leader.rebalance.enable": "false"}).start()
-    client = Client(cluster.nodes[1])
+    first = Client(cluster.nodes[1])
+    coordinator = lambda: cluster.nodes.get(first.ask("FindCoordinator", 0, {"Key": "workers"})["NodeId"])
+    client = Client(until("a coordinator", coordinator))
     client.create("jobs", 2, copies=3)
     group = ShareGroup(client, "workers")
     fields = ["--formatter-property", "print.partition=true", "--formatter-property", "print.offset=true"]
