@@ -9,6 +9,7 @@ from confluent_kafka import TopicPartition
 from harness import restores, tiering
 from harness.clients import rdkafka
 from harness.clients.applications import FileSource, WordCount
+from harness.disks import rot
 from harness.disks.client import error_in
 from harness.nodes import compaction, view
 from harness.nodes.broker import Broker
@@ -52,11 +53,6 @@ def series(store: Path) -> dict[int, list[Path]]:
     for path in sorted(chunks, key=lambda path: int(path.name.split(".")[3])):
         found.setdefault(int(path.name.split(".")[1]), []).append(path)
     return found
-
-
-def flip(path: Path) -> None:
-    data = path.read_bytes()
-    path.write_bytes(bytes([data[0] ^ 1]) + data[1:])
 
 
 def table(broker, topic: str) -> dict[bytes, tuple]:
@@ -117,14 +113,14 @@ def test_copies_again_and_falls_back_after_damage(node, store):
     add(node, topic, 10)
     originals = {path: path.read_bytes() for path in series(store)[0]}
     for path in originals:
-        flip(path)
+        rot.flip(path, 0)
     until("a second copy", lambda: 1 in series(store))
     assert metric(node, "ottla_backup_compacted_errors_total") == 1 and "its checksum is wrong" in node.log
     add(node, topic, 5)
     lose(node)
 
     first, added = series(store)[1]
-    flip(first)
+    rot.flip(first, 0)
     assert "no intact backup of offsets 0 to 14" in refusal(node)
     for path, data in originals.items():
         path.write_bytes(data)
