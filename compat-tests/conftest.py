@@ -5,6 +5,7 @@ import itertools
 import os
 import shutil
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,8 +13,12 @@ import pytest
 from harness import settings
 from harness.clients.jvm import Jvm
 from harness.clients.member import Member
+from harness.disks.disk import private_mounts
+from harness.disks.skips import if_applicable
+from harness.disks.slow import SlowDisk
 from harness.nodes.broker import Broker
 from harness.nodes.cluster import Cluster
+from harness.nodes.memory_limit import MemoryLimit
 from harness.nodes.secure_cluster import SecureCluster
 from harness.stores.proxy import Proxy
 from harness.stores.s3 import S3
@@ -87,6 +92,44 @@ def new_cluster(tmp_path):
             shutil.rmtree(node.data, ignore_errors=True)
     panicked = [name for name, log in logs.items() if "panicked at" in log]
     assert not panicked, f"panics: {panicked}"
+
+
+@pytest.fixture
+def slow_disk(new_broker, new_cluster):
+    """Gives a broker or a node a disk of its own, before its first start: `slow_disk(broker).limit(ms=20)`. More
+    arguments are those of `SlowDisk`. The disks end before the brokers' fixtures, which would delete file by file."""
+    with ExitStack() as stack:
+        mine: list[SlowDisk] = []
+
+        def make(broker: Broker, *arguments, **options) -> SlowDisk:
+            disk = SlowDisk(broker.data, *arguments, **options)
+            with if_applicable():
+                if not mine:
+                    stack.enter_context(private_mounts())
+                mine.append(disk)
+                stack.callback(disk.close)
+                disk.create()
+            stack.callback(lambda: broker.alive() and broker.kill())
+            stack.callback(disk.limit)
+            disk.take()
+            return disk
+
+        yield make
+
+
+@pytest.fixture
+def memory_limit():
+    """Limits a broker or a node to some MiB, from its next start: `limit = memory_limit(broker, 128)`."""
+    with ExitStack() as stack:
+
+        def make(broker: Broker, megabytes: int) -> MemoryLimit:
+            with if_applicable():
+                limit = MemoryLimit(megabytes)
+            stack.callback(limit.close)
+            limit.apply(broker)
+            return limit
+
+        yield make
 
 
 @pytest.fixture

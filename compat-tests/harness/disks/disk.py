@@ -39,13 +39,15 @@ def _attempt(*command: str | Path) -> subprocess.CompletedProcess:
     return subprocess.run(command, capture_output=True, text=True, env=_environment())
 
 
-def _run(*command: str | Path) -> None:
+def run(*command: str | Path) -> None:
+    """Runs a tool, which must succeed."""
     done = _attempt(*command)
     assert done.returncode == 0, f"`{' '.join(map(str, command))}` failed: {done.stderr.strip()}"
 
 
 @contextmanager
-def _opened(path: Path | str, flags: int = os.O_RDONLY) -> Iterator[int]:
+def opened(path: Path | str, flags: int = os.O_RDONLY) -> Iterator[int]:
+    """Keeps a file descriptor open until the block ends."""
     descriptor = os.open(path, flags)
     try:
         yield descriptor
@@ -62,12 +64,12 @@ def private_mounts() -> Iterator[None]:
         raise NoDisks(f"file systems in image files need root: {remedy}")
     if (free := _attempt("losetup", "--find")).returncode != 0 or not Path(free.stdout.strip()).exists():
         raise NoDisks(f"there is no free loop device: load the kernel module `loop`, and {remedy}")
-    with _opened("/proc/thread-self/ns/mnt") as outside:
+    with opened("/proc/thread-self/ns/mnt") as outside:
         directory = os.getcwd()
         if _libc.unshare(_CLONE_NEWNS) != 0:
             raise NoDisks(f"creating a mount namespace failed ({os.strerror(ctypes.get_errno())}): {remedy}")
         try:
-            _run("mount", "--make-rprivate", "/")
+            run("mount", "--make-rprivate", "/")
             yield
         finally:
             # A thread can only change its namespace while it shares its working directory with no other thread.
@@ -78,13 +80,13 @@ def private_mounts() -> Iterator[None]:
 
 def persist(path: Path) -> None:
     """Syncs one file, or the names in one directory. The kernel may do that at any time, and in any order."""
-    with _opened(path) as descriptor:
+    with opened(path) as descriptor:
         os.fsync(descriptor)
 
 
 def write_back(file: Path) -> None:
     """Starts to write a file's pages, as the kernel does in the background. A failure is left for the next sync."""
-    with _opened(file) as descriptor:
+    with opened(file) as descriptor:
         _libc.sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), _SYNC_FILE_RANGE_WRITE)
 
 
@@ -106,14 +108,14 @@ class Disk:
         self._create_device()
         self.image.touch()
         os.truncate(self.image, self.megabytes << 20)
-        _run(*self._mkfs, self.image)
+        run(*self._mkfs, self.image)
         self._mount()
         shutil.rmtree(self.place / "lost+found", ignore_errors=True)
         self.sync()
 
     def _create_device(self) -> None:
         self.memory.mkdir()
-        _run("mount", "-t", "tmpfs", "-o", f"size={self.megabytes + 1}m", "tmpfs", self.memory)
+        run("mount", "-t", "tmpfs", "-o", f"size={self.megabytes + 1}m", "tmpfs", self.memory)
 
     def _mount(self) -> None:
         # Without `noinit_itable`, ext4 fills its inode tables in the background.
@@ -125,18 +127,18 @@ class Disk:
 
     def sync(self) -> None:
         """Writes everything to the device."""
-        _run("sync", "--file-system", self.place)
+        run("sync", "--file-system", self.place)
 
     def cut(self) -> None:
         """Drops everything that has not reached the device. The file system refuses all access until `remount`."""
         # On a plain directory, the ioctl would stop the machine's own file system.
         assert os.path.ismount(self.place), f"{self.place} is not mounted"
-        with _opened(self.place) as descriptor:
+        with opened(self.place) as descriptor:
             fcntl.ioctl(descriptor, _SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
 
     def remount(self) -> None:
         """Forgets the page cache and replays the journal, like a boot. No process may use the disk."""
-        _unmount(self.place)
+        unmount(self.place)
         self._mount()
 
     def refuse_writes(self) -> None:
@@ -144,9 +146,9 @@ class Disk:
 
         Free blocks are holes in the image, and the tmpfs gets no room to fill them."""
         if not self._reserved:
-            _run("fallocate", "--length", f"{self.megabytes}MiB", self.image)
+            run("fallocate", "--length", f"{self.megabytes}MiB", self.image)
             self._reserved = True
-        _run("fstrim", self.place)
+        run("fstrim", self.place)
         # XFS does not wait for its discards. Later ones would make room again.
         device = self.place.stat().st_dev
         loop = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")
@@ -160,7 +162,7 @@ class Disk:
 
     def accept_writes(self) -> None:
         """Ends `refuse_writes`. The page cache stays, unless the file system has given up and needs a new mount."""
-        _run("mount", "-o", f"remount,size={self.megabytes + 1}m", self.memory)
+        run("mount", "-o", f"remount,size={self.megabytes + 1}m", self.memory)
         self._refusal.close()
         probe = self.place / "probe"
         try:
@@ -191,7 +193,7 @@ class Disk:
         may free before the file is complete."""
         free = (found := os.statvfs(self.place)).f_bfree * found.f_frsize
         filler, size, step = self.place / "filler", 0, self.megabytes << 20
-        with _opened(filler, os.O_WRONLY | os.O_CREAT) as descriptor:
+        with opened(filler, os.O_WRONLY | os.O_CREAT) as descriptor:
             while (step := min(step, free - size)) >= 4096:
                 try:
                     os.posix_fallocate(descriptor, size, step)
@@ -205,7 +207,7 @@ class Disk:
         """Unmounts the disk, which frees its image and its loop device. Only empty directories are removed."""
         self._refusal.close()
         for place in (self.place, self.memory):
-            _unmount(place)
+            unmount(place)
             if place.exists():
                 place.rmdir()
 
@@ -232,5 +234,6 @@ def _is_mounted(place: Path) -> bool:
     return any(line.split()[1] == listed for line in Path("/proc/thread-self/mounts").read_text().splitlines())
 
 
-def _unmount(place: Path) -> None:
+def unmount(place: Path) -> None:
+    """Unmounts the place as soon as no process uses it."""
     until(f"{place} to be unmounted", lambda: not _is_mounted(place) or _attempt("umount", place).returncode == 0)

@@ -1,4 +1,4 @@
-"""Skips of tests that need file systems in image files."""
+"""Skips of tests that need file systems in image files, or cgroups."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -6,12 +6,13 @@ from contextlib import contextmanager
 import pytest
 
 from harness.disks.disk import NoDisks
+from harness.nodes.memory_limit import NoCgroups
 
 
 @contextmanager
 def if_applicable() -> Iterator[None]:
-    """Reports a test as not applicable where even root cannot mount images, for example in most containers."""
+    """Reports a test as not applicable where even root cannot mount images or limit memory, as in most containers."""
     try:
         yield
-    except NoDisks as reason:
+    except (NoDisks, NoCgroups) as reason:
         pytest.skip(f"not applicable: {reason}")

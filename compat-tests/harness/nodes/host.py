@@ -1,13 +1,10 @@
 """One machine of a private network: its namespace, name, addresses, resolver and wall clock."""
 
-import functools
-import hashlib
-import os
 import struct
 from pathlib import Path
 
-from harness import settings
-from harness.nodes.namespaces import Namespace, run
+from harness.nodes.namespaces import Namespace
+from harness.programs import compiled
 
 ZONE = "ottla.test"
 #: The beginnings of a host's addresses, by kind of network. The host's place, from 1 to 254, completes them.
@@ -32,15 +29,8 @@ def addresses_at(family: str, place: int) -> list[str]:
     return [f"{start}{place}" for start in FAMILIES[family]]
 
 
-@functools.cache
 def _clock_library() -> Path:
-    source = Path(__file__).with_name("wall_clock.c")
-    library = settings.CACHE / f"wall-clock-{hashlib.sha256(source.read_bytes()).hexdigest()[:12]}.so"
-    if not library.exists():
-        draft = library.with_suffix(f".{os.getpid()}")
-        run("gcc", "-O2", "-shared", "-fPIC", "-o", str(draft), str(source), "-ldl")
-        draft.rename(library)
-    return library
+    return compiled(Path(__file__).with_name("wall_clock.c"), "-shared", "-fPIC", "-ldl")
 
 
 class Host:
