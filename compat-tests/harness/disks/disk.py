@@ -127,7 +127,8 @@ class Disk:
 
     def sync(self) -> None:
         """Writes everything to the device."""
-        run("sync", "--file-system", self.place)
+        with opened(self.place) as descriptor:
+            assert _libc.syncfs(descriptor) == 0, f"syncing {self.place} failed: {os.strerror(ctypes.get_errno())}"
 
     def cut(self) -> None:
         """Drops everything that has not reached the device. The file system refuses all access until `remount`."""

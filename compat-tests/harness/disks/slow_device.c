@@ -193,6 +193,7 @@ int main(int count, char **arguments) {
     require(setns(atoi(arguments[3]), CLONE_NEWNS) == 0, "leaving the mount namespace");
     // A wait for a processor or for the write-back of pages would add to the latency.
     setpriority(PRIO_PROCESS, 0, -20);
+    prctl(PR_SET_TIMERSLACK, 1);
     prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
     struct pollfd sources[] = {{.fd = fuse, .events = POLLIN}, {.fd = STDIN_FILENO, .events = POLLIN}};
     for (;;) {

@@ -8,7 +8,6 @@ and the machine's own network stays untouched. This needs root, iproute2 and nft
 import itertools
 import re
 import subprocess
-import sys
 from collections.abc import Iterable
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -16,6 +15,7 @@ from pathlib import Path
 from harness.nodes.dns import Dns
 from harness.nodes.host import NO_DUPLICATE_CHECK, ROUTER, Host, addresses_at
 from harness.nodes.namespaces import Namespace, NoNetwork, own_resolver
+from harness.programs import compiled
 
 #: The number of the clients' host.
 CLIENTS = 253
@@ -154,6 +154,11 @@ class Network:
         """Sets the offset of a host's wall clock, also for running processes."""
         self.hosts[node].set_clock(seconds)
 
+    def offload(self) -> None:
+        """Lets new connections send up to 64 KiB as one packet, as with real network cards. That saves CPU time."""
+        for host in self.hosts.values():
+            host.namespace.ip("link set eth0 gso_max_segs 65535")
+
     # ---- cuts
 
     def _nft(self, script: str) -> None:
@@ -240,7 +245,7 @@ class Network:
         This replaces an earlier delay, and holds for the present addresses."""
         self._delays.close()
         devices = {f"{self.hosts[source].device}{target}": (source, target) for source, target in self._links(node)}
-        command = [sys.executable, "-I", str(Path(__file__).with_name("delay.py")), str(ms), str(jitter_ms), *devices]
+        command = [compiled(Path(__file__).with_name("delay.c"), "-lm"), str(ms), str(jitter_ms), *devices]
         with self._router.entered():
             relay = self._delays.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         if not relay.stdout.readline():
