@@ -4,6 +4,8 @@
   scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
   scripts/bench --against OLD --scale 0.2    this checkout beside another binary, with a fifth of the load
   scripts/bench --rows replication --targets ottla,always,kafka    the price of ottla.acks.all.fsync=always
+  scripts/bench cloud                        network disks, and a delay between nodes; needs root
+  scripts/bench cloud --variant KEY=VALUE    adds a column for Ottla with this setting
   scripts/bench network --faults pause,kill  the time without writes in these faults; needs root
   scripts/bench limits                       the limits of the machine
 
@@ -26,6 +28,8 @@ from bench import client, publish, table
 from bench.rows import GROUPS, SUITES, network
 from bench.run import TARGETS, Run, Target, say
 from harness import settings
+from harness.disks.disk import NoDisks
+from harness.nodes.namespaces import NoNetwork
 
 
 def parse() -> argparse.Namespace:
@@ -38,6 +42,9 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--scale", type=float, default=1, help="multiplies the amounts and durations of loads")
     parser.add_argument("--faults", type=some_of(network.KINDS), help=f"for network: {', '.join(network.KINDS)}")
     parser.add_argument("--jobs", type=int, default=4, help="for network: clusters side by side (default: 4)")
+    parser.add_argument(
+        "--variant", type=variant, action="append", default=[], metavar="'KEY=VALUE ...'", help="may be repeated"
+    )
     others = parser.add_mutually_exclusive_group()
     others.add_argument("--targets", type=some_of(TARGETS), help=f"of {', '.join(TARGETS)} (default: ottla,kafka)")
     others.add_argument("--against", type=Path, metavar="BINARY", help="another Ottla, in the place of Kafka")
@@ -47,8 +54,8 @@ def parse() -> argparse.Namespace:
         parser.error("--rounds, --jobs and --scale must be above 0")
     if args.against and not os.access(args.against, os.X_OK):
         parser.error(f"{args.against} is not a program. Name a binary of Ottla")
-    if args.publish and (args.rows or args.faults or args.scale != 1 or args.suite == "limits"):
-        parser.error("--publish needs a whole suite of rows. Leave out --rows, --faults, --scale and limits")
+    if args.publish and (args.rows or args.faults or args.variant or args.scale != 1 or args.suite == "limits"):
+        parser.error("--publish needs a whole suite of rows. Leave out --rows, --faults, --variant, --scale, limits")
     if args.publish and not publish.commit():
         parser.error("--publish needs a new build of a commit. Commit the code, unset OTTLA_BIN and BENCH_SKIP_BUILD")
     return args
@@ -65,6 +72,14 @@ def some_of(known: dict):
     return names
 
 
+def variant(text: str) -> Target:
+    """Returns Ottla with the settings of the text, which have spaces between them."""
+    pairs = [setting.split("=", 1) for setting in text.split()]
+    if not pairs or any(len(pair) != 2 for pair in pairs):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a list of settings. Write KEY=VALUE")
+    return Target(text, properties=dict(pairs))
+
+
 def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, seen: table.Values) -> list[str]:
     """Adds the values of all rounds to `seen`, and returns the failures."""
     failures = []
@@ -76,7 +91,7 @@ def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, 
                 say(step)
                 try:
                     GROUPS[group](Run(target, args.scale, number, seen, args.faults, args.jobs))
-                except (subprocess.SubprocessError, AssertionError) as error:
+                except (subprocess.SubprocessError, AssertionError, NoDisks, NoNetwork) as error:
                     failures.append(f"{step}: {error}")
     return failures
 
@@ -93,6 +108,7 @@ def main() -> None:
         targets = [TARGETS["ottla"], Target("other", binary=args.against.resolve())]
     else:
         targets = [TARGETS[name] for name in args.targets or ("ottla", "kafka")]
+    targets[1:1] = args.variant
     origin, seen = publish.origin(), {}
     # A stopped run still ends its brokers, and prints its results.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))

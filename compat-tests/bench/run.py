@@ -5,13 +5,15 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench import client, system
 from bench.table import Values
 from harness import settings
+from harness.disks.disk import private_mounts
+from harness.disks.slow import CLOUD, SlowDisk
 from harness.nodes.broker import Broker
 from harness.nodes.certificates import CA, key_store, trust_store
 from harness.nodes.cluster import Cluster
@@ -25,6 +27,10 @@ JVM = {
     "-XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true",
     "KAFKA_LOG4J": str(settings.ROOT / "kafka/server-log4j2.properties"),
 }
+#: The time of a round trip between two nodes in a cloud, in ms.
+_ROUND_TRIP = 1
+#: The size of a cloud disk in MiB, at scale 1 and below.
+_DISK = 8192
 #: Properties with which the harness shortens the waits of tests. Benchmarks use the defaults.
 _FOR_TESTS = ("group.", "transaction.abort.", "share.coordinator.state.topic.num.partitions")
 
@@ -55,6 +61,8 @@ class Brokers:
 
     def __init__(self, nodes: list[Broker]):
         self.nodes = nodes
+        #: The disk of each node, in a cloud.
+        self.disks: list[SlowDisk] = []
         self.access = {"brokers": ",".join(node.bootstrap for node in nodes)}
 
     def cpu(self) -> float:
@@ -155,9 +163,9 @@ class Run:
 
     @contextmanager
     def single(
-        self, properties: dict[str, str] | None = None, tls=False, start=True, version=KAFKA_VERSION
+        self, properties: dict[str, str] | None = None, tls=False, start=True, version=KAFKA_VERSION, cloud=False
     ) -> Iterator[Single]:
-        """Yields one node with a new directory."""
+        """Yields one node with a new directory. In a `cloud`, it has a network disk."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
             broker = Broker(directory, self.target.properties | (properties or {}), self.target.kind, version)
             broker.properties = {k: v for k, v in broker.properties.items() if not k.startswith(_FOR_TESTS)}
@@ -165,7 +173,7 @@ class Run:
             if tls:
                 node.use_tls()
             broker.write_config()
-            with self._owning([broker]):
+            with self._owning(node, cloud):
                 if start:
                     broker.start()
                     node.load("probe", topic="probe", partition=0)
@@ -173,28 +181,51 @@ class Run:
 
     @contextmanager
     def three(
-        self, properties: dict[str, str] | None = None, version=KAFKA_VERSION, hosts: str | None = None, jvm=JVM
+        self,
+        properties: dict[str, str] | None = None,
+        version=KAFKA_VERSION,
+        hosts: str | None = None,
+        jvm=JVM,
+        cloud=False,
     ) -> Iterator[tuple[Brokers, Cluster]]:
-        """Yields three combined nodes with new directories. Topics have RF 3 and min.insync.replicas 2."""
+        """Yields three combined nodes with new directories. Topics have RF 3 and min.insync.replicas 2. In a
+        `cloud`, each node has a network disk and a host, and packets between the nodes are delayed."""
         with tempfile.TemporaryDirectory(prefix="bench-", dir=system.DIRECTORY) as directory:
             overrides = self.target.properties | (properties or {})
-            cluster = Cluster(directory, "3", self.target.kind, version, overrides, hosts)
-            with closing(cluster), self._owning(cluster.brokers, jvm):
+            cluster = Cluster(directory, "3", self.target.kind, version, overrides, "ipv4" if cloud else hosts)
+            nodes = Brokers(cluster.brokers)
+            with closing(cluster), self._owning(nodes, cloud, jvm):
+                if cloud:
+                    cluster.network.offload()
+                    cluster.network.delay(_ROUND_TRIP / 2)
                 cluster.start()
-                yield Brokers(cluster.brokers), cluster
+                yield nodes, cluster
 
     @contextmanager
-    def _owning(self, nodes: list[Broker], jvm=JVM) -> Iterator[None]:
-        """Gives the nodes the target's program, and kills them at the end."""
-        for node in nodes:
+    def _owning(self, brokers: Brokers, cloud: bool, jvm=JVM) -> Iterator[None]:
+        """Gives the nodes the target's program and their disks, and kills them at the end."""
+        for node in brokers.nodes:
             node.binary, node.jvm = (str(self.target.binary),), jvm
-        try:
-            yield
-        except Exception:
-            for node in nodes:
-                say(node.complaints())
-            raise
-        finally:
-            for node in nodes:
-                if node.alive():
-                    node.kill()
+        with self._cloud_disks(brokers.nodes if cloud else []) as brokers.disks:
+            try:
+                yield
+            except Exception:
+                for node in brokers.nodes:
+                    say(node.complaints())
+                raise
+            finally:
+                for node in brokers.nodes:
+                    if node.alive():
+                        node.kill()
+
+    @contextmanager
+    def _cloud_disks(self, nodes: list[Broker]) -> Iterator[list[SlowDisk]]:
+        disks = [SlowDisk(node.data, megabytes=max(_DISK, self.scaled(_DISK))) for node in nodes]
+        with ExitStack() as stack:
+            if disks:
+                stack.enter_context(private_mounts())
+            for disk in disks:
+                stack.callback(disk.close)
+                disk.create()
+                disk.limit(**CLOUD)
+            yield disks

@@ -20,10 +20,15 @@ def cpu(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def kill(pid: int) -> None:
-    """Kills a process that is not a child of this one, and waits until it has ended."""
+def read_from_disks(pid: int) -> int:
+    """Returns the bytes that a process has read from disks, also ahead. Reads from the page cache do not count."""
+    return int(re.search(r"^read_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text(), re.MULTILINE)[1])
+
+
+def kill(pid: int, number: int = signal.SIGKILL) -> None:
+    """Sends a signal to any process, and returns as soon as the process has ended."""
     process = os.pidfd_open(pid)
-    signal.pidfd_send_signal(process, signal.SIGKILL)
+    signal.pidfd_send_signal(process, number)
     select.select([process], [], [])
     os.close(process)
 

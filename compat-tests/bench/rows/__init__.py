@@ -1,11 +1,28 @@
 """The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
 
-from bench.rows import cluster, compaction, groups, network, node, partitions, queues, security, tiered, transactions
+from functools import partial
+
+from bench.rows import (
+    cloud,
+    cluster,
+    compaction,
+    groups,
+    network,
+    node,
+    partitions,
+    queues,
+    security,
+    sessions,
+    syncs,
+    tiered,
+    transactions,
+)
 
 GROUPS = {
     "start": node.start,
     "idle": node.idle,
     "throughput": node.throughput,
+    "first-read": node.first_read,
     "latency": node.latency,
     "rolls": node.rolls,
     "partitions": partitions.thousand,
@@ -22,6 +39,11 @@ GROUPS = {
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
     "cluster-partitions": cluster.many_partitions,
+    "cloud-mix": cloud.mix,
+    "cloud-failover": syncs.failover,
+    "cloud-first-read": partial(node.first_read, cloud=True),
+    "cloud-syncs": syncs.one_node,
+    "idle-partitions": sessions.idle_partitions,
     "network": network.outages,
     "tls": security.tls,
     "idle-tls": security.idle_tls,
@@ -32,8 +54,9 @@ GROUPS = {
 
 #: The groups of each table in docs/benchmarks.md.
 SUITES = {
-    "node": ["start", "idle", "throughput", "latency", "partitions"],
+    "node": ["start", "idle", "throughput", "first-read", "latency", "partitions"],
     "cluster": ["cluster", "cluster-partitions"],
+    "cloud": ["cloud-mix", "cloud-failover", "cloud-first-read", "cloud-syncs", "idle-partitions"],
     "network": ["network"],
     "transactions": ["transactions", "transactional-ids"],
     "groups": ["rebalances", "large-group"],

@@ -5,7 +5,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from bench import system
-from bench.run import Run, Single, say
+from bench.run import Brokers, Run, Single, say
+from harness.nodes.compaction import cleaned_to
 
 #: The processor seconds that other machines may take from a window. Beyond that, the window does not count.
 _CALM = 0.1
@@ -18,32 +19,34 @@ def compaction(run: Run) -> None:
     with run.single({"log.cleaner.backoff.ms": "500"}) as node:
         for topic in ("alone", "beside"):
             # A ratio above 1 is impossible, so nothing is compacted yet.
-            node.load("partitions", topic=topic, partitions=1, **_compacted(run, dirty_ratio=1))
+            node.load("partitions", topic=topic, partitions=1, **compacted(_segment(run), dirty_ratio=1))
             node.load("produce", topic=topic, **records)
         used, began, name = node.cpu(), time.monotonic(), f"compact {gigabytes:g} GB of 1 KiB records"
-        memory = _compact(run, node, "alone")
+        memory = compact(node, "alone", _segment(run))
         run.record(f"{name}: CPU, s", node.cpu() - used)
         run.record(f"{name}: time, s", time.monotonic() - began)
         run.record(f"{name}: greatest RSS, MB", memory / 1e6)
         _beside_producer(run, node)
 
 
-def _compacted(run: Run, dirty_ratio: int) -> dict:
+def _segment(run: Run) -> int:
+    return max(1 << 20, min(256 << 20, run.scaled(1 << 30)))
+
+
+def compacted(segment_bytes: int, dirty_ratio: int) -> dict:
     """Returns the settings of a compacted topic."""
-    size = max(1 << 20, min(256 << 20, run.scaled(1 << 30)))
-    return {"cleanup.policy": "compact", "segment.bytes": size, "min.cleanable.dirty.ratio": dirty_ratio}
+    return {"cleanup.policy": "compact", "segment.bytes": segment_bytes, "min.cleanable.dirty.ratio": dirty_ratio}
 
 
-def _compact(run: Run, node: Single, topic: str) -> int:
-    """Compacts the sealed segments of a topic, and returns the broker's greatest RSS meanwhile in bytes."""
-    active = int(node.broker.segments(topic)[-1].stem)
-    node.load("configure", topic=topic, **_compacted(run, dirty_ratio=0))
-    checkpoint, memory = node.broker.data / "cleaner-offset-checkpoint", 0
+def compact(nodes: Brokers, topic: str, segment_bytes: int) -> int:
+    """Compacts the sealed segments of a topic on all nodes, and returns their greatest RSS meanwhile in bytes."""
+    active = {node: int(node.segments(topic)[-1].stem) for node in nodes.nodes}
+    nodes.load("configure", topic=topic, **compacted(segment_bytes, dirty_ratio=0))
+    memory = 0
     while True:
-        assert node.broker.alive(), "the broker ended during a compaction"
-        memory = max(memory, node.rss())
-        lines = checkpoint.read_text().splitlines()[2:] if checkpoint.exists() else []
-        if any(line.startswith(f"{topic} 0 ") and int(line.split()[2]) >= active for line in lines):
+        assert all(node.alive() for node in active), "a broker ended during a compaction"
+        memory = max(memory, nodes.rss())
+        if all(cleaned_to(node, topic) >= offset for node, offset in active.items()):
             return memory
         time.sleep(0.1)
 
@@ -61,7 +64,7 @@ def _beside_producer(run: Run, node: Single) -> None:
     window("to warm up")
     quiet = [window("alone") for _ in range(3)]
     with ThreadPoolExecutor() as pool:
-        running = pool.submit(_compact, run, node, "beside")
+        running = pool.submit(compact, node, "beside", _segment(run))
         busy = [window("beside a compaction")]
         while not running.done():
             busy.append(window("beside a compaction"))

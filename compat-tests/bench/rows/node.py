@@ -11,6 +11,8 @@ from bench.run import Run, Single
 FLUSH_INTERVAL = 30
 #: The seconds for which Ottla serves written or verified records without a check.
 VERIFY_INTERVAL = 30
+#: By default, librdkafka rests for a second whenever its queue is full.
+EAGER = {"fetch.queue.backoff.ms": 10}
 
 
 def start(run: Run) -> None:
@@ -76,6 +78,20 @@ def throughput(run: Run) -> None:
             run.record_throughput("consume 1 KiB cold", first)
         run.record_throughput("consume 1 KiB cached", node.load("consume", topic="pall", **large))
         run.record("RSS after load, MB", node.rss() / 1e6)
+
+
+def first_read(run: Run, cloud: bool = False) -> None:
+    """Measures a consumer that begins 2 s after the producer has ended. A first topic warms up the JVM."""
+    records = dict(size=1024, count=run.scaled(500_000))
+    with run.single(cloud=cloud) as node:
+        for topic in ("warm", "fresh"):
+            node.load("produce", topic=topic, acks=1, **records)
+            time.sleep(2)
+            before = system.read_from_disks(node.broker.pid)
+            result = node.load("consume", topic=topic, **records, **EAGER)
+        name = ("one node: " if cloud else "") + "first read of fresh records, 2 s late"
+        run.record_throughput(name, result)
+        run.record(f"{name}: read from the disk, MB", (system.read_from_disks(node.broker.pid) - before) / 1e6)
 
 
 def latency(run: Run) -> None:

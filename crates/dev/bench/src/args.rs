@@ -38,7 +38,7 @@ impl Args {
         if self.values.contains_key(key) { self.number(key) } else { Ok(default) }
     }
 
-    /// Returns the settings of a topic. Only their names contain dots.
+    /// Returns the settings of a topic or of a client. Only their names contain dots.
     pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
         let settings = self.values.iter().filter(|(key, _)| key.contains('.'));
         settings.map(|(key, value)| (key.as_str(), value.as_str()))

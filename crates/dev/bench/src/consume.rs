@@ -21,6 +21,9 @@ pub fn run(args: &Args) -> Result<()> {
         .set("fetch.message.max.bytes", "1048576")
         .set("queued.min.messages", "1000000")
         .set("queued.max.messages.kbytes", "65536");
+    for (key, value) in args.settings() {
+        config.set(key, value);
+    }
     let consumer: BaseConsumer = config.create()?;
     let mut assignment = TopicPartitionList::new();
     for partition in 0..partitions {

@@ -20,11 +20,26 @@ use rdkafka::{
 
 use crate::{args::Args, partitions::wait_for_ack};
 
-struct Acks {
+/// Measures the time until each record is acknowledged.
+pub struct Acks {
     start: Instant,
     /// The time to warm up both sides. Its records are not counted.
     warm_up: Duration,
     micros: Mutex<Histogram<u64>>,
+}
+
+impl Acks {
+    pub fn new(start: Instant, warm_up: Duration) -> Self {
+        Self { start, warm_up, micros: Mutex::new(histogram()) }
+    }
+
+    /// Returns the times of the records after the warm-up. Fails if fewer than `sent` were acknowledged.
+    pub fn all(&self, sent: u64) -> Result<Histogram<u64>> {
+        let times = self.micros.lock().expect("no thread panics while it holds the lock").clone();
+        let missing = sent.saturating_sub(times.len());
+        ensure!(missing == 0, "{missing} records were not acknowledged");
+        Ok(times)
+    }
 }
 
 impl ClientContext for Acks {}
@@ -70,8 +85,7 @@ pub fn run(args: &Args) -> Result<()> {
     let mut config = args.client()?;
     config.set("acks", args.text("acks")?).set("linger.ms", "0").set("enable.idempotence", "false");
     let start = Instant::now() + Duration::from_millis(1500);
-    let acks = Acks { start, warm_up, micros: Mutex::new(histogram()) };
-    let producer: ThreadedProducer<Acks> = config.create_with_context(acks)?;
+    let producer: ThreadedProducer<Acks> = config.create_with_context(Acks::new(start, warm_up))?;
     let done = Arc::new(AtomicBool::new(false));
     let arrivals = std::thread::spawn({
         let done = done.clone();
@@ -92,9 +106,7 @@ pub fn run(args: &Args) -> Result<()> {
     producer.flush(Duration::from_secs(60))?;
     done.store(true, Ordering::Relaxed);
     let end_to_end = arrivals.join().ok().context("the consumer panicked")??;
-    let acks = producer.context().micros.lock().expect("no thread panics while it holds the lock").clone();
-    let missing = (u64::from(rate) * seconds).saturating_sub(acks.len());
-    ensure!(missing == 0, "{missing} records were not acknowledged");
+    let acks = producer.context().all(u64::from(rate) * seconds)?;
     println!("{{{}, {}, \"records\": {total}}}", quantiles("ack", &acks), quantiles("e2e", &end_to_end));
     Ok(())
 }

@@ -12,7 +12,9 @@ mod consume;
 mod first_ack;
 mod latency;
 mod limits;
+mod mix;
 mod partitions;
+mod payloads;
 mod produce;
 mod requests;
 mod tls;
@@ -23,9 +25,10 @@ use anyhow::{Result, bail};
 use args::Args;
 
 const USAGE: &str = "usage: ottla-bench COMMAND [key=value]... [-- PROGRAM ARGUMENT...]
-  produce      brokers topic partitions size count acks producers [linger] [keys]
-  consume      brokers topic partitions size count
+  produce      brokers topic partitions size count acks producers [linger] [keys] [client settings]
+  consume      brokers topic partitions size count [client settings]
   latency      brokers topic size rate seconds acks [partitions] [warm]   does not count the first `warm` seconds
+  mix          brokers topic partitions size rate batch seconds warm late  sends `rate` batches a second to three groups
   first-ack    brokers topic -- PROGRAM ARGUMENT...    starts PROGRAM, stops it after the first acknowledged record
   partitions   brokers topic partitions [replication] [topic settings]  creates a topic, waits for an ack on its last partition
   configure    brokers topic [topic settings]          changes the settings of a topic
@@ -44,6 +47,7 @@ fn main() -> Result<()> {
         "produce" => produce::run(&args),
         "consume" => consume::run(&args),
         "latency" => latency::run(&args),
+        "mix" => mix::run(&args),
         "transactions" => transactions::run(&args),
         "transactional-ids" => transactional_ids::run(&args),
         "limits" => limits::run(),

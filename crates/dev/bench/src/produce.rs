@@ -13,7 +13,7 @@ use rdkafka::{
     types::RDKafkaErrorCode,
 };
 
-use crate::args::Args;
+use crate::{args::Args, payloads::Payloads};
 
 #[derive(Default)]
 struct Count {
@@ -62,12 +62,16 @@ fn run_producer(args: &Args, size: usize, count: u64) -> Result<u64> {
         .set("batch.size", "1000000")
         .set("queue.buffering.max.kbytes", "262144")
         .set("queue.buffering.max.messages", "1000000");
+    for (key, value) in args.settings() {
+        config.set(key, value);
+    }
     let producer: BaseProducer<Count> = config.create_with_context(Count::default())?;
-    let payload: Vec<u8> = (0..size).map(|i| (i * 31 % 251) as u8).collect();
+    let is_compressed = config.get("compression.type").is_some();
+    let payloads = if is_compressed { Payloads::varied(size) } else { Payloads::equal(size) };
     let keys: u64 = args.number_or("keys", 0)?;
     for i in 0..count {
         let partition = i32::try_from(i % u64::from(partitions.unsigned_abs()))?;
-        let mut record = BaseRecord::<[u8], [u8]>::to(topic).partition(partition).payload(&payload);
+        let mut record = BaseRecord::<[u8], [u8]>::to(topic).partition(partition).payload(payloads.get(i));
         let key;
         if keys > 0 {
             key = (mixed(i) % keys).to_be_bytes();
@@ -89,7 +93,7 @@ fn run_producer(args: &Args, size: usize, count: u64) -> Result<u64> {
 }
 
 /// Returns a number that looks random, and is the same for the same `i`.
-fn mixed(i: u64) -> u64 {
+pub fn mixed(i: u64) -> u64 {
     let mixed = u128::from(i ^ 0x9E37_79B9_7F4A_7C15) * 0xD134_2543_DE82_EF95_9E37_79B9_7F4A_7C15;
     (mixed >> 64) as u64 ^ mixed as u64
 }
