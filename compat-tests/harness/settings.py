@@ -31,6 +31,9 @@ KAFKA_TOOLS_VERSION = "4.3.1"
 #: The first and the last port for brokers.
 PORTS = tuple(int(p) for p in os.environ.get("COMPAT_PORTS", "24000-31999").split("-"))
 
+#: The time in seconds over which the soak within a memory limit spreads its loads.
+SOAK_SECONDS = float(os.environ.get("COMPAT_SOAK_SECONDS", "1200"))
+
 #: The timeout in seconds for events that must happen. It only ends a hanging test and is never measured. On a slow
 #: machine, tests take longer, but do not fail.
 PATIENCE = float(os.environ.get("COMPAT_PATIENCE", "100"))
