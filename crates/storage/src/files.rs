@@ -4,23 +4,25 @@ use std::{
     collections::VecDeque,
     fs::File,
     io,
-    ops::Range,
+    os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
-    time::Duration,
 };
 
 use ottla_types::Offset;
 use parking_lot::Mutex;
-use smallvec::{SmallVec, smallvec};
+use rustix::fs::OFlags;
 
-use crate::{fault::Fault, index::Index};
+use crate::{fault::Fault, index::Index, recent::Recent};
 
 /// Maximum number of files closed at a time when the system is out of file descriptors.
 const MADE_ROOM: usize = 8;
+
+/// Number of open files that a log dir must be allowed for each thread that waits for its disk.
+const FILES_PER_THREAD: usize = 12;
 
 /// State of one segment that readers and the writer share: its open file and its index.
 #[derive(Debug)]
@@ -32,6 +34,8 @@ pub(crate) struct Handle {
     pub(crate) index: Mutex<SealedIndex>,
     /// Bytes that reads need not verify.
     pub(crate) recent: Mutex<Option<Box<Recent>>>,
+    /// Appended bytes whose write-back has not been started.
+    pub(crate) unwritten: AtomicI64,
 }
 
 /// Location of a sealed segment's index.
@@ -51,7 +55,13 @@ impl Handle {
             used: AtomicBool::new(false),
             index: Mutex::new(SealedIndex::Stored(Weak::new())),
             recent: Mutex::new(None),
+            unwritten: AtomicI64::new(0),
         })
+    }
+
+    /// Returns the file if it is open.
+    pub(crate) fn open_file(&self) -> Option<Arc<File>> {
+        self.file.lock().clone()
     }
 
     /// Closes the file. If readers still use the file, the last one closes it. The result refers to the file
@@ -72,6 +82,12 @@ pub(crate) struct Files {
 impl Files {
     pub(crate) fn new(max_open: usize) -> Self {
         Self { max_open: max_open.max(1), open: Mutex::default() }
+    }
+
+    /// Returns the number of threads that one job may use for the disk. Each can open a few files beyond the
+    /// limit, so a low limit allows fewer.
+    pub(crate) fn max_threads(&self) -> usize {
+        (self.max_open / FILES_PER_THREAD).clamp(1, crate::MAX_DISK_THREADS)
     }
 
     /// Returns the file of a segment, and opens it if it is closed. `create` creates a missing file.
@@ -164,42 +180,15 @@ impl Files {
     }
 }
 
+/// Opens a file whose reads leave its access time alone. Otherwise a read of cached pages could wait for the
+/// file system's journal.
 fn open(path: &Path, create: bool) -> io::Result<File> {
-    File::options().read(true).write(true).create(create).truncate(false).open(path)
-}
-
-/// Maximum number of verified ranges that a segment remembers. Beyond it, the oldest is forgotten.
-const RANGES: usize = 32;
-
-/// Bytes of a segment that were written or verified since some time.
-#[derive(Debug)]
-pub(crate) struct Recent {
-    pub(crate) since: Duration,
-    ranges: SmallVec<[Range<u64>; 2]>,
-}
-
-impl Recent {
-    /// Begins a period for a segment of `size` bytes. Later bytes are written within the period.
-    pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
-        Box::new(Self { since, ranges: smallvec![size..u64::MAX] })
-    }
-
-    pub(crate) fn contains(&self, bytes: &Range<u64>) -> bool {
-        self.ranges.iter().any(|known| known.start <= bytes.start && bytes.end <= known.end)
-    }
-
-    pub(crate) fn add(&mut self, mut bytes: Range<u64>) {
-        self.ranges.retain(|known| {
-            let touches = known.start <= bytes.end && bytes.start <= known.end;
-            if touches {
-                bytes = bytes.start.min(known.start)..bytes.end.max(known.end);
-            }
-            !touches
-        });
-        if self.ranges.len() == RANGES {
-            self.ranges.remove(0);
-        }
-        self.ranges.push(bytes);
+    let mut options = File::options();
+    options.read(true).write(true).create(create).truncate(false);
+    match options.clone().custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
+        // Only the file's owner may use the flag.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => options.open(path),
+        opened => opened,
     }
 }
 

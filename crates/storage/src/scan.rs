@@ -1,6 +1,6 @@
 //! Reads the batches of a segment file through a small window.
 
-use std::{fs::File, io, os::unix::fs::FileExt};
+use std::{fs::File, io};
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
@@ -202,7 +202,7 @@ pub(crate) fn read_range(file: &File, offset: u64, len: usize) -> io::Result<Byt
 }
 
 pub(crate) fn read_full(file: &File, out: &mut [u8], offset: u64) -> io::Result<usize> {
-    fill(out, offset, |out, offset| file.read_at(out, offset))
+    fill(out, offset, |out, offset| ottla_service::read_at(file, out, offset))
 }
 
 /// Calls `read` until `out` is full or the file ends. Returns the number of bytes.

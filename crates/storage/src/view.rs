@@ -116,7 +116,7 @@ impl LogReader {
             }
         }
         let key = names::sealed_key(self.partition(), view.handle.base);
-        let stored = self.shared.store.get(Family::Index, &key)?;
+        let stored = ottla_service::block_in_place(|| self.shared.store.get(Family::Index, &key))?;
         match stored.and_then(|bytes| Index::from_bytes(&bytes)) {
             Some(index) => {
                 let index = Arc::new(index);

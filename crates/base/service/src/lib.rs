@@ -4,19 +4,28 @@
 //! between its rounds. Work that soon ends by itself is no service, and uses [`spawn_job`].
 //!
 //! A service retries the errors that may pass. After any other error, it calls [`halt`].
+//!
+//! A task uses a disk only through [`on_disk`] or [`block_in_place`], so that other tasks never wait with it
+//! (ADR 0052).
 
 mod condition;
+mod disk_calls;
 mod failure;
+mod rescue;
 mod running;
 mod task;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod wakeups;
 mod worker;
 
 pub use condition::run_while;
+pub use disk_calls::{block_in_place, needs_disk, on_disk, read_at};
 pub use failure::{abort_on_panic, halt, shut_down};
+pub use rescue::watch_workers;
 pub use running::running;
 pub use task::{Task, spawn_job, spawn_job_on};
 pub use thread::Thread;
+pub use wakeups::yield_now;
 pub use worker::{Alarm, Worker};

@@ -4,9 +4,9 @@ use std::pin::Pin;
 
 use tokio::{runtime::Handle, task::JoinHandle};
 
-use crate::running::Counted;
+use crate::{running::Counted, wakeups::Rescuable};
 
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 tokio::task_local! {
     /// Name of the service that the current task runs.
@@ -36,7 +36,7 @@ impl Task {
     fn start_boxed(runtime: &Handle, name: &'static str, work: Work) -> Self {
         let counted = Counted::new(name);
         Self(Some(runtime.spawn(async move {
-            NAME.scope(name, work).await;
+            NAME.scope(name, Rescuable::new(work)).await;
             drop(counted);
         })))
     }
@@ -77,5 +77,5 @@ pub fn spawn_job_on(runtime: &Handle, work: impl Future<Output = ()> + Send + 's
 }
 
 fn spawn_boxed(runtime: &Handle, work: Work) {
-    runtime.spawn(work);
+    runtime.spawn(Rescuable::new(work));
 }

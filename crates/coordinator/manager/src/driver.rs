@@ -1,23 +1,27 @@
 //! Runs one shard: its timers, the appends of its records, and the answers to waiting requests.
 
 mod append;
+mod memory;
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use ottla_config::{Creator, StateMemory};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
 use ottla_net::blocking::{self, TimeSlice};
 use ottla_replica_manager::DiskState;
+use ottla_service::spawn_job_on;
 use ottla_state_machine::{Ask, Ctx, DecisionOf, Shard, Token};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
+use self::memory::Counted;
 use crate::{Durable, Hosted, TopicLog, timer::Alarm};
 
 /// Pause after an error of the log, before the driver asks again whether the records are durable.
@@ -63,6 +67,8 @@ pub(crate) struct World<C: Hosted> {
     /// Times for loading a partition.
     pub(crate) load_times: RecentTimes,
     pub(crate) counts: C::Counts,
+    /// The memory for the state of all shards. Without it, the state is neither counted nor limited.
+    pub(crate) memory: OnceLock<Arc<StateMemory>>,
 }
 
 impl<C: Hosted> World<C> {
@@ -92,6 +98,7 @@ struct State<C: Hosted> {
     appends: VecDeque<(u64, Durable)>,
     /// True while a task waits for `appends`.
     is_watched: bool,
+    counted: Option<Counted>,
 }
 
 impl<C: Hosted> Driver<C> {
@@ -103,6 +110,7 @@ impl<C: Hosted> Driver<C> {
             next_token: 0,
             appends: VecDeque::new(),
             is_watched: false,
+            counted: world.memory.get().map(|memory| Counted::new(memory.holding())),
         };
         Self { partition, world, state: Mutex::new(state) }
     }
@@ -129,13 +137,14 @@ impl<C: Hosted> Driver<C> {
 
     /// Returns when [`on_deadline`](Self::on_deadline) must be called next.
     pub(crate) fn deadline(&self) -> Option<Millis> {
-        self.with_shard(|shard| shard.deadline())
+        self.lock().deadline()
     }
 
     /// Starts to lead with a loaded core. Does nothing if leadership was lost meanwhile.
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
         if let Some((decision, kept)) = self.world.with_ctx(|ctx| state.shard.lead(ctx, core)) {
+            state.recount();
             self.carry_out(state, decision, None);
             self.notify_all(state, kept);
         }
@@ -145,6 +154,7 @@ impl<C: Hosted> Driver<C> {
     pub(crate) fn close(&self, error: ErrorCode) {
         let state = &mut *self.lock();
         state.shard.close(error);
+        state.recount();
         state.appends.clear();
         for (_, waiting) in state.waiting.drain() {
             // Fails if the client has closed its connection.
@@ -152,10 +162,15 @@ impl<C: Hosted> Driver<C> {
         }
     }
 
-    /// Decides on a question. Questions take effect in the order of the calls.
-    pub(crate) fn submit<Q: Ask<C>>(self: &Arc<Self>, question: Q) -> Pending<Q::Answer> {
+    /// Decides on a question. Questions take effect in the order of the calls. New keys of a `client` need
+    /// free memory.
+    pub(crate) fn submit_for<Q: Ask<C>>(
+        self: &Arc<Self>,
+        client: Option<&Creator<'_>>,
+        question: Q,
+    ) -> Pending<Q::Answer> {
         let typed = |answer: C::Answer| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-        match self.submit_command(question.command()) {
+        match self.submit_command(client, question.command()) {
             Ok(Submitted::Answered(answer)) => Pending::Now(typed(answer)),
             Ok(Submitted::Waiting(receiver)) => Pending::Later(Box::pin(async move {
                 // A dropped sender means that this broker is no longer the coordinator.
@@ -165,10 +180,22 @@ impl<C: Hosted> Driver<C> {
         }
     }
 
-    /// Does the part of [`submit`](Self::submit) that is the same for all questions.
+    /// Decides on a question of this broker, which needs no free memory.
+    pub(crate) fn submit<Q: Ask<C>>(self: &Arc<Self>, question: Q) -> Pending<Q::Answer> {
+        self.submit_for(None, question)
+    }
+
+    /// Does the part of [`submit_for`](Self::submit_for) that is the same for all questions.
     #[inline(never)] // Other crates then call this crate's copy of the driver, and compile none of their own.
-    fn submit_command(self: &Arc<Self>, command: C::Command) -> Outcome<Submitted<C::Answer>> {
+    fn submit_command(
+        self: &Arc<Self>,
+        client: Option<&Creator<'_>>,
+        mut command: C::Command,
+    ) -> Outcome<Submitted<C::Answer>> {
         let mut state = self.lock_unless(DiskState::Hangs).ok_or(ErrorCode::NOT_COORDINATOR)?;
+        if let Some(client) = client {
+            command = state.reserve(client, command, self.world.clock.ticks())?;
+        }
         let token = state.new_token();
         let answer = self.decide(&mut state, token, command)?;
         // Later answers wait for the followers, which a replaced coordinator no longer has.
@@ -211,6 +238,9 @@ impl<C: Hosted> Driver<C> {
         let commands = state.shard.due(now);
         self.notify_all(state, commands);
         state.send_answers(now, None);
+        if state.next_count().is_some_and(|at| at <= now) {
+            state.recount();
+        }
     }
 
     fn notify_all(self: &Arc<Self>, state: &mut State<C>, commands: Vec<C::Command>) {
@@ -236,6 +266,12 @@ impl<C: Hosted> Driver<C> {
         if result.is_ok() {
             C::count(&self.world.counts, &decision.records, own.is_some());
         }
+        // Timers remove members also without records.
+        if let Some(counted) = &mut state.counted
+            && (!decision.records.is_empty() || own.is_none())
+        {
+            counted.changed(self.world.clock.ticks());
+        }
         self.world.with_ctx(|ctx| state.shard.appended(ctx, decision, result));
         for note in state.shard.take_notes() {
             tracing::info!("[{}] {note}", C::NAME);
@@ -250,7 +286,7 @@ impl<C: Hosted> Driver<C> {
                 }
                 state.appends.push_back((position, durable));
                 if !std::mem::replace(&mut state.is_watched, true) {
-                    self.world.runtime.spawn(self.clone().watch_appends());
+                    spawn_job_on(&self.world.runtime, self.clone().watch_appends());
                 }
             }
             Some(None) => state.shard.commit(position),
@@ -258,7 +294,7 @@ impl<C: Hosted> Driver<C> {
         }
         self.start_work(state);
         let answer = state.send_answers(self.world.clock.ticks(), own);
-        self.world.alarm.at(state.shard.deadline());
+        self.world.alarm.at(state.deadline());
         answer
     }
 

@@ -132,14 +132,8 @@ fn pure_sources_do_no_io() {
     verdict("A pure crate does not touch files, sockets or threads. Let the caller do it:", &wrong);
 }
 
-/// Files that spawn a job for each connection or request. They save the allocation of `spawn_job`.
-const DIRECT_SPAWNS: &[&str] = &[
-    "net/src/listener.rs",
-    "net/src/shared.rs",
-    "coordinator/manager/src/driver.rs",
-    "coordinator/manager/src/state_store/outbox.rs",
-    "share/manager/src/queue/tasks.rs",
-];
+/// Files whose tasks only sleep, and are aborted. Other workers cannot rescue such tasks (ADR 0052).
+const DIRECT_SPAWNS: &[&str] = &["net/src/shared.rs"];
 
 #[test]
 fn background_work_uses_the_service_crate() {

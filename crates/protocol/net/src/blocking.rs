@@ -1,15 +1,13 @@
 //! Work that may block a runtime thread: long computations, disks, and locks that are held during a write.
 //!
-//! A disk can hang for minutes. At least one worker must then stay free for all other tasks (docs/adr/0027).
+//! A disk can hang for minutes. Other tasks must not wait with the one that uses it (docs/adr/0052).
 
-use std::{
-    sync::atomic::{AtomicIsize, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
+pub use ottla_service::{block_in_place, on_disk};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::{
-    runtime::{Builder, Handle, Runtime, RuntimeFlavor},
+    runtime::{Builder, Handle, Runtime},
     time::Instant,
 };
 
@@ -25,35 +23,17 @@ const TIME_SLICE: Duration = Duration::from_millis(4);
 /// Maximum number of threads beside the workers. Each connection that waits for a hung disk needs one.
 const MAX_THREADS: usize = 8192;
 
-/// Number of further threads that may use a disk without handing their tasks over.
-static SPARE: AtomicIsize = AtomicIsize::new(isize::MAX);
-
-/// Builds the runtime of the process, with at least two workers.
+/// Builds the runtime of the process, with at least two workers, and at most `max_threads` other threads.
 ///
 /// # Errors
 /// The system refuses threads or file descriptors.
-pub fn runtime(builder: &mut Builder) -> std::io::Result<Runtime> {
+pub fn runtime(builder: &mut Builder, max_threads: usize) -> std::io::Result<Runtime> {
     if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
         builder.worker_threads(2);
     }
-    let runtime = builder.max_blocking_threads(MAX_THREADS).build()?;
-    SPARE.store(runtime.metrics().num_workers().cast_signed() - 1, Ordering::Relaxed);
+    let runtime = builder.max_blocking_threads(max_threads.min(MAX_THREADS)).build()?;
+    ottla_service::watch_workers(runtime.handle())?;
     Ok(runtime)
-}
-
-/// Runs `work`, which uses a disk. If all other workers use disks too, runs it in [`block_in_place`].
-pub fn on_disk<R>(work: impl FnOnce() -> R) -> R {
-    struct Taken;
-    impl Drop for Taken {
-        fn drop(&mut self) {
-            SPARE.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-    let take = |spare: isize| (spare > 0).then_some(spare - 1);
-    match SPARE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).map(|_| Taken) {
-        Ok(_taken) => work(),
-        Err(_) => block_in_place(work),
-    }
 }
 
 /// Takes a lock whose holder may wait for a disk. A long wait runs in [`block_in_place`].
@@ -72,22 +52,6 @@ pub fn lock_unless<T>(mutex: &Mutex<T>, gives_up: impl Fn() -> bool) -> Option<M
         None
     };
     mutex.try_lock_for(SHORT_WAIT).or_else(|| block_in_place(wait))
-}
-
-/// Runs `work` on this thread, while another thread takes over this thread's other tasks. Otherwise long work
-/// would delay their sockets and timers.
-pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
-    let mut work = Some(work);
-    let mut result = None;
-    hand_over_and_run(&mut || result = work.take().map(|work| work()));
-    result.expect("the work has run")
-}
-
-/// This function is not generic, because tokio's code for it would be compiled again for each closure.
-fn hand_over_and_run(work: &mut dyn FnMut()) {
-    let several =
-        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if several { tokio::task::block_in_place(work) } else { work() }
 }
 
 /// Same as [`block_in_place`] if the work `is_long`. Otherwise the worker does it.
@@ -169,7 +133,7 @@ impl TimeSlice {
     /// Lets other tasks run if the slice is over, and begins the next one.
     pub async fn yield_if_over(&mut self) {
         if self.is_over() {
-            tokio::task::yield_now().await;
+            ottla_service::yield_now().await;
             *self = Self::begin();
         }
     }
@@ -177,6 +141,7 @@ impl TimeSlice {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicIsize, Ordering};
 
     use tokio::sync::oneshot;
 

@@ -4,6 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use ottla_security_core::Principal;
+use ottla_service::spawn_job;
 use rustix::net::sockopt;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
@@ -19,6 +20,7 @@ use crate::{
     connection,
     end::End,
     pacing::{self, Remote},
+    receive_buffers::ReceiveBuffers,
     shared::{ServerState, drain_begins},
     transport::Transport,
 };
@@ -179,7 +181,11 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
 pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Arc<Admission>) {
     let mut draining = shared.draining.clone();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
+    let mut buffers = ReceiveBuffers::default();
     loop {
+        if let Some(crowding) = shared.limits.crowding {
+            buffers.adjust(&bound.listener, crowding, admission.total());
+        }
         let next = async {
             let room = admission.room(&bound.name).await;
             (bound.listener.accept().await, room)
@@ -204,7 +210,7 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
                     let held = refused.clone().try_acquire_owned();
                     // Without a free place, the connection is closed at once.
                     if let Ok(place) = held {
-                        tokio::spawn(async move {
+                        spawn_job(async move {
                             sleep(delay).await;
                             drop((stream, place));
                         });
@@ -241,7 +247,7 @@ fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerS
         certified: None,
     };
     let tls = bound.tls.clone();
-    tokio::spawn(async move {
+    spawn_job(async move {
         let end = match tls {
             None => {
                 let session = (shared.open_session)(info);
@@ -257,7 +263,7 @@ fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerS
             },
         };
         (shared.on_close)(admitted.id);
-        end.log(peer);
+        end.log(peer, &shared.memory);
         drop(admitted);
     });
 }

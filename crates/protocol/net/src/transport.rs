@@ -3,14 +3,12 @@
 //! The kernel sends file ranges without a copy. With TLS, it does so only if it can encrypt (kTLS). Otherwise
 //! the ranges are read into pooled buffers and encrypted there.
 
-use std::{fs::File, io, io::IoSlice, num::NonZeroU64, sync::Arc, time::Duration};
+use std::{fs::File, io, io::IoSlice, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use futures::FutureExt;
-use rustix::{
-    fs::{Advice, fadvise},
-    net::sockopt,
-};
+use ottla_service::{needs_disk, read_at};
+use rustix::net::sockopt;
 use smallvec::SmallVec;
 use tokio::{
     io::Interest,
@@ -20,7 +18,7 @@ use tokio::{
 
 use crate::{
     Frame, Part,
-    blocking::{TimeSlice, on_disk},
+    blocking::{TimeSlice, block_in_place_if, on_disk},
     memory::Memory,
 };
 use encrypted::Encrypted;
@@ -32,7 +30,7 @@ mod offloaded;
 mod option;
 mod threshold;
 
-pub(crate) use option::unacknowledged_bytes;
+pub(crate) use option::{set_option, unacknowledged_bytes};
 
 /// Interval for checking the free memory while a peer does not read.
 const UNREAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -62,8 +60,9 @@ const INLINE_FILE: usize = 16 << 10;
 const INLINE_MAX: usize = 128 << 10;
 /// Maximum bytes per `sendfile`. With a fast reader, one call would otherwise send a whole response.
 const SENDFILE_MAX: usize = 4 << 20;
-/// Number of bytes after a file range that the kernel should read ahead.
-const READ_AHEAD: u64 = 2 << 20;
+/// Distance from the end of a long range, in bytes, at which the page cache is tested. Reads fill the cache
+/// from the start on. The very last page says little, because appends keep it cached.
+const PROBED_BEFORE_END: u64 = 8 << 10;
 /// Maximum number of pieces per system call.
 const IOVECS: usize = 64;
 
@@ -71,6 +70,11 @@ impl Transport {
     /// Returns a connection without TLS.
     pub(crate) fn plaintext(stream: TcpStream) -> Self {
         Self { stream, encrypted: None }
+    }
+
+    /// Returns the address of the peer, unless the connection is broken.
+    pub(crate) fn peer(&self) -> Option<std::net::SocketAddr> {
+        self.stream.peer_addr().ok()
     }
 
     /// Ends the connection with a TCP reset. If the kernel refuses that, the connection is closed in order.
@@ -220,15 +224,15 @@ impl Transport {
     ) -> io::Result<()> {
         let mut at = offset;
         let end = offset + len as u64;
+        let mut is_cold = true;
         while at < end {
             slice.yield_if_over().await;
             let left = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_MAX);
             let sent = self.stream.try_io(Interest::WRITABLE, || {
                 on_disk(|| {
-                    if at == offset {
-                        read_ahead(file, offset, len);
-                    }
-                    rustix::fs::sendfile(&self.stream, &**file, Some(&mut at), left).map_err(io::Error::from)
+                    is_cold = is_cold && needs_disk(file, end - PROBED_BEFORE_END);
+                    let send = || rustix::fs::sendfile(&self.stream, &**file, Some(&mut at), left);
+                    block_in_place_if(is_cold, send).map_err(io::Error::from)
                 })
             });
             match sent {
@@ -263,13 +267,6 @@ fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
     }
 }
 
-/// Asks the kernel to load the range, and the bytes after it for a sequential reader. The kernel's own
-/// read-ahead is only a tenth as long. The call costs almost nothing if the pages are in memory.
-fn read_ahead(file: &File, offset: u64, len: usize) {
-    // This is only advice. If the kernel ignores it, the read is slower.
-    let _ = fadvise(file, offset, NonZeroU64::new(len as u64 + READ_AHEAD), Advice::WillNeed);
-}
-
 /// True if the part is a file range that is sent without a copy.
 fn is_long_range(part: &Part) -> bool {
     matches!(part, Part::File { len, .. } if *len > INLINE_FILE)
@@ -294,8 +291,22 @@ fn read_short_ranges(parts: &mut [Part]) -> io::Result<usize> {
 
 fn read_range(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let mut buf = vec![0; len];
-    on_disk(|| std::os::unix::fs::FileExt::read_exact_at(file, &mut buf, offset))?;
+    read_exactly(file, &mut buf, offset)?;
     Ok(buf)
+}
+
+/// Fills `out` with the bytes of a file from `offset` on.
+fn read_exactly(file: &File, out: &mut [u8], offset: u64) -> io::Result<()> {
+    let mut filled = 0;
+    while filled < out.len() {
+        match on_disk(|| read_at(file, &mut out[filled..], offset + filled as u64)) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(count) => filled += count,
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(())
 }
 
 /// Removes `n` bytes from the front of the byte parts.

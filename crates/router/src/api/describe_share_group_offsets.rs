@@ -187,7 +187,7 @@ async fn summaries(store: &Arc<StateStore>, keys: Vec<ShareKey>) -> Summaries {
             break;
         }
         // Coordinators on this broker may answer at once. Other connections must get their turn.
-        tokio::task::yield_now().await;
+        ottla_service::yield_now().await;
     }
     summaries
 }

@@ -104,7 +104,7 @@ impl Deliveries {
             if first_errors.is_none() {
                 first_errors = Some(errors);
             } else if attempt.batches == 0 {
-                tokio::task::yield_now().await;
+                ottla_service::yield_now().await;
             } else {
                 tokio::select! {
                     _ = poll.until(fetch.deadline) => {}

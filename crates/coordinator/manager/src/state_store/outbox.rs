@@ -16,6 +16,7 @@ use futures::{
 };
 use ottla_codec::{ErrorCodes, Request};
 use ottla_net::peer::{Connections, PeerId, PeerOptions};
+use ottla_service::spawn_job;
 use ottla_share_core::{
     ShareKey,
     state::{Delete, Initialize, Question, Read, ShareStates, Summarize, Write},
@@ -154,7 +155,7 @@ impl<Q: Remote> Outbox<Q> {
             queue.calls.push_back(Call { question, reply });
         }
         if let Some(number) = queue.free.pop() {
-            tokio::spawn(self.clone().drain(Lane { broker, number }));
+            spawn_job(self.clone().drain(Lane { broker, number }));
         }
         receiver
     }

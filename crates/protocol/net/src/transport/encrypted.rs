@@ -1,9 +1,7 @@
 //! TLS on the socket of a client.
 
 use std::{
-    fs::File,
     io,
-    os::unix::fs::FileExt,
     sync::{Arc, OnceLock},
 };
 
@@ -11,7 +9,7 @@ use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::{Transport, WriteLimits, kernel::Support, read_ahead, read_available, threshold::Threshold};
+use super::{Transport, WriteLimits, kernel::Support, read_available, read_exactly, threshold::Threshold};
 use crate::{
     BufferPool, Part,
     tls::session::{RECORD_MAX, TlsSession},
@@ -103,9 +101,6 @@ impl Transport {
         let mut out = encrypted.pool.take(TlsSession::encrypted_max(size));
         let mut slice = crate::blocking::TimeSlice::begin();
         for part in parts {
-            if let Part::File { file, offset, len } = part {
-                crate::blocking::on_disk(|| read_ahead(file, *offset, *len));
-            }
             while !part.is_empty() {
                 slice.yield_if_over().await;
                 if let Part::Bytes(bytes) = part
@@ -177,7 +172,7 @@ fn fill(part: &mut Part, block: &mut [u8]) -> io::Result<usize> {
     match part {
         Part::Bytes(bytes) => bytes.copy_to_slice(&mut block[..count]),
         Part::File { file, offset, len } => {
-            crate::blocking::on_disk(|| File::read_exact_at(file, &mut block[..count], *offset))?;
+            read_exactly(file, &mut block[..count], *offset)?;
             *offset += count as u64;
             *len -= count;
         }

@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
+use ottla_config::MemoryPart;
 use ottla_metadata::Image;
-use ottla_service::spawn_job_on;
+use ottla_metrics::Metrics;
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash,
 };
@@ -16,6 +17,7 @@ use tokio::runtime::Handle;
 
 use super::{
     link::{LeaderLink, LeaderLinks},
+    memory::FetcherMemory,
     task::FetcherDriver,
 };
 use crate::{ControllerLink, Replica, registry::Registry, throttle::Throttles};
@@ -73,6 +75,7 @@ struct Fetchers {
 pub(crate) struct Replication {
     registry: Arc<Registry>,
     throttles: Arc<Throttles>,
+    memory: Arc<FetcherMemory>,
     parts: OnceLock<ReplicationParts>,
     fetchers: Mutex<Fetchers>,
 }
@@ -84,8 +87,10 @@ fn fetcher_of(name: &TopicPartition, per_leader: u32) -> u32 {
 }
 
 impl Replication {
-    pub(crate) fn new(registry: Arc<Registry>, throttles: Arc<Throttles>) -> Self {
-        Self { registry, throttles, parts: OnceLock::new(), fetchers: Mutex::default() }
+    pub(crate) fn new(registry: Arc<Registry>, throttles: Arc<Throttles>, metrics: &Metrics) -> Self {
+        let memory = Arc::new(FetcherMemory::default());
+        metrics.memory.add(MemoryPart::Followers.name(), &memory, FetcherMemory::used);
+        Self { registry, throttles, memory, parts: OnceLock::new(), fetchers: Mutex::default() }
     }
 
     /// Starts to follow leaders. No image may be applied meanwhile. Later calls change nothing.
@@ -162,8 +167,12 @@ impl Replication {
                 continue;
             }
             let id = (following.leader, fetcher_of(&replica.name, fetchers.per_leader));
+            let count = fetchers.tasks.len();
             let task = fetchers.tasks.entry(id).or_insert_with(|| {
-                let task = Arc::new(FetcherDriver::new(id.0, &self.registry, Arc::clone(&self.throttles)));
+                self.memory.set_fetchers(count + 1);
+                let throttles = Arc::clone(&self.throttles);
+                let task =
+                    Arc::new(FetcherDriver::new(id.0, &self.registry, throttles, Arc::clone(&self.memory)));
                 self.connect(&task, fetchers.endpoints.get(&id.0));
                 task.start(&parts.runtime);
                 task
@@ -180,6 +189,7 @@ impl Replication {
                 task.wake();
             }
         }
+        self.memory.set_fetchers(fetchers.tasks.len());
     }
 
     /// Tells a replica's fetcher that the log was changed from outside.
@@ -200,11 +210,6 @@ impl Replication {
         if let Some((parts, fetchers)) = self.parts.get().zip(self.fetchers.try_lock()) {
             fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &parts.runtime));
         }
-    }
-
-    /// Wakes an idle worker of the runtime. The one that has watched the sockets may wait for a disk now.
-    pub(crate) fn wake_a_worker(&self) {
-        self.parts.get().inspect(|parts| spawn_job_on(&parts.runtime, async {}));
     }
 
     /// Returns a new connection to a broker, and the runtime for its requests.

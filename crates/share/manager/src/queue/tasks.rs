@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_service::{spawn_job_on, yield_now};
 use ottla_share_core::{StateWrite, delivery::DeadLetter};
 use ottla_types::{ApiError, Backoff, ErrorCode, Offset, WarnOnce, warn_once};
 use tokio::time::sleep;
@@ -18,17 +19,17 @@ impl Queue {
         let runtime = &self.deliveries.parts.runtime;
         if !state.is_writing_state && !state.is_checking && !state.wants_check && state.core.needs_write() {
             state.is_writing_state = true;
-            runtime.spawn(self.clone().write_state());
+            spawn_job_on(runtime, self.clone().write_state());
         }
         if !state.is_writing_letters && !state.core.dead_letters().is_empty() {
             state.is_writing_letters = true;
-            runtime.spawn(self.clone().write_letters());
+            spawn_job_on(runtime, self.clone().write_letters());
         }
         if !state.is_checking && std::mem::take(&mut state.wants_check) {
             state.is_checking = true;
             let state_epoch = state.core.state_epoch();
             let start = state.core.stored_start();
-            runtime.spawn(self.clone().compare_state(state_epoch, start, state.has_stored_finished));
+            spawn_job_on(runtime, self.clone().compare_state(state_epoch, start, state.has_stored_finished));
         }
     }
 
@@ -110,7 +111,7 @@ impl Queue {
                 Ok(end) => {
                     let written = self.change(|state| state.core.archive(&letters, end));
                     counts.dead_letters.add(written.unwrap_or(0).unsigned_abs());
-                    tokio::task::yield_now().await;
+                    yield_now().await;
                     backoff.reset();
                     warnings.ends();
                 }

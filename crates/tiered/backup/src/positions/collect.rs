@@ -44,7 +44,7 @@ async fn groups(parts: &BackupParts, shard: i32) -> Option<Snapshot> {
             _ => committed(parts, shard, listed.group_id.clone(), &image).await?,
         };
         snapshot.insert(listed.group_id, group);
-        tokio::task::yield_now().await;
+        ottla_service::yield_now().await;
     }
     Some(snapshot)
 }

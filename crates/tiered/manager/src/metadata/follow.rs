@@ -119,7 +119,7 @@ impl MetadataLog {
                 if was_unready > 0 && !has_moved && !got_ready {
                     sleep(PAUSE).await;
                 }
-                tokio::task::yield_now().await;
+                ottla_service::yield_now().await;
                 continue;
             };
             failures = MANY_FAILURES.min(failures + 1);

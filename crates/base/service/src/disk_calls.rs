@@ -1,0 +1,93 @@
+//! Calls of workers that may wait for a disk. Other tasks do not wait with them (ADR 0052).
+
+use std::{
+    cell::Cell,
+    fs::File,
+    io::{self, IoSliceMut},
+    os::unix::fs::FileExt,
+};
+
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+use crate::{
+    rescue::Rescue,
+    wakeups::{Polling, is_polling},
+};
+
+thread_local! {
+    /// `Some` while this worker counts as in a disk call.
+    static WATCHED_BY: Cell<Option<&'static Rescue>> = const { Cell::new(None) };
+}
+
+/// Runs `work`, which uses a disk, but usually does not wait for it. If it does, other workers take over.
+/// The last free worker runs it in [`block_in_place`].
+pub fn on_disk<R>(work: impl FnOnce() -> R) -> R {
+    struct Watched;
+    impl Drop for Watched {
+        fn drop(&mut self) {
+            WATCHED_BY.take().inspect(|rescue| rescue.end_call());
+        }
+    }
+    let (Some(rescue), None) = (Rescue::get(), WATCHED_BY.get()) else { return work() };
+    if !is_polling() || !rescue.try_begin_call() {
+        return block_in_place(work);
+    }
+    WATCHED_BY.set(Some(rescue));
+    let _watched = Watched;
+    work()
+}
+
+/// Runs `work` on this thread, while another thread takes over this thread's other tasks. Otherwise long work
+/// would delay their sockets and timers.
+pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
+    let mut work = Some(work);
+    let mut result = None;
+    hand_over_and_run(&mut || result = work.take().map(|work| work()));
+    result.expect("the work has run")
+}
+
+/// This function is not generic, because tokio's code for it would be compiled again for each closure.
+fn hand_over_and_run(work: &mut dyn FnMut()) {
+    let several =
+        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    // While this thread waits, it must not make the workers hand over their fast calls.
+    let interrupted = WATCHED_BY.take().inspect(|rescue| rescue.end_call());
+    let polling = Polling::set(false);
+    if several {
+        tokio::task::block_in_place(work);
+    } else {
+        work();
+    }
+    drop(polling);
+    // This thread is a worker again if no other thread has taken its tasks yet.
+    WATCHED_BY.set(interrupted.inspect(|rescue| rescue.begin_call()));
+}
+
+/// Reads like [`FileExt::read_at`]. A worker hands its tasks over if the page cache lacks the bytes.
+///
+/// # Errors
+/// Those of `pread`.
+pub fn read_at(file: &File, out: &mut [u8], position: u64) -> io::Result<usize> {
+    if !is_polling() {
+        return file.read_at(out, position);
+    }
+    match read_cached(file, out, position) {
+        Ok(count @ 1..) => Ok(count),
+        Err(Errno::AGAIN) => block_in_place(|| file.read_at(out, position)),
+        // Some file systems refuse the flag. With it, Linux 5.9 and 5.10 may report a wrong end of the file.
+        Ok(0) | Err(_) => file.read_at(out, position),
+    }
+}
+
+/// True if the byte at `position` is known to need the disk. The kernel then begins to read it.
+pub fn needs_disk(file: &File, position: u64) -> bool {
+    read_cached(file, &mut [0], position) == Err(Errno::AGAIN)
+}
+
+fn read_cached(file: &File, out: &mut [u8], position: u64) -> Result<usize, Errno> {
+    preadv2(file, &mut [IoSliceMut::new(out)], position, ReadWriteFlags::NOWAIT)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,171 @@
+//! Passes the work of a worker to the others when its disk call turns out slow (ADR 0052).
+//!
+//! A worker that waits in the kernel cannot tell anybody, and the sleeping workers do not watch the sockets.
+//! So a timer runs during disk calls. Fast calls stop or postpone the timer, and then wake no thread.
+
+use std::{
+    cell::Cell,
+    io,
+    os::fd::OwnedFd,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
+    },
+};
+
+use parking_lot::Mutex;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
+};
+use tokio::{runtime::Handle, time::Instant};
+
+use crate::{Thread, wakeups::TaskThread};
+
+/// Time in µs for which the timer runs. Other tasks wait at most about as long for a slow call.
+const TIMER_US: u32 = 10_000;
+/// Age in µs from which a call counts as slow when the timer ends.
+const SLOW_US: u64 = 2_000;
+/// Time in µs after its start from which a call postpones the timer. If calls are further apart, the timer is
+/// stopped after each poll instead.
+const RESTART_US: u64 = TIMER_US as u64 / 2;
+
+static RESCUE: OnceLock<Rescue> = OnceLock::new();
+
+thread_local! {
+    /// True if this thread must stop the timer after its poll.
+    static STOPS_TIMER: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) struct Rescue {
+    runtime: Handle,
+    workers: usize,
+    /// Number of workers in disk calls.
+    calls: AtomicUsize,
+    origin: Instant,
+    timer: OwnedFd,
+    is_running: AtomicBool,
+    /// Time of the timer's last start.
+    started: AtomicU64,
+    /// Held while the timer is changed.
+    changing: Mutex<()>,
+}
+
+/// Starts the thread that watches the workers of `runtime`. Only the first call of a process has an effect.
+///
+/// # Errors
+/// The system refuses a thread or a file descriptor.
+pub fn watch_workers(runtime: &Handle) -> io::Result<()> {
+    let rescue = Rescue {
+        runtime: runtime.clone(),
+        workers: runtime.metrics().num_workers(),
+        calls: AtomicUsize::new(0),
+        origin: Instant::now(),
+        timer: timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?,
+        is_running: AtomicBool::new(false),
+        started: AtomicU64::new(0),
+        changing: Mutex::new(()),
+    };
+    if RESCUE.set(rescue).is_ok() {
+        Thread::start("worker-rescue", || RESCUE.wait().run())?;
+    }
+    Ok(())
+}
+
+/// Stops the timer if this thread has started it on a quiet node.
+pub(crate) fn poll_ends() {
+    if STOPS_TIMER.take() {
+        RESCUE.wait().stop_timer();
+    }
+}
+
+impl Rescue {
+    /// Returns `None` in a process without [`watch_workers`], such as a tool.
+    pub(crate) fn get() -> Option<&'static Self> {
+        RESCUE.get()
+    }
+
+    /// Begins a disk call of this worker, unless all other workers are in such calls.
+    pub(crate) fn try_begin_call(&self) -> bool {
+        let counted = |calls: usize| (calls + 1 < self.workers).then_some(calls + 1);
+        self.calls.fetch_update(SeqCst, SeqCst, counted).map(|others| self.watch_call(others)).is_ok()
+    }
+
+    pub(crate) fn begin_call(&self) {
+        self.watch_call(self.calls.fetch_add(1, SeqCst));
+    }
+
+    pub(crate) fn end_call(&self) {
+        TaskThread::with_own(|own| own.call_began.store(0, SeqCst));
+        self.calls.fetch_sub(1, SeqCst);
+    }
+
+    /// Lets the timer run. `others` is the number of calls that have begun earlier, and rely on the timer.
+    fn watch_call(&self, others: usize) {
+        let now = self.now();
+        // Either the rescue thread sees this call, or this thread sees that the timer has ended.
+        TaskThread::with_own(|own| own.call_began.store(now, SeqCst));
+        let age = now.saturating_sub(self.started.load(SeqCst));
+        if !self.is_running.load(SeqCst) {
+            STOPS_TIMER.set(age > RESTART_US);
+            self.start_timer(now);
+        } else if others == 0 && age > RESTART_US {
+            self.start_timer(now);
+        }
+    }
+
+    /// Returns the time in µs, which is never 0.
+    fn now(&self) -> u64 {
+        u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX).max(1)
+    }
+
+    fn start_timer(&self, now: u64) {
+        let _changing = self.changing.lock();
+        self.started.store(now, SeqCst);
+        self.is_running.store(true, SeqCst);
+        self.set_timer(TIMER_US);
+    }
+
+    /// Stops the timer, unless a call relies on it.
+    fn stop_timer(&self) {
+        let _changing = self.changing.lock();
+        if !self.is_running.swap(false, SeqCst) {
+            return;
+        }
+        if self.calls.load(SeqCst) == 0 { self.set_timer(0) } else { self.is_running.store(true, SeqCst) }
+    }
+
+    /// Sets the time until the timer ends. 0 stops the timer.
+    fn set_timer(&self, micros: u32) {
+        let after = |micros: u32| Timespec { tv_sec: 0, tv_nsec: (micros * 1_000).into() };
+        let times = Itimerspec { it_interval: after(0), it_value: after(micros) };
+        timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &times).expect("the time is valid");
+    }
+
+    fn run(&self) {
+        loop {
+            // The read fails only if a signal interrupts it.
+            if rustix::io::read(&self.timer, &mut [0_u8; 8]).is_ok() {
+                self.rescue_slow_calls();
+            }
+        }
+    }
+
+    fn rescue_slow_calls(&self) {
+        let changing = self.changing.lock();
+        self.is_running.store(false, SeqCst);
+        drop(changing);
+        let now = self.now();
+        for thread in TaskThread::all() {
+            match thread.call_began.load(SeqCst) {
+                0 => {}
+                began if now.saturating_sub(began) < SLOW_US => self.start_timer(now),
+                began if thread.call_began.compare_exchange(began, 0, SeqCst, SeqCst).is_ok() => {
+                    thread.release_tasks();
+                    // The worker that wakes up for this takes the thread's queue, and then watches the sockets.
+                    self.runtime.spawn(async {});
+                }
+                _ => {}
+            }
+        }
+    }
+}
