@@ -3,21 +3,26 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_config::{AcksAllFsync, TopicConfig};
+use ottla_config::{AcksAllFsync, Creator, TopicConfig};
 use ottla_net::blocking::Computations;
-use ottla_net::blocking::block_in_place_if;
 use ottla_records::{
-    BatchHeader, ProduceRules, Validated, check_produce,
+    BatchHeader, ProduceRules, Validated, check_produce, compression,
     validate::{self, Refusal, TargetCompression},
 };
-use ottla_replica_core::{Admitted, BatchInfo, Effects, Origin, Role};
+use ottla_replica_core::{Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal, Role};
 use ottla_storage::{Log, Pin};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tracing::debug;
 
-use crate::{DiskState, Replica, Ticket, dirs::Dir, load::transaction_end, replica::Owned, ticket::Pending};
+use crate::{
+    DiskState, Replica, Ticket,
+    dirs::Dir,
+    load::transaction_end,
+    replica::{Locked, Owned},
+    ticket::Pending,
+};
 
 /// Maximum decompressed size of a batch in bytes. Larger batches are refused.
 const MAX_UNCOMPRESSED: u64 = 1 << 30;
@@ -115,13 +120,30 @@ pub struct ProduceRefusal {
     /// This leader's epoch, if it has appended nothing from the producer
     /// ([`ottla_replica_core::Partition::epoch_if_no_appends`]).
     pub epoch_if_no_appends: Option<LeaderEpoch>,
+    /// True if the cause is the limit of the memory for producers.
+    pub lacks_memory: bool,
 }
 
 impl ProduceRefusal {
     /// Returns a refusal with an error code only.
     #[must_use]
     pub fn code(code: ErrorCode) -> Self {
-        Self { code, message: None, record_errors: Vec::new(), log_start: -1, epoch_if_no_appends: None }
+        Self {
+            code,
+            message: None,
+            record_errors: Vec::new(),
+            log_start: -1,
+            epoch_if_no_appends: None,
+            lacks_memory: false,
+        }
+    }
+
+    /// Returns the refusal of a producer for which there is no memory. Kafka has no error for that. Java and
+    /// librdkafka retry this one, and know that the batch is not in the log.
+    #[must_use]
+    pub fn no_memory() -> Self {
+        let message = Some("The broker has no memory for more producer ids".to_owned());
+        Self { message, lacks_memory: true, ..Self::code(ErrorCode::NOT_ENOUGH_REPLICAS) }
     }
 
     fn of_batch(refusal: Refusal, log_start: Offset) -> Self {
@@ -137,6 +159,31 @@ impl ProduceRefusal {
             record_errors: refusal.record_errors,
             log_start: if whole { -1 } else { log_start },
             epoch_if_no_appends: None,
+            lacks_memory: false,
+        }
+    }
+}
+
+impl Owned {
+    /// Decides about a batch by the partition's rules, and by the memory for the producers of `client`.
+    fn admit(
+        &self,
+        batch: &BatchInfo,
+        options: &AppendOptions<'_>,
+        client: Option<&Creator<'_>>,
+        now: Millis,
+    ) -> Result<Admitted, ProduceRefusal> {
+        let has_room = || client.is_none_or(|client| self.has_room_for(batch.producer_id, client, now));
+        match self.partition.admit(batch, options.origin, options.acks == -1) {
+            Ok(admitted) if has_room() => Ok(admitted),
+            Ok(_) | Err(AppendRefusal::Producer(ProducerRefusal::Forgotten { .. })) => {
+                Err(ProduceRefusal::no_memory())
+            }
+            Err(refusal) => Err(ProduceRefusal {
+                log_start: self.partition.log_start(),
+                epoch_if_no_appends: self.partition.epoch_if_no_appends(batch.producer_id),
+                ..ProduceRefusal::code(refusal.code())
+            }),
         }
     }
 }
@@ -147,8 +194,9 @@ impl Replica {
         self: &Arc<Self>,
         records: &Bytes,
         options: &AppendOptions<'_>,
+        client: Option<&Creator<'_>>,
     ) -> Result<Appended, ProduceRefusal> {
-        self.append_if_at(records, options, None)
+        self.append_if_at(records, options, client, None)
     }
 
     /// Appends this broker's own batch with acks=all, if the log ends at `offset`. Waits for the disk.
@@ -163,13 +211,16 @@ impl Replica {
         offset: Offset,
     ) -> Result<Ticket, ErrorCode> {
         let options = AppendOptions::coordinator(Origin::Client, Some(epoch));
-        self.append_if_at(batch, &options, Some(offset)).map(|it| it.ticket).map_err(|refusal| refusal.code)
+        self.append_if_at(batch, &options, None, Some(offset))
+            .map(|it| it.ticket)
+            .map_err(|refusal| refusal.code)
     }
 
     fn append_if_at(
         self: &Arc<Self>,
         records: &Bytes,
         options: &AppendOptions<'_>,
+        client: Option<&Creator<'_>>,
         log_end: Option<Offset>,
     ) -> Result<Appended, ProduceRefusal> {
         let settings = self.settings.load();
@@ -190,26 +241,22 @@ impl Replica {
         }
         let now = self.clock.ticks();
         let bytes = validated.batch.bytes.len();
-        let written = self.with_unless(DiskState::Hangs, |owned| {
+        let written = self.in_turn_unless(DiskState::Hangs, |owned| {
             if options.leader_epoch.is_some_and(|epoch| owned.partition.role() != Role::Leader(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             if log_end.is_some_and(|end| end != owned.partition.log_end()) {
                 return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
-            let admitted = owned.partition.admit(&facts, options.origin, options.acks == -1);
-            let admitted = admitted.map_err(|refusal| ProduceRefusal {
-                log_start: owned.partition.log_start(),
-                epoch_if_no_appends: owned.partition.epoch_if_no_appends(facts.producer_id),
-                ..ProduceRefusal::code(refusal.code())
-            })?;
+            let admitted = owned.admit(&facts, options, client, now)?;
             let (log_append_time, wakeup, new_records) = match admitted {
                 Admitted::Append { base_offset, leader_epoch } => {
                     facts.base_offset = base_offset;
                     facts.last_offset += base_offset - validated.header().base_offset;
-                    let log = owned.log.as_mut();
-                    let log = log.ok_or(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
-                    self.write(log, &validated, (base_offset, leader_epoch), options)?;
+                    let write =
+                        |log: &mut Log| self.write(log, &validated, (base_offset, leader_epoch), options);
+                    Self::beside_readers(owned, write)
+                        .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
                     if self.is_catalog() {
                         // Readers must not see the record before this sync. A failure is reported below.
                         owned.owes_sync = true;
@@ -239,6 +286,12 @@ impl Replica {
                 log_start: owned.partition.log_start(),
                 ticket: match options.acks {
                     _ if synced.is_none() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
+                    // The producer repeats this duplicate, until all in-sync replicas have synced it.
+                    -1 if self.place().dir.acks_all_fsync == AcksAllFsync::Always
+                        && owned.partition.is_unconfirmed(end) =>
+                    {
+                        Ticket::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+                    }
                     -1 => self.ticket(owned, end),
                     // Another broker may have begun to lead during the write.
                     _ if self.place().dir.hangs() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
@@ -324,16 +377,15 @@ impl Replica {
     #[must_use]
     pub(crate) fn sync_if_due(
         self: &Arc<Self>,
-        owned: &mut Owned,
+        owned: &mut Locked<'_>,
         settings: &TopicConfig,
         records: i64,
         now: Millis,
     ) -> Option<()> {
         owned.unsynced_records += records;
         if owned.owes_sync || owned.unsynced_records >= settings.flush_messages {
-            if let Some(log) = &mut owned.log {
-                block_in_place_if(owned.owes_sync, || self.on_disk(|| log.flush()))?;
-            }
+            let synced = Self::beside_readers(owned, |log| self.place().dir.activity.sync(|| log.flush()));
+            synced.transpose().inspect_err(|fault| self.fail(fault)).ok()?;
             owned.owes_sync = false;
             owned.unsynced_records = 0;
         } else if records > 0 && settings.flush_ms != i64::MAX {
@@ -407,6 +459,10 @@ impl Replica {
             compression: settings.compression,
             max_record_bytes: settings.max_decompressed_message_bytes,
             max_uncompressed_bytes: MAX_UNCOMPRESSED,
+            max_held_bytes: match options.origin.is_client() {
+                true => settings.max_message_bytes.max(compression::memory_limit() / 2),
+                false => usize::MAX,
+            },
             ..ProduceRules::new(&self.name, options.version, now)
         }
     }

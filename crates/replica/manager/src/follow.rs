@@ -10,7 +10,11 @@ use ottla_storage::{Fault, Log};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use smallvec::SmallVec;
 
-use crate::{FrameRef, Replica, load::transaction_end, replica::Owned};
+use crate::{
+    FrameRef, Replica,
+    load::transaction_end,
+    replica::{Locked, Owned},
+};
 
 /// Unsynced bytes from which a new replica syncs in the background. That keeps its last sync short, for which
 /// the fetcher's other partitions wait.
@@ -142,7 +146,7 @@ impl Replica {
         }
         let now = self.clock.ticks();
         let wall = self.clock.wall();
-        let (result, wakeup, bytes) = self.with(|owned| {
+        let (result, wakeup, bytes) = self.in_turn(|owned| {
             if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
                 // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
                 self.sync_if_due(owned, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
@@ -197,7 +201,7 @@ impl Replica {
     /// Syncs fetched records if the next Fetch must not report them otherwise. `None` if the sync fails.
     fn sync_fetched(
         self: &Arc<Self>,
-        owned: &mut Owned,
+        owned: &mut Locked<'_>,
         sent: &FromLeader<'_>,
         records: i64,
         now: Millis,
@@ -213,12 +217,20 @@ impl Replica {
 
     /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
     /// `MovedToRemote`).
-    pub(crate) fn correct(&self, leader: LeaderRef, event: Event) -> Result<Position, FollowError> {
+    ///
+    /// `is_replaced` is asked under the partition's lock. It tells whether another fetcher has taken over,
+    /// whose acknowledged records a late truncation would remove.
+    pub(crate) fn correct(
+        &self,
+        leader: LeaderRef,
+        event: Event,
+        is_replaced: &dyn Fn() -> bool,
+    ) -> Result<Position, FollowError> {
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
         let (position, wakeup) = self.with(|owned| {
-            if !follows(owned, leader) {
+            if !follows(owned, leader) || is_replaced() {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
@@ -232,7 +244,7 @@ impl Replica {
 
     fn write_batches(
         &self,
-        owned: &mut Owned,
+        owned: &mut Locked<'_>,
         parsed: &Batches,
         sent: &FromLeader<'_>,
         effects: &mut Effects,
@@ -256,10 +268,10 @@ impl Replica {
         if !self.place().dir.space().accepts(true) {
             return Err(FollowError::DiskFull);
         }
-        let log = owned.log.as_mut().ok_or(FollowError::OutOfDate)?;
         let stamped: SmallVec<[Stamped; 4]> = parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
         let dir = &self.place().dir;
-        dir.activity.run(|| log.append_pinned(&stamped, &sent.frame.pin(dir))).map(drop).map_err(|fault| {
+        let write = |log: &mut Log| dir.activity.run(|| log.append_pinned(&stamped, &sent.frame.pin(dir)));
+        Self::beside_readers(owned, write).ok_or(FollowError::OutOfDate)?.map(drop).map_err(|fault| {
             dir.fail(&fault);
             match fault {
                 _ if dir.is_offline() => FollowError::Offline,

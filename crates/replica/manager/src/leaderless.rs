@@ -8,7 +8,7 @@ use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::registry::Registry;
+use crate::{DiskState, registry::Registry};
 
 /// Time without a leader after which the log explains the wait, in ms.
 const WARN_AFTER_MS: i64 = 10_000;
@@ -54,7 +54,10 @@ impl Leaderless {
         let mut reports = Vec::new();
         self.waiting.lock().partitions.retain(|id, history| {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
-            let report = replica.and_then(|replica| replica.with(|owned| owned.partition.report(history)));
+            let Some(replica) = replica else { return false };
+            // The heartbeat must not wait for a disk. A later one has this report.
+            let report = replica.peek_unless(DiskState::Stalls, |owned| owned.partition.report(history));
+            let Some(report) = report else { return true };
             report.map(|report| reports.push((*id, report))).is_some()
         });
         reports

@@ -1,6 +1,8 @@
 //! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits
 //! snapshots.
 
+mod memory;
+
 use std::{
     ops::Range,
     sync::{Arc, atomic::Ordering},
@@ -72,7 +74,7 @@ impl Replica {
     /// read.
     pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
         let dir = &self.place().dir;
-        let (producers, error) = dir.activity.scan(|| load::replay(log));
+        let (producers, error) = dir.activity.run_long(|| load::replay(log, dir.producer_memory.limit()));
         *is_incomplete = error.is_some();
         self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
         if let Some(fault) = error {
@@ -123,7 +125,7 @@ impl Replica {
     /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the
     /// store fails, or if the log has left its dir meanwhile.
     pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
-        let newest = self.with(|owned| self.newest_aborted(owned, &offsets));
+        let newest = self.peek(|owned| self.newest_aborted(owned, &offsets));
         self.with_stored_aborted(offsets, newest)
     }
 

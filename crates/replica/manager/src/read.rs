@@ -1,10 +1,14 @@
 //! Reads for Fetch, from the published view and without a lock that writers hold while they write.
 
-use std::sync::atomic::Ordering;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use ottla_net::{Part, blocking::block_in_place_if};
 use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, View};
-use ottla_storage::{self as storage, Slice};
+use ottla_storage::{self as storage, Lease, Slice};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;
 
@@ -69,12 +73,24 @@ pub struct Fetched {
     /// True if the records are being downloaded from remote storage. The end of the download ends a long
     /// poll.
     pub is_loading: bool,
+    /// Time for which the response must wait, because its backlog has delayed current traffic.
+    pub rest: Duration,
 }
 
 impl Fetched {
     pub(crate) fn empty(view: View, error: ErrorCode) -> Self {
         let records = SmallVec::new();
-        Self { error, view, records, bytes: 0, end: 0, diverging: None, aborted: None, is_loading: false }
+        Self {
+            error,
+            view,
+            records,
+            bytes: 0,
+            end: 0,
+            diverging: None,
+            aborted: None,
+            is_loading: false,
+            rest: Duration::ZERO,
+        }
     }
 
     /// True if a long poll must end because of this partition: an error, or a diverging log.
@@ -123,7 +139,7 @@ impl Replica {
     }
 
     fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
-        self.with(|owned| {
+        self.peek(|owned| {
             let log_end = owned.partition.log_end();
             owned.partition.epochs().divergence(position.last_fetched_epoch, position.from, log_end)
         })
@@ -138,13 +154,30 @@ impl Replica {
         if aborted == Some(None) {
             return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
         }
+        // A follower that catches up makes records safer, and its response has current records, too.
+        let yields = !matches!(request.reader, ReadAs::Follower(_));
+        let rest = slice.backlog.as_ref().filter(|_| yields).map_or(Duration::ZERO, |backlog| backlog.rest);
+        let lease =
+            slice.backlog.map(|backlog| Part::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
         Fetched {
-            records: slice.parts.into_iter().map(part).collect(),
+            records: slice.parts.into_iter().map(part).chain(lease).collect(),
+            rest,
             bytes: slice.bytes,
             end: slice.end,
             aborted: aborted.flatten(),
             ..Fetched::empty(view, ErrorCode::NONE)
         }
+    }
+}
+
+/// The owner of an empty part behind the records of a backlog. The connection drops it when they are sent.
+struct UntilSent {
+    _lease: Arc<Lease>,
+}
+
+impl AsRef<[u8]> for UntilSent {
+    fn as_ref(&self) -> &[u8] {
+        &[]
     }
 }
 

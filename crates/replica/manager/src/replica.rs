@@ -1,6 +1,7 @@
 //! One partition on this broker: its log, its role, and the published offsets.
 
 mod events;
+mod locks;
 mod waiting;
 
 use std::sync::{
@@ -9,20 +10,18 @@ use std::sync::{
 };
 
 use arc_swap::{ArcSwap, Guard};
-use ottla_config::TopicConfig;
+use ottla_config::{Holding, TopicConfig};
 use ottla_metrics::Traffic;
-use ottla_net::blocking;
 use ottla_records::Batch;
-use ottla_replica_core::{EpochEnd, Partition, ProducerState, RemoteReplica, View, WaitingAcks};
+use ottla_replica_core::{EpochEnd, Partition, ProducerTable, RemoteReplica, View, WaitingAcks};
 use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{
-    Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, ProducerId, TopicId, TopicPartition,
-    TopicPartitionId,
+    Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use self::waiting::Waiters;
-pub(crate) use self::waiting::Wakeup;
+pub(crate) use self::{locks::Locked, waiting::Wakeup};
 use crate::{
     DiskState,
     deletion::WaitingDeletions,
@@ -34,7 +33,7 @@ use crate::{
 /// State behind the replica's lock.
 pub(crate) struct Owned {
     pub(crate) partition: Partition,
-    /// `None` once the replica was removed from this broker.
+    /// `None` once the replica was removed from this broker. Without the turn, also during an append.
     pub(crate) log: Option<Log>,
     /// Copy in another log dir that will replace the log (KIP-113).
     pub(crate) future: Option<Arc<FutureLog>>,
@@ -55,6 +54,8 @@ pub(crate) struct Owned {
     pub(crate) is_newcomer: bool,
     /// Bytes appended since the last snapshot of the producers.
     pub(crate) bytes_since_snapshot: usize,
+    /// The share of the producers in the node's memory.
+    pub(crate) producer_memory: Holding,
     /// True if the replica must give up all its records once a leader answers.
     pub(crate) must_start_over: bool,
     /// True if the producers were read without some damaged batches. They are read again after the repair.
@@ -112,6 +113,8 @@ pub struct Replica {
     high_watermark_changed: AtomicBool,
     /// True while the agenda holds a sync of this replica.
     sync_planned: AtomicBool,
+    /// Orders the changes of the log. Taken before `owned`, see [`locks`].
+    turn: Mutex<()>,
     owned: Mutex<Owned>,
     view: Mutex<View>,
 }
@@ -131,6 +134,8 @@ impl Replica {
         let may_lack_aborts = AtomicBool::new(lacks_producers && partition.producers().has_transactions());
         // The leader may have removed tombstones for records that this log still has.
         let must_start_over = settings.cleanup_compact && view.has_loss && view.log_end > view.log_start;
+        let mut producer_memory = dir.producer_memory.holding();
+        producer_memory.set(partition.producers().memory());
         Arc::new(Self {
             name: log.partition().clone(),
             topic_id,
@@ -144,6 +149,7 @@ impl Replica {
             may_lack_aborts,
             high_watermark_changed: AtomicBool::new(false),
             sync_planned: AtomicBool::new(false),
+            turn: Mutex::new(()),
             owned: Mutex::new(Owned {
                 partition,
                 log: Some(log),
@@ -157,36 +163,13 @@ impl Replica {
                 owes_sync: false,
                 is_newcomer: false,
                 bytes_since_snapshot: 0,
+                producer_memory,
                 must_start_over,
                 lacks_producers,
                 withdrawn: Box::default(),
             }),
             view: Mutex::new(view),
         })
-    }
-
-    /// Calls `f` under the replica's lock.
-    pub(crate) fn with<T>(&self, f: impl FnOnce(&mut Owned) -> T) -> T {
-        f(&mut self.lock())
-    }
-
-    /// Same as [`with`](Self::with). Returns `None` instead of waiting for the lock while the disk is in
-    /// `state` or worse.
-    pub(crate) fn with_unless<T>(&self, state: DiskState, f: impl FnOnce(&mut Owned) -> T) -> Option<T> {
-        let gives_up = || {
-            self.place().dir.activity.note_use();
-            self.disk_state() >= state
-        };
-        blocking::lock_unless(&self.owned, gives_up).map(|mut owned| f(&mut owned))
-    }
-
-    /// True if the disk hangs. If the replica is locked, waits until it is not, or until the disk hangs.
-    pub(crate) fn is_stuck(&self) -> bool {
-        self.disk_state() == DiskState::Hangs || self.with_unless(DiskState::Hangs, |_| ()).is_none()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Owned> {
-        blocking::lock(&self.owned)
     }
 
     /// Returns the state of the log's disk.
@@ -419,14 +402,14 @@ impl Replica {
         names_epoch: bool,
     ) -> Result<(), ErrorCode> {
         // The follower's request has other partitions, which must not wait for this disk.
-        let check = |owned: &mut Owned| owned.partition.check_follower(broker, broker_epoch, names_epoch);
-        self.with_unless(DiskState::Stalls, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+        let check = |owned: &Owned| owned.partition.check_follower(broker, broker_epoch, names_epoch);
+        self.peek_unless(DiskState::Stalls, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the in-sync followers. Consumers may read from them (KIP-392). Empty on a follower.
     #[must_use]
     pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
-        self.with_unless(DiskState::Stalls, |owned| {
+        self.peek_unless(DiskState::Stalls, |owned| {
             let isr = owned.partition.isr();
             let remotes = owned.partition.remotes().iter();
             remotes.filter(|remote| isr.contains(&remote.broker)).copied().collect()
@@ -438,19 +421,19 @@ impl Replica {
     /// Another fetch from the same offset would then change nothing.
     #[must_use]
     pub fn has_no_news(&self, broker: NodeId) -> bool {
-        self.with(|owned| owned.partition.has_no_news(broker))
+        self.peek(|owned| owned.partition.has_no_news(broker))
     }
 
     /// Returns the largest epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
     #[must_use]
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
-        self.with(|owned| owned.partition.epochs().end_of(epoch, owned.partition.log_end()))
+        self.peek(|owned| owned.partition.epochs().end_of(epoch, owned.partition.log_end()))
     }
 
     /// Returns the state of the idempotent producers (DescribeProducers).
     #[must_use]
-    pub fn producers(&self) -> Vec<(ProducerId, ProducerState)> {
-        self.with(|owned| owned.partition.producers().iter().map(|(id, state)| (id, state.clone())).collect())
+    pub fn producers(&self) -> ProducerTable {
+        self.with(|owned| owned.partition.producers().clone())
     }
 }
 

@@ -3,13 +3,13 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
+use ottla_net::blocking;
 use ottla_replica_core::{
     Effects, Event, FollowerFetch, Partition, ProducerTable, RemoteHead, ReplicaLog, Role, View,
     recovery::Epochs,
 };
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
-use parking_lot::MutexGuard;
 
 use super::{Owned, Replica, waiting::Wakeup};
 use crate::{future::FutureLog, load};
@@ -17,39 +17,46 @@ use crate::{future::FutureLog, load};
 impl Replica {
     /// Applies an event. True if the leader proposes another in-sync set.
     pub(crate) fn on(&self, event: Event) -> bool {
-        self.apply(self.lock(), event)
+        let (wakeup, proposes) = self.with(|owned| self.apply(owned, event));
+        self.wake(wakeup);
+        proposes
     }
 
     /// Notes a follower's fetch if this broker still leads in `epoch`. In another epoch, the fetch may be out
     /// of date. True if the leader proposes another in-sync set.
+    ///
+    /// The fetch needs no turn, because it changes neither the log nor the decision to admit a batch. During
+    /// an append, it counts as the earlier event.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
-        let owned = self.lock();
-        let counts =
-            owned.partition.role() == Role::Leader(epoch) && !owned.withdrawn.contains(&fetch.broker);
-        counts && self.apply(owned, Event::FollowerFetched(fetch))
-    }
-
-    fn apply(&self, mut owned: MutexGuard<'_, Owned>, event: Event) -> bool {
-        let mut effects = Effects::default();
-        owned.partition.on(self.clock.ticks(), event, &mut effects);
-        self.perform(&mut owned, &mut effects);
-        let wakeup = self.publish(&mut owned, &effects);
-        self.complete_deletions(&mut owned);
+        let mut owned = blocking::lock(&self.owned);
+        if owned.partition.role() != Role::Leader(epoch) || owned.withdrawn.contains(&fetch.broker) {
+            return false;
+        }
+        let (wakeup, proposes) = self.apply(&mut owned, Event::FollowerFetched(fetch));
         drop(owned);
         self.wake(wakeup);
-        effects.propose_isr.is_some()
+        proposes
+    }
+
+    /// Returns the requests to wake after the lock, and whether the leader proposes another in-sync set.
+    fn apply(&self, owned: &mut Owned, event: Event) -> (Wakeup, bool) {
+        let mut effects = Effects::default();
+        owned.partition.on(self.clock.ticks(), event, &mut effects);
+        self.perform(owned, &mut effects);
+        let wakeup = self.publish(owned, &effects);
+        self.complete_deletions(owned);
+        (wakeup, effects.propose_isr.is_some())
     }
 
     /// Checks for followers that lag. True if the leader proposes another in-sync set.
     pub(crate) fn on_deadline(&self, now: Millis) -> bool {
-        let mut owned = self.lock();
-        if owned.partition.deadline().is_none_or(|at| at > now) {
-            return false;
-        }
         let mut effects = Effects::default();
-        owned.partition.on_deadline(now, &mut effects);
-        let wakeup = self.publish(&mut owned, &effects);
-        drop(owned);
+        let wakeup = self.with(|owned| {
+            if owned.partition.deadline().is_some_and(|at| at <= now) {
+                owned.partition.on_deadline(now, &mut effects);
+            }
+            self.publish(owned, &effects)
+        });
         self.wake(wakeup);
         effects.propose_isr.is_some()
     }
@@ -59,9 +66,10 @@ impl Replica {
     pub(crate) fn retire(&self, why: ErrorCode) -> Option<Log> {
         self.removed.store(true, Ordering::Release);
         let leader_epoch = self.view().leader_epoch;
-        let mut owned = self.lock();
-        owned.fail_waiting(why);
-        self.apply(owned, Event::Follow { leader: NO_LEADER, leader_epoch });
+        let _ = self.with(|owned| {
+            owned.fail_waiting(why);
+            self.apply(owned, Event::Follow { leader: NO_LEADER, leader_epoch })
+        });
         // Consumers may wait for this replica even if it does not lead.
         self.wake_all();
         self.with(|owned| owned.log.take())
@@ -107,6 +115,7 @@ impl Replica {
         if !effects.moved {
             return Wakeup::default();
         }
+        owned.count_producers();
         let mut view = View::of(&owned.partition);
         let before = {
             let mut published = self.view.lock();
@@ -120,14 +129,9 @@ impl Replica {
             owned.fail_waiting(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.acknowledge(owned);
-        // Waiting requests may have the old leader epoch. They must fail at once, not at the next record.
-        let all = (view.leader, view.leader_epoch) != (before.leader, before.leader_epoch);
-        let mut wakeup = Wakeup { all, view_changed: view != before, ..Wakeup::default() };
+        let wakeup = Wakeup::between(&before, &view, owned.unannounced_bytes, owned.uncommitted_bytes);
         if view.log_end > before.log_end {
-            wakeup.for_followers = Some(std::mem::take(&mut owned.unannounced_bytes));
-        }
-        if view.high_watermark > before.high_watermark {
-            wakeup.for_consumers = Some(owned.uncommitted_bytes);
+            owned.unannounced_bytes = 0;
         }
         if view.high_watermark >= view.log_end {
             owned.uncommitted_bytes = 0;
