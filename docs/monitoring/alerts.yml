@@ -52,6 +52,11 @@ groups:
         for: 5m
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of {{ $labels.logDirectory }} on {{ $labels.instance }} is free"
+      - alert: LogDirectoryIsSlow
+        expr: sum without (call) (rate(ottla_log_dir_slow_call_seconds_total[5m])) > 0.25
+        for: 10m
+        annotations:
+          summary: "Requests wait for the disk of {{ $labels.logDirectory }} on {{ $labels.instance }}. Check its load and its limits"
       - alert: LogDirectoryHangs
         expr: ottla_log_dir_hung == 1
         annotations:
@@ -94,10 +99,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is behind with the backup of compacted topics, so a restore would get old records. Check its log, and its link to the store"
       - alert: ConsumerGroupLags
-        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 100000
+        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 100000 or (max by (job, consumergroup) (ottla_group_lag) > 100000 unless on (job, consumergroup) kafka_consumergroup_lag_sum)
         for: 10m
         annotations:
-          summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records of {{ $labels.topic }}"
+          summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records of {{ or $labels.topic `its topics` }}"
       - alert: GroupStaysRebalancing
         expr: max by (job, consumergroup) (ottla_group_rebalancing) == 1
         for: 10m
@@ -176,6 +181,11 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+      - alert: MemoryRunsOut
+        expr: ottla_memory_used_bytes{part=~"requests|producers|groups|transactions"} / ottla_memory_limit_bytes > 0.7
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory for {{ $labels.part }}. Give it more memory"
       - alert: ClockSkew
         expr: 10 < abs(ottla_clock_skew_seconds)
         for: 2m

@@ -59,3 +59,19 @@ def test_fires_when_a_disk_hangs(watched):
         [summary] = prometheus.until_firing("LogDirectoryHangs")
         assert str(disk.place) in summary
     prometheus.until_silent("LogDirectoryHangs")
+
+
+def test_fires_when_a_disk_is_slow(watched):
+    node, disk, prometheus = watched
+
+    def write_slowly() -> None:
+        with Connection(node) as connection:
+            with disk.frozen():
+                connection.send(requests.produce(8, TOPIC, build_batch([b"slow"]), Acks=1))
+                node.cluster.watch(seconds=0.7)
+            connection.response()
+
+    prometheus.until_silent("LogDirectoryIsSlow")
+    summaries = prometheus.until_firing("LogDirectoryIsSlow", meanwhile=write_slowly)
+    assert any(str(disk.place) in summary for summary in summaries)
+    prometheus.until_silent("LogDirectoryIsSlow")

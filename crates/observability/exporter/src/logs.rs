@@ -1,12 +1,12 @@
 //! Syncs and compaction of logs: Kafka's `LogFlushStats`, `LogCleaner` and `LogCleanerManager`.
 
 use ottla_metrics::{Labels, QUANTILES, Text, Timings};
-use ottla_replica_manager::{CleanerStatus, DirStatus, ReplicaManager};
+use ottla_replica_manager::{CleanerStatus, DirStatus, DiskCall, ReplicaManager};
 
 /// Name of a metric of log dirs, its help, and its value if it is known.
 type OfDir = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);
 
-const OF_DIRS: [OfDir; 9] = [
+const OF_DIRS: [OfDir; 10] = [
     ("size_bytes", "Size of the volume", |dir| dir.space.map(|(total, _)| total as f64)),
     ("free_bytes", "Free space of the volume", |dir| dir.space.map(|(_, free)| free as f64)),
     ("full", "1 if writes are refused because the disk is full", |dir| Some(dir.is_full.into())),
@@ -14,6 +14,9 @@ const OF_DIRS: [OfDir; 9] = [
     ("scrub_progress_ratio", "Verified share of the scrub's last pass", |dir| Some(dir.scrub_progress)),
     ("scrubbed_bytes_total", "Bytes that the scrub has verified", |dir| Some(dir.scrubbed_bytes as f64)),
     ("scrub_passes_total", "Passes that the scrub has completed", |dir| Some(dir.scrub_passes as f64)),
+    ("background_rest_seconds_total", "Time that background work has yielded", |dir| {
+        Some(dir.rested_seconds)
+    }),
     ("damage_found_total", "Damaged ranges that were found", |dir| Some(dir.damage_found as f64)),
     ("damage_repaired_total", "Damaged ranges that were repaired", |dir| Some(dir.damage_repaired as f64)),
 ];
@@ -45,8 +48,28 @@ pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
             family.sample(&Labels::new(&[("logDirectory", &dir.path.display())]), value);
         }
     }
+    write_slow_calls(text, &dirs);
     text.gauge("ottla_replicas_damaged", "Replicas with damaged batches that are not repaired yet")
         .value(dirs.iter().map(|dir| dir.damaged_replicas).sum::<usize>());
+}
+
+fn write_slow_calls(text: &mut Text, dirs: &[DirStatus]) {
+    let slow = || {
+        dirs.iter().flat_map(|dir| {
+            let labels = |call: DiskCall| {
+                Labels::new(&[("logDirectory", &dir.path.display()), ("call", &call.name())])
+            };
+            dir.slow_calls.map(|(call, totals)| (labels(call), totals))
+        })
+    };
+    let mut counts = text.counter("ottla_log_dir_slow_calls_total", "Disk calls that took 100 ms or more");
+    for (labels, (count, _)) in slow() {
+        counts.sample(&labels, count);
+    }
+    let mut times = text.counter("ottla_log_dir_slow_call_seconds_total", "Duration of the slow disk calls");
+    for (labels, (_, took)) in slow() {
+        times.sample(&labels, took.as_secs_f64());
+    }
 }
 
 pub(crate) fn write_cleaner(text: &mut Text, status: &CleanerStatus) {

@@ -1,11 +1,11 @@
 //! DescribeLogDirs: the contents of each log dir.
 
-use std::{path::PathBuf, sync::atomic::Ordering};
+use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
 
 use ottla_types::TopicPartition;
 
 use crate::{
-    DiskState,
+    DiskCall, DiskState,
     dirs::{Dir, Dirs},
     registry::Registry,
     settings::is_cordoned,
@@ -50,12 +50,16 @@ pub struct DirStatus {
     pub is_full: bool,
     /// True if the disk does not answer.
     pub hangs: bool,
+    /// Number and total duration of the slow calls of each kind.
+    pub slow_calls: [(DiskCall, (u64, Duration)); DiskCall::ALL.len()],
     /// Verified share of the scrub's present pass, from 0 to 1. It stays 1 until the next pass.
     pub scrub_progress: f64,
     /// Bytes that the scrub has verified.
     pub scrubbed_bytes: u64,
     /// Passes that the scrub has completed.
     pub scrub_passes: u64,
+    /// Seconds for which the scrub, compaction and reads of backlogs have left the disk to current traffic.
+    pub rested_seconds: f64,
     /// Damaged ranges that were found.
     pub damage_found: u64,
     /// Damaged ranges that were repaired or deleted.
@@ -73,9 +77,11 @@ impl DirStatus {
             space: dir.space().measured(),
             is_full: !dir.space().accepts(false),
             hangs: dir.hangs(),
+            slow_calls: DiskCall::ALL.map(|call| (call, dir.activity.slow.totals(call))),
             scrub_progress: f64::from_bits(counts.progress.load(Ordering::Relaxed)),
             scrubbed_bytes: counts.scrubbed.get(),
             scrub_passes: counts.passes.get(),
+            rested_seconds: dir.storage.background().rested().as_secs_f64(),
             damage_found: counts.found.get(),
             damage_repaired: counts.repaired.get(),
             damaged_replicas: counts.damaged.load(Ordering::Relaxed),

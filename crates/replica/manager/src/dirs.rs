@@ -28,6 +28,7 @@ use crate::{
     disk_space::DiskSpace,
     hang::{Activity, DiskState},
     settings::is_cordoned,
+    slow_calls::DiskCall,
     sync::Syncer,
 };
 
@@ -43,6 +44,8 @@ pub(crate) struct Dir {
     pub(crate) activity: Activity,
     pub(crate) threads: Threads,
     pub(crate) counts: Counts,
+    /// All dirs share this memory.
+    pub(crate) producer_memory: Arc<ottla_config::StateMemory>,
     /// Set if this broker has tiered storage.
     pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
     pub(crate) kept: crate::kept::Kept,
@@ -111,17 +114,21 @@ impl Dir {
             upkeep: Arc::clone(&threads.upkeep.alarm),
         });
         let shared = Arc::clone(&health);
-        let syncer = Syncer::start(&format!("log-sync-{number}"), move |fault| shared.fail(fault))
-            .map_err(|source| Fault::Io { op: "start the sync thread for", path, source })?;
+        let activity = Activity::default();
+        let slow = Arc::clone(&activity.slow);
+        let syncer =
+            Syncer::start(&format!("log-sync-{number}"), &storage, slow, move |fault| shared.fail(fault))
+                .map_err(|source| Fault::Io { op: "start the sync thread for", path, source })?;
         Ok(Self {
             number,
             storage,
             syncer,
             acks_all_fsync: options.config.dirs.acks_all_fsync,
             agenda: Agenda::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
-            activity: Activity::default(),
+            activity,
             threads,
             counts: Counts::default(),
+            producer_memory: Arc::clone(&options.producer_memory),
             remote: std::sync::OnceLock::new(),
             kept: Default::default(),
             suspects: Mutex::default(),
@@ -195,7 +202,9 @@ impl Dir {
         topic: TopicId,
         config: Arc<LogConfig>,
     ) -> Result<Log, Fault> {
-        self.storage.create_log(name, topic, config).inspect_err(|fault| match fault {
+        let created =
+            self.activity.slow.measure(DiskCall::Create, || self.storage.create_log(name, topic, config));
+        created.inspect_err(|fault| match fault {
             Fault::Exists { .. } => {
                 tracing::error!("{name} is not created: {fault}: move it away, and restart the broker");
             }

@@ -1,12 +1,17 @@
 //! Notices disks that do not answer (docs/adr/0027).
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
-use ottla_net::blocking::on_disk;
+use ottla_net::blocking::{block_in_place, on_disk};
 use parking_lot::{Condvar, Mutex};
+
+use crate::slow_calls::{DiskCall, SlowCalls};
 
 /// Age in ms of a write from which its disk stalls.
 const STALL_MS: i64 = 1_000;
@@ -41,6 +46,7 @@ pub(crate) struct Activity {
     is_used: AtomicBool,
     probes: Mutex<Probes>,
     probed: Condvar,
+    pub(crate) slow: Arc<SlowCalls>,
 }
 
 /// Numbers of the last probe that was requested, and of the last one that has ended.
@@ -60,11 +66,21 @@ impl Activity {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Runs a short operation that a client or a leader waits for. Its age tells whether the disk stalls.
+    /// Runs a short change that a client or a leader waits for. Its age tells whether the disk stalls.
     pub(crate) fn run<R>(&self, work: impl FnOnce() -> R) -> R {
+        self.awaited(DiskCall::Write, || on_disk(work))
+    }
+
+    /// Same as [`run`](Self::run) for a sync, which always waits for the disk.
+    pub(crate) fn sync<R>(&self, work: impl FnOnce() -> R) -> R {
+        self.awaited(DiskCall::Sync, || block_in_place(work))
+    }
+
+    fn awaited<R>(&self, call: DiskCall, work: impl FnOnce() -> R) -> R {
         let running = &self.running[self.turn.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);
-        let result = self.scan(work);
+        self.note_use();
+        let result = self.slow.measure(call, work);
         running.fetch_sub(1, Ordering::Relaxed);
         result
     }
@@ -73,7 +89,13 @@ impl Activity {
     /// hangs.
     pub(crate) fn scan<R>(&self, work: impl FnOnce() -> R) -> R {
         self.note_use();
-        on_disk(work)
+        self.slow.measure(DiskCall::Read, || on_disk(work))
+    }
+
+    /// Same as [`scan`](Self::scan) for a read of a whole log, whose duration says nothing about the disk.
+    pub(crate) fn run_long<R>(&self, work: impl FnOnce() -> R) -> R {
+        self.note_use();
+        block_in_place(work)
     }
 
     /// Lets the watchdog probe the disk.
@@ -92,7 +114,7 @@ impl Activity {
     pub(crate) fn probe_if_asked(&self, probe: impl FnOnce()) {
         let Probes { asked, done } = *self.probes.lock();
         if asked > done {
-            probe();
+            self.slow.measure(DiskCall::Sync, probe);
             self.probes.lock().done = asked;
             self.probed.notify_all();
         }

@@ -20,7 +20,7 @@
 //! | `retention`, `deletion` | delete old segments, and records on request |
 //! | `remote` | reads records of tiered storage, and offers segments to copy |
 //! | `scrub`, `repair` | find damaged batches, and copy them from other replicas |
-//! | `hang`, `watchdog` | notice disks that do not answer |
+//! | `hang`, `slow_calls`, `watchdog` | notice disks that are slow, or do not answer |
 //! | `upkeep` | runs the periodic jobs of each log dir |
 //!
 //! The router checks permissions, keeps fetch sessions and encodes responses.
@@ -63,6 +63,7 @@ mod replica;
 mod retention;
 mod scrub;
 mod settings;
+mod slow_calls;
 mod standing;
 mod sync;
 mod throttle;
@@ -99,6 +100,7 @@ pub use remote::{
 };
 pub use repair::REPAIR_TAG;
 pub use replica::Replica;
+pub use slow_calls::DiskCall;
 pub use standing::SharedStanding;
 pub use ticket::Ticket;
 pub use transactions::{Verification, abort_markers, marker};

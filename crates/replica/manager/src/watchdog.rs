@@ -25,19 +25,22 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
         let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
         let mut before = parts.registry.clock.ticks();
         let mut tick = BUSY_TICK_MS;
+        let mut paused_before = 0;
         while alarm.sleep(millis(tick)) {
             handle_failed_dirs(&parts);
             let now = parts.registry.clock.ticks();
             // A process that was suspended must not blame its disks.
-            let passed = now.since(std::mem::replace(&mut before, now)).clamp(0, tick);
+            let slept = now.since(std::mem::replace(&mut before, now));
+            let passed = slept.clamp(0, tick);
+            // A call that the suspension has delayed may end only after this look.
+            let paused = millis((slept - passed).max(std::mem::replace(&mut paused_before, slept - passed)));
             for dir in parts.dirs.online() {
                 watch(&parts, dir, &mut ages[dir.number], passed);
+                if let Some(warning) = dir.activity.slow.warning(dir.path(), paused, now) {
+                    tracing::warn!("{warning}");
+                }
             }
-            let is_busy = ages.iter().any(Ages::is_busy);
-            if is_busy {
-                parts.replication.wake_a_worker();
-            }
-            tick = if is_busy { BUSY_TICK_MS } else { IDLE_TICK_MS };
+            tick = if ages.iter().any(Ages::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
         }
     })
 }
