@@ -34,10 +34,12 @@ pub struct ControllerServices {
     pub config: Arc<BrokerConfig>,
     /// Every configured value with its source.
     pub settings: Arc<Settings>,
-    /// The metadata image that this node has applied.
+    /// The newest committed image. A broker in this process may not have applied it yet.
     pub image: Arc<ImageCell>,
     /// The metadata quorum, to which this controller belongs.
     pub quorum: Arc<dyn Quorum>,
+    /// Sends raft's messages to the other controllers, also in responses.
+    pub raft_sender: ottla_membership::quorum::transport::Sender,
     /// The metadata log on this node. Observers fetch it.
     pub metadata_log: Arc<dyn MetadataLogView>,
     /// Clock for the time of each observer's last fetch.
@@ -67,7 +69,9 @@ pub fn controller_table(services: &ControllerServices) -> Table {
     // Private APIs, which ApiVersions does not list.
     lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
     lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
-    lines.push(line(|s| ottla_raft::OttlaRaft::new(s.quorum.clone(), s.cluster_id.clone(), s.node_id)));
+    lines.push(line(|s| {
+        ottla_raft::OttlaRaft::new(s.quorum.clone(), s.raft_sender.clone(), s.cluster_id.clone(), s.node_id)
+    }));
     Table::of(lines, services)
 }
 

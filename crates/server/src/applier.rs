@@ -1,9 +1,12 @@
 //! Applies a new metadata image on this node: first to the replicas, then to the coordinators, then for the
 //! handlers. So a handler that sees a topic in the image also finds its replicas.
+//!
+//! That work waits for disks and locks. So a broker has a thread for it, which the quorum and the feed never
+//! wait for. The thread skips the images that arrive while it works, except the newest (ADR 0052).
 
 mod replicas;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use ottla_codec::persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord};
 use ottla_config::BrokerConfig;
@@ -15,7 +18,7 @@ use ottla_security_core::{
     acl::{Authorizer, AuthorizerOptions, Completeness},
     quotas::Quotas,
 };
-use ottla_service::halt;
+use ottla_service::{Worker, halt};
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,6 +27,9 @@ use uuid::Uuid;
 use crate::{
     coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id, settings, storage_tool::joining,
 };
+
+/// Longest sleep of the thread. Each new image ends the sleep.
+const SLEEP: Duration = Duration::from_secs(3_600);
 
 /// Parts of a broker that follow the image.
 pub(crate) type Followers = (Arc<ReplicaManager>, BrokerCoordinators);
@@ -41,10 +47,12 @@ pub(crate) struct Applier {
     /// `None` if everybody may do everything.
     pub(crate) authorizer: Option<Arc<AuthorizerCell>>,
     pub(crate) quotas: Arc<Quotas>,
-    /// Keeps images from being applied until [`open`](Self::open) is called.
+    /// The quorum waits for this lock, so its holder must not wait for a disk.
     gate: Mutex<Gate>,
-    /// The latest image, applied or not. Controllers need its credentials to authenticate each other
-    /// before the broker in this process is registered.
+    /// Applies the images of a broker.
+    thread: Worker,
+    /// The latest image, applied or not. A controller uses it, because it must not wait for the broker in its
+    /// process.
     pub(crate) newest: Arc<ImageCell>,
     /// Identifies this start of the process in the registration of its controller.
     pub(crate) incarnation: Uuid,
@@ -52,6 +60,7 @@ pub(crate) struct Applier {
 
 #[derive(Default)]
 struct Gate {
+    /// True once images are applied.
     open: bool,
     /// True once this node's settings are known to fit the restored cluster.
     is_compared: bool,
@@ -85,6 +94,7 @@ impl Applier {
             authorizer,
             quotas,
             gate: Mutex::new(gate),
+            thread: Worker::default(),
             newest: Arc::default(),
             incarnation: incarnation_id(),
         })
@@ -95,7 +105,7 @@ impl Applier {
         self.config.subscribe()
     }
 
-    /// Applies a new image, or keeps it until [`open`](Self::open) is called. New ACLs and quotas take effect
+    /// Accepts a new image without waiting for a disk. New ACLs and quotas take effect
     /// at once, because a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut gate = self.gate.lock();
@@ -112,9 +122,17 @@ impl Applier {
             gate.quotas = quotas.clone();
         }
         if gate.open {
+            // Counted for each image. Across skipped ones, a clean election can look unclean.
+            let changed = TopicsDelta::between(&self.newest.load(), &image).changed;
+            self.metrics
+                .unclean_elections
+                .add(changed.iter().map(|(old, new)| unclean_elections(old, new)).sum());
+        }
+        if self.followers.is_none() {
             self.apply(&image);
         }
         self.newest.publish(image);
+        self.thread.alarm.ring();
     }
 
     /// Waits until the latest image contains the registration of `broker` with this epoch.
@@ -125,11 +143,27 @@ impl Applier {
     /// Applies the latest image and all later ones. Call this only after [`registers`](Self::registers) has
     /// returned. An older image shows the cluster before this broker's restart. With such an image, the
     /// broker would delete the logs of newer topics, and lead partitions that have another leader now.
-    pub(crate) fn open(&self) {
+    ///
+    /// # Errors
+    /// The system refuses the thread for the later images.
+    pub(crate) fn open(self: &Arc<Self>) -> io::Result<()> {
         self.caught_up();
-        let mut gate = self.gate.lock();
-        gate.open = true;
+        self.gate.lock().open = true;
         self.apply(&self.newest.get());
+        let applier = Arc::clone(self);
+        self.thread.start("metadata-apply", move || {
+            while applier.thread.alarm.sleep(SLEEP) {
+                let newest = applier.newest.get();
+                if !Arc::ptr_eq(&newest, &applier.cell.load()) {
+                    applier.apply(&newest);
+                }
+            }
+        })
+    }
+
+    /// Ends the thread, and waits for it. Later images are not applied.
+    pub(crate) fn stop(&self) {
+        self.thread.stop();
     }
 
     /// Reports that the latest image has all records that were committed before this start. The authorizer
@@ -178,9 +212,7 @@ impl Applier {
         {
             tracing::info!("{line}");
         }
-        let TopicsDelta { changed, deleted, .. } = delta;
-        let unclean = changed.iter().map(|(old, new)| unclean_elections(old, new)).sum();
-        self.metrics.unclean_elections.add(unclean);
+        let deleted = delta.deleted;
         if !deleted.is_empty() {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
@@ -334,7 +366,7 @@ mod tests {
             applier.publish(Arc::new(Image::new()));
             applier.publish(Arc::new(of_version(level)));
         }
-        broker.open();
+        broker.caught_up();
         assert_eq!([restarted, broker, old].map(|applier| allows(&applier)), [true; 3]);
     }
 
@@ -391,8 +423,12 @@ mod tests {
         image.position.timestamp = Millis(0);
         applier.publish(Arc::new(image));
         waiting.await.expect("registered");
-        applier.open();
+        applier.open().expect("a thread");
         let replica = replicas.topic("t").and_then(|topic| topic.partition(0).cloned()).expect("hosted");
         assert!(!replica.view().is_leader && cell.load().topic("t").is_some());
+
+        applier.publish(Arc::new(at(Image::clone(&cell.get()), 50)));
+        cell.watch().until(|image| image.position.offset == 50).await;
+        applier.stop();
     }
 }

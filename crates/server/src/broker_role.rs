@@ -33,13 +33,11 @@ use crate::{
     listeners::{self, Connections, OpenListeners},
     log_dirs::{OpenDirs, absolute},
     logging,
+    memory::{self, Pool},
     node::NodeParts,
     random::{incarnation_id, random},
     replication, settings,
 };
-
-/// Maximum bytes of frame buffers that are kept for reuse: a few large batches for some connections.
-const KEPT_BUFFERS: usize = 48 << 20;
 
 /// Longest time to wait until the controller knows the log dirs of all replicas. After this time, the broker
 /// asks the controller to unfence it anyway.
@@ -64,7 +62,7 @@ impl BrokerParts {
         let metrics = metrics.clone();
         let options = ReplicaOptions { offline_dirs, metrics, ..ReplicaOptions::of(config.clone()) };
         // The dirs were opened before the dynamic values were known.
-        let threads = usize::try_from(config.dirs.num_recovery_threads_per_data_dir).unwrap_or(0);
+        let threads = config.dirs.recovery_threads.unwrap_or(0);
         dirs.all.iter().for_each(|dir| dir.set_recovery_threads(threads));
         let replicas =
             ReplicaManager::open(options, dirs.all.clone(), clock.clone()).context("Loading logs")?;
@@ -123,7 +121,7 @@ impl BrokerRole {
         if let Some(tiering) = &tiering {
             tiering.doubt_untiered(&applier.newest.get()).await;
         }
-        applier.open();
+        applier.open().context("Starting the thread that applies the metadata")?;
         // Clients must not see the certificates of the configuration file if dynamic values name others.
         let current = applier.config().borrow().clone();
         security.update(current).await;
@@ -201,7 +199,7 @@ impl BrokerRole {
             telemetry,
             tiering: self.tiering.clone(),
         });
-        let server = node.server(router, admission, KEPT_BUFFERS);
+        let server = node.server(router, admission, listeners::limits(&config), Pool::Broker);
         let links = listeners::Links {
             configs: applier.config(),
             security,
@@ -299,7 +297,9 @@ fn start_tiering(
         clock: clock.clone(),
         random: random(),
     };
-    Tiering::start(store, parts).map(Some).context("Starting tiered storage")
+    let tiering = Tiering::start(store, parts).context("Starting tiered storage")?;
+    memory::report_tiering(&node.exporter.metrics().memory, &tiering);
+    Ok(Some(tiering))
 }
 
 impl Serving {

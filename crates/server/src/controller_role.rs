@@ -5,16 +5,19 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use ottla_controller_core::Controller;
-use ottla_membership::presence::Presence;
+use ottla_membership::{presence::Presence, quorum::transport::Sender};
 use ottla_net::{Bound, Server};
 use ottla_raft::Running;
 use ottla_router::{ControllerServices, Router, controller_table};
 use tracing::info;
 
-use crate::{listeners::Connections, logging, metadata_view::MetadataView, node::NodeParts};
-
-/// Maximum bytes of frame buffers that are kept for reuse. Messages between controllers are small.
-const KEPT_BUFFERS: usize = 4 << 20;
+use crate::{
+    listeners::{self, Connections},
+    logging,
+    memory::Pool,
+    metadata_view::MetadataView,
+    node::NodeParts,
+};
 
 /// The running controller of a node.
 pub(crate) struct ControllerRole {
@@ -28,10 +31,12 @@ impl ControllerRole {
     pub(crate) async fn start(
         node: &NodeParts,
         quorum: Running<Controller>,
+        raft_sender: Sender,
         bound: Vec<Bound>,
         log: MetadataView,
     ) -> Self {
-        let NodeParts { config, settings, cluster_id, image, applier, clock, exporter, .. } = node.clone();
+        let NodeParts { config, settings, cluster_id, applier, clock, exporter, .. } = node.clone();
+        let image = applier.newest.clone();
         let quotas = applier.quotas.clone();
         let authorizer = applier.authorizer.clone();
         for one in &bound {
@@ -48,6 +53,7 @@ impl ControllerRole {
             settings,
             image,
             quorum: Arc::new(quorum.handle.clone()),
+            raft_sender,
             metadata_log: Arc::new(log),
             clock: clock.clone(),
             broker_connections: presence.clone(),
@@ -68,7 +74,7 @@ impl ControllerRole {
             members: Box::new(move || handle.quorum()),
             connections: admission.clone(),
         });
-        let server = node.server(router, admission, KEPT_BUFFERS);
+        let server = node.server(router, admission, listeners::controller_limits(&config), Pool::Controller);
         let server = server.on_close(Arc::new(move |connection| presence.closed(connection)));
         bound.into_iter().for_each(|bound| server.open(bound));
         Self { quorum, server, _connections: connections }

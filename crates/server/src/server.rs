@@ -34,6 +34,7 @@ use crate::{
     controller_role::ControllerRole,
     dynamic_values, health, listeners,
     log_dirs::{self, OpenDirs},
+    memory::BudgetMetrics,
     metadata_view::MetadataView,
     node::NodeParts,
     program_pages, quorum,
@@ -121,6 +122,7 @@ impl Server {
             env!("CARGO_PKG_VERSION"),
             config.node_id
         );
+        info!("The memory budget is {}", config.memory);
         let network = Arc::new(Network::new(cluster_id.clone(), image.clone()));
         exporter.show(network.clone());
         let peers = settings::peers(&config, &security.brokers, &network);
@@ -130,6 +132,7 @@ impl Server {
         };
         let followers = parts.as_ref().map(|parts| (parts.replicas.clone(), parts.coordinators.clone()));
         let applier = Applier::new(followers, image.clone(), config.clone(), clock.clone(), metrics);
+        exporter.show(Arc::new(BudgetMetrics::new(applier.config(), exporter.metrics().clone())));
         security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
@@ -173,6 +176,7 @@ impl Server {
             match joined {
                 Ok(Some(broker)) => server.broker = Some(broker),
                 not_joined => {
+                    server.node.applier.stop();
                     // The metadata threads need the runtime, which ends after this.
                     if let Err(also) = server.metadata.stop().await {
                         warn!("{also:#}");
@@ -223,6 +227,7 @@ impl Server {
         }
         controller_registration::announce_stop(node.applier.incarnation, &controller).await;
         controller.close();
+        node.applier.stop();
         metadata.stop().await?;
         drop(dirs);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server stopped");
@@ -295,6 +300,7 @@ async fn start_metadata(
         leader,
         peers: node.controller_peers(),
         image: image.clone(),
+        newest: node.applier.newest.clone(),
         kraft_version,
         metrics: exporter.metrics().clone(),
     };
@@ -314,7 +320,7 @@ async fn start_metadata(
         return Ok((Metadata::Feed(feed), access));
     }
     let view = MetadataView(log.reader());
-    let quorum = quorum::start(node, &loaded.broker, dirs, log)?;
+    let (quorum, sender) = quorum::start(node, &loaded.broker, dirs, log)?;
     let mut status = quorum.handle.status();
     // The active controller has all records. It must not wait for its registration, because a denied
     // broker gives up.
@@ -323,10 +329,10 @@ async fn start_metadata(
             applier.caught_up();
         }
     });
-    let leader = follow_leader(config.clone(), &quorum.handle, image.clone());
+    let leader = follow_leader(config.clone(), &quorum.handle, node.applier.newest.clone());
     let handle: Arc<dyn Quorum> = Arc::new(quorum.handle.clone());
     let status = handle.status();
     let access = access(Some(handle), leader, Arc::new(move || status.borrow().kraft_version));
-    let role = ControllerRole::start(node, quorum, bound, view).await;
+    let role = ControllerRole::start(node, quorum, sender, bound, view).await;
     Ok((Metadata::Quorum(Box::new(role)), access))
 }

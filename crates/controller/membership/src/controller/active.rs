@@ -37,6 +37,8 @@ pub struct ControllerAccess {
     pub peers: PeerOptions,
     /// The metadata image that this node has applied.
     pub image: Arc<ImageCell>,
+    /// The newest committed image that this node has, applied or not.
+    pub newest: Arc<ImageCell>,
     /// Returns the level of `kraft.version`.
     pub kraft_version: KRaftVersion,
     /// Counters of this node.
@@ -113,6 +115,10 @@ impl ActiveController {
             match here {
                 Some(here) => match here.await {
                     Err(ErrorCode::NOT_CONTROLLER) => inner.search(&question).await,
+                    Ok(answer) if question.changes_metadata() => {
+                        inner.apply_newest().await;
+                        Ok(answer)
+                    }
                     answer => answer,
                 },
                 None => inner.search(&question).await,

@@ -1,16 +1,17 @@
-//! Waits until this node has applied a change that a controller on another node has confirmed.
+//! Waits until this node has applied a change that the active controller has confirmed.
 //!
-//! The controller's answer does not contain the change's offset in the metadata log. So this node then
+//! The answer of another node does not contain the change's offset in the metadata log. So this node then
 //! requests the log's high watermark, which is above the change, and waits until its image has every record
 //! below.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
     describe_quorum_request::{PartitionData, TopicData},
 };
+use ottla_metadata::ImageCell;
 use ottla_net::peer::PeerError;
 use ottla_types::{ErrorCode, METADATA_TOPIC, Offset};
 use tokio::time::{sleep, timeout};
@@ -22,9 +23,12 @@ use super::{
     search::Search,
 };
 
-/// Longest time to hold back a response. After that, the client is answered though this node's image lacks
-/// the change.
+/// Longest wait for a change to reach this node. After that, the client is answered though this node's image
+/// lacks the change.
 const LAG: Duration = Duration::from_secs(1);
+/// Longest wait for this node to apply a forwarded change that has reached it. It ends before the timeouts of
+/// clients, so that they can change the cluster through a broker whose disk hangs.
+const APPLYING: Duration = Duration::from_secs(20);
 
 impl ActiveController {
     /// Waits until this node's image has everything that is committed now. False if the controller refuses to
@@ -32,28 +36,37 @@ impl ActiveController {
     ///
     /// A replaced controller may answer until the quorum's timeouts are over. It lacks the newest records.
     pub async fn catch_up(&self) -> bool {
-        self.0.reach_high_watermark().await
+        self.0.reach_high_watermark(&self.0.access.image).await
     }
 }
 
 impl Inner {
-    /// Waits until the image has all records below the controller's high watermark. False if that is unknown.
-    async fn reach_high_watermark(&self) -> bool {
+    /// Waits until `image` has all records below the controller's high watermark. False if that is unknown.
+    async fn reach_high_watermark(&self, image: &Arc<ImageCell>) -> bool {
         let own = || self.active_quorum().map(|quorum| quorum.status().borrow().high_watermark);
         let Some(end) = self.high_watermark().await.or_else(own) else { return false };
-        self.access.image.watch().until(|image| image.position.offset + 1 >= end).await;
+        image.watch().until(|image| image.position.offset + 1 >= end).await;
         true
+    }
+
+    /// Waits until this node has applied all committed records that it has now. Its own controller publishes
+    /// them before it answers.
+    pub(super) fn apply_newest(&self) -> BoxFuture<'_, ()> {
+        let offset = self.access.newest.load().position.offset;
+        let mut applied = self.access.image.watch();
+        async move { drop(applied.until(|image| image.position.offset >= offset).await) }.boxed()
     }
 
     /// Waits until this node's image has everything that is committed now. Boxed, so that all request types
     /// share the code.
     pub(super) fn catch_up(&self) -> BoxFuture<'_, ()> {
-        let caught_up = self.reach_high_watermark().map(|_| ());
-        let give_up = |_| {
-            self.access.metrics.catch_up_timeouts.add(1);
-            debug!("Answering a change before this node has applied it: the image lags by more than {LAG:?}");
-        };
-        timeout(LAG, caught_up).unwrap_or_else(give_up).boxed()
+        Box::pin(async move {
+            let has_arrived = timeout(LAG, self.reach_high_watermark(&self.access.newest)).await.is_ok();
+            if !has_arrived || timeout(APPLYING, self.apply_newest()).await.is_err() {
+                self.access.metrics.catch_up_timeouts.add(1);
+                debug!("Answering a change before this node has applied it: its image lags");
+            }
+        })
     }
 
     /// Requests the high watermark of the metadata log from the active controller. Returns `None` if the

@@ -131,7 +131,8 @@ impl<M: Machine> Core<M> {
         }
         if late > self.timers.fetch_timeout_ms && self.leads() && !self.is_sole_voter() {
             tracing::info!(
-                "[RaftManager id={}] Resigning as leader: this process was suspended for {late} ms",
+                "[RaftManager id={}] Resigning as leader: the quorum's thread stood still for {late} ms. \
+                 The process was paused, or the disk of the metadata log was slow",
                 self.options.node_id
             );
             self.forget_leader();
