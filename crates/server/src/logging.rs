@@ -1,16 +1,17 @@
 //! Log lines as Kafka's log4j prints them: `[2026-11-22 19:22:48,123] INFO message (logger)`.
 //!
-//! Each line goes to standard output in one write. The logger is the event's target. Events that operators
+//! Each line goes to standard output as a whole. The logger is the event's target. Events that operators
 //! know from Kafka use Kafka's logger (`target: "kafka.server.KafkaRaftServer"`).
 //! `OTTLA_LOG_FORMAT=json` selects JSON instead.
 
 mod json;
 mod limit;
+mod output;
 
 use std::{
     cell::RefCell,
     fmt::{self, Write as _},
-    io::{self, IsTerminal as _, Write as _},
+    io::{self, IsTerminal as _},
     sync::{Arc, OnceLock},
 };
 
@@ -59,6 +60,7 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
         colours: io::stdout().is_terminal() && !no_colour,
         is_json: is_json == Ok(true),
         limits: limit::Limits::default(),
+        output: output::Output::to(io::stdout()),
     };
     let (filter, current) = reload::Layer::new(targets(&levels));
     // Only tests call this twice. The first subscriber stays.
@@ -156,6 +158,8 @@ struct KafkaLines {
     colours: bool,
     is_json: bool,
     limits: limit::Limits,
+    /// `None` if standard output is closed.
+    output: Option<Arc<output::Output>>,
 }
 
 thread_local! {
@@ -180,9 +184,8 @@ impl<S: Subscriber> Layer<S> for KafkaLines {
             if let Some(logger) = logger {
                 self.limits.wrote(logger, line.len());
             }
-            if written.is_ok() {
-                // The process continues if standard output is closed.
-                let _ = io::stdout().lock().write_all(line.as_bytes());
+            if let (Ok(()), Some(output)) = (written, &self.output) {
+                output.write(line.as_bytes(), *event.metadata().level() == Level::ERROR);
             }
         });
     }
