@@ -8,7 +8,7 @@ import pytest
 from harness import settings
 from harness.clients import rdkafka, writes
 from harness.disks.machines import CAUGHT_UP
-from harness.nodes import view
+from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -264,6 +264,76 @@ def test_keeps_leader_when_one_follower_cannot_reach_it(new_cluster, fault):
     assert "The connection to the leader" not in follower.log
 
 
+def block_leader(cluster: Cluster, fault: str) -> Node:
+    """Keeps the active controller from the ports of the other voters. Returns it after its warnings."""
+    leader, others = active(cluster), standbys(cluster)
+    for other in others:
+        getattr(cluster.network, fault)(leader.number, other.number, other.controller_port)
+    until("its warnings", lambda: all(f"Cannot reach controller {other.number}" in leader.log for other in others))
+    return leader
+
+
+@pytest.mark.parametrize(
+    ("fault", "options"),
+    [
+        ("drop", {}),
+        pytest.param("reject", {}, marks=pytest.mark.long),
+        pytest.param("drop", {"quorum": "dynamic"}, marks=pytest.mark.long),
+    ],
+    ids=["drop", "reject", "dynamic"],
+)
+def test_keeps_leader_when_it_cannot_connect_to_the_voters(new_cluster, fault, options):
+    overrides = {"controller.quorum.fetch.timeout.ms": "4000"}
+    cluster = with_topic(new_cluster("3", hosts="ipv4", overrides=overrides, **options))
+    partitions, before = current_partitions(cluster), quorum(cluster)
+    leader = block_leader(cluster, fault)
+    assert quorum(cluster).epoch == before.epoch
+    assert current_partitions(cluster) == partitions
+
+    # The followers' ends of the broken connections close, as they would by keepalive.
+    for follower in standbys(cluster):
+        cluster.network.reset(follower.number)
+    assert current_partitions(cluster) == partitions
+    assert not any("The connection to the leader" in node.log for node in cluster.controllers)
+
+    cluster.network.heal()
+    until("the end of its warnings", lambda: leader.log.count("Reached controller") == 2)
+    assert current_partitions(cluster) == partitions
+    assert quorum(cluster).epoch == before.epoch
+
+
+@pytest.mark.long
+def test_replaces_a_polled_leader_when_it_dies(new_cluster):
+    cluster = with_topic(new_cluster("3", hosts="ipv4"))
+    lost = block_leader(cluster, "drop")
+    lost.kill()
+    until("a write", lambda: writes.working_leader(cluster, TOPIC, lost.number - 1))
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.timeout(600)
+def test_voter_gets_a_snapshot_when_it_polls(new_cluster):
+    cluster = with_topic(new_cluster("3+1", hosts="ipv4", overrides=PATIENT))
+    leader, late = active(cluster), standbys(cluster)[0]
+    cluster.network.reject(leader.number, late.number, late.controller_port)
+    late.pause()
+    voters.change_much(cluster.brokers[0], TOPIC)
+    end = view.quorum_of(leader).high_watermark
+    late.resume()
+    until("the voter to catch up", lambda: view.quorum_of(leader).voters[late.number] >= end)
+    assert any(int(file.name[:20]) > 0 for file in late.data.glob("*/0*.checkpoint"))
+
+
+@pytest.mark.long
+def test_replaces_leader_when_no_voter_can_connect_to_it(new_cluster):
+    cluster = new_cluster("3+1", hosts="ipv4").start()
+    leader, others = active(cluster), standbys(cluster)
+    for other in others:
+        cluster.network.drop(other.number, leader.number, leader.controller_port)
+    until("another active controller", lambda: any(view.quorum_of(node) for node in others))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_voter_catches_up_when_its_link_is_slow(new_cluster, is_needed):
@@ -282,12 +352,13 @@ def test_voter_catches_up_when_its_link_is_slow(new_cluster, is_needed):
     until("the voter to catch up", lambda: quorum(cluster).voters[slow.number] >= end)
 
 
-def test_replaces_leader_when_its_large_packets_are_lost(new_cluster):
+@pytest.mark.parametrize("partitions", [800, pytest.param(30, marks=pytest.mark.long)])
+def test_replaces_leader_when_its_large_packets_are_lost(new_cluster, partitions):
     cluster = with_topic(new_cluster("3+1", hosts="ipv4"))
     others = standbys(cluster)
     cluster.network.drop_large(active(cluster).number)
-    # The request is small, but its records are so large that heartbeats overtake them.
-    large = {"Name": "large", "NumPartitions": 800, "ReplicationFactor": 1}
+    # The request is small, but its records are not. Heartbeats overtake them in polls, or also on a second connection.
+    large = {"Name": "large", "NumPartitions": partitions, "ReplicationFactor": 1}
     with Connection(cluster.brokers[0]) as connection:
         connection.ask("CreateTopics", 7, {"Topics": [large], "timeoutMs": 1000})
     until("another active controller", lambda: any(view.quorum_of(node) for node in others))

@@ -38,7 +38,7 @@ pub(crate) fn start(
     config: &BrokerConfig,
     dirs: &OpenDirs,
     log: SegmentLog,
-) -> Result<Running<Controller>> {
+) -> Result<(Running<Controller>, Sender)> {
     let NodeParts { cluster_id, applier, clock, exporter, security, .. } = node;
     let applier = applier.clone();
     let metrics = exporter.metrics();
@@ -107,7 +107,7 @@ pub(crate) fn start(
         let pace = auto_join::Pace::new(config.quorum.fetch_timeout_ms, config.quorum.request_timeout_ms);
         auto_join::start(identity, running.handle.clone(), pace).detach();
     }
-    Ok(running)
+    Ok((running, sender))
 }
 
 fn codec() -> Codec<Controller> {

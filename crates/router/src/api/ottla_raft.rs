@@ -3,19 +3,16 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
-use ottla_membership::quorum::transport::DIRECTORY_TAG;
-use ottla_raft::{PeerInfo, RejectedSender, VoterEndpoint};
+use ottla_membership::quorum::transport::{DIRECTORY_TAG, Sender, deliver};
+use ottla_raft::RejectedSender;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId, WarnOnce, warn_once};
-use tracing::debug;
 
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext};
 
-/// Maximum number of endpoints that are kept per node. Further ones are ignored.
-const ENDPOINTS: usize = 16;
-
 pub(crate) struct OttlaRaft {
     quorum: Arc<dyn Quorum>,
+    sender: Sender,
     cluster_id: Arc<str>,
     node_id: NodeId,
     /// Suppresses repeated warnings. A refused controller retries several times a second.
@@ -23,8 +20,13 @@ pub(crate) struct OttlaRaft {
 }
 
 impl OttlaRaft {
-    pub(crate) fn new(quorum: Arc<dyn Quorum>, cluster_id: Arc<str>, node_id: NodeId) -> Self {
-        Self { quorum, cluster_id, node_id, warnings: WarnOnce::default() }
+    pub(crate) fn new(
+        quorum: Arc<dyn Quorum>,
+        sender: Sender,
+        cluster_id: Arc<str>,
+        node_id: NodeId,
+    ) -> Self {
+        Self { quorum, sender, cluster_id, node_id, warnings: WarnOnce::default() }
     }
 
     fn check(&self, request: &OttlaRaftRequest, ctx: &RequestContext) -> ErrorCode {
@@ -85,26 +87,8 @@ impl Handler for OttlaRaft {
         if code == ErrorCode::NONE {
             let own = self.quorum.directory_id();
             response.unknown_tagged_fields.insert(DIRECTORY_TAG, own.as_bytes().to_vec().into());
-            let endpoints = request.endpoints.iter().take(ENDPOINTS).map(|at| VoterEndpoint {
-                name: at.name.as_str().into(),
-                host: at.host.as_str().into(),
-                port: at.port,
-            });
-            let sender = PeerInfo {
-                id: request.from,
-                directory_id: request.from_directory_id,
-                endpoints: endpoints.collect(),
-            };
-            let count = request.messages.len();
-            let messages: Vec<_> =
-                request.messages.iter().filter_map(|bytes| ottla_raft::decode_message(bytes)).collect();
-            if messages.len() != count {
-                debug!("Controller {} sent messages that cannot be read", request.from);
-            }
-            let directory = sender.directory_id;
-            let sender_raft_id = Some(request.sender_raft_id).filter(|id| *id != 0);
-            let delivered = self.quorum.deliver(ctx.connection, sender, sender_raft_id, messages);
-            if delivered == Err(RejectedSender::DuplicateNodeId) {
+            if deliver(&*self.quorum, ctx.connection, &request) == Err(RejectedSender::DuplicateNodeId) {
+                let directory = request.from_directory_id;
                 warn_once!(
                     self.warnings,
                     "Controller {} at {} was refused: another process with this node.id is a member of the quorum \
@@ -113,6 +97,8 @@ impl Handler for OttlaRaft {
                     ctx.peer.ip()
                 );
                 code = ErrorCode::INVALID_VOTER_KEY;
+            } else {
+                self.sender.accepted(&request, &mut response);
             }
         }
         Reply::Now(OttlaRaftResponse { error_code: code.0, ..response })
@@ -121,6 +107,9 @@ impl Handler for OttlaRaft {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use ottla_membership::quorum::transport::Identity;
     use uuid::Uuid;
 
     use super::*;
@@ -128,7 +117,17 @@ mod tests {
 
     #[tokio::test]
     async fn refuses_unknown_controllers() {
-        let node = OttlaRaft::new(FakeQuorum::new(true), "here".into(), 1);
+        let identity = Identity {
+            cluster_id: "here".into(),
+            node_id: 1,
+            directory_id: Uuid::nil(),
+            endpoints: Vec::new(),
+            timeout: Duration::from_secs(2),
+            metrics: Arc::default(),
+            security: Arc::default(),
+            network: Arc::default(),
+        };
+        let node = OttlaRaft::new(FakeQuorum::new(true), Sender::new(identity, Vec::new()), "here".into(), 1);
         let request = |cluster: &'static str, from, to, directory| OttlaRaftRequest {
             cluster_id: cluster.into(),
             from,

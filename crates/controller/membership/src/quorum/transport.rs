@@ -2,7 +2,8 @@
 //!
 //! For each other member of the quorum, there is a queue, and a task that sends the queued messages over one
 //! connection, many in one request. If a queue is full or its connection fails, its messages are dropped:
-//! raft repeats important messages, and old messages are useless.
+//! raft repeats important messages, and old messages are useless. If a leader's connection fails, its
+//! follower collects the messages (`poll.rs`).
 
 use std::{
     collections::HashMap,
@@ -25,11 +26,19 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle as Runtime;
 use uuid::Uuid;
 
-use self::{announce::announce, backlog::Lane, route::Route};
+pub use self::inbound::deliver;
+use self::{
+    announce::announce,
+    backlog::Lane,
+    poll::{Heard, poll},
+    route::Route,
+};
 use crate::JOIN_REMEDY;
 
 mod announce;
 mod backlog;
+mod inbound;
+mod poll;
 mod route;
 
 /// Tag of the field in an OttlaRaft response that has the directory id of the answering controller.
@@ -85,13 +94,12 @@ impl Identity {
             request_timeout: self.timeout,
             setup_timeout: self.timeout,
             backoff: Backoff::from_millis(10, 60),
-            max_response_bytes: 1 << 20,
             metrics: self.metrics.clone(),
             security: self.security.clone(),
             network: self.network.clone(),
             ..PeerOptions::default()
         };
-        // Answers are small and need no buffers.
+        // Answers need no buffers, because only those to polls can be large.
         Connections::new(options, 0)
     }
 
@@ -103,6 +111,7 @@ impl Identity {
 }
 
 /// Sends messages to the other members of the quorum.
+#[derive(Clone)]
 pub struct Sender(Arc<Inner>);
 
 struct Inner {
@@ -115,6 +124,7 @@ struct Inner {
     connections: Connections<(u64, Lane)>,
     /// `controller.quorum.bootstrap.servers`.
     bootstrap: Vec<(String, u16)>,
+    heard: Mutex<Option<Heard>>,
     /// Set as soon as the driver runs.
     quorum: OnceLock<Handle<Controller>>,
 }
@@ -129,6 +139,7 @@ impl Sender {
             routes: Mutex::default(),
             endpoints: Mutex::default(),
             bootstrap,
+            heard: Mutex::default(),
             quorum: OnceLock::new(),
         }))
     }
@@ -139,10 +150,12 @@ impl Sender {
     }
 
     /// Sets the quorum that learns which messages did not arrive. Starts a task that searches for a leader
-    /// whenever there is none.
+    /// whenever there is none, and one that polls a silent leader.
     pub fn connect(&self, quorum: &Handle<Controller>) {
         let _ = self.0.quorum.set(quorum.clone());
         Task::start_on(&self.0.runtime, "raft-announcer", announce(Arc::downgrade(&self.0), quorum.clone()))
+            .detach();
+        Task::start_on(&self.0.runtime, "raft-poller", poll(Arc::downgrade(&self.0), quorum.clone()))
             .detach();
     }
 }
@@ -158,9 +171,7 @@ impl Transport for QueuedTransport {
     }
 
     fn probe(&mut self, to: u64) {
-        if self.0.endpoints.lock().contains_key(&to) {
-            self.0.routes.lock().entry(to).or_insert_with(|| Route::new(to)).probe(&self.0);
-        }
+        self.0.probe(to);
     }
 
     fn addresses(&mut self, addresses: Vec<(u64, Vec<VoterEndpoint>)>) {
@@ -191,6 +202,20 @@ fn explain(code: ErrorCode) -> String {
 }
 
 impl Inner {
+    /// Queues a request without messages to a known member.
+    fn probe(self: &Arc<Self>, to: u64) {
+        if self.endpoints.lock().contains_key(&to) {
+            self.routes.lock().entry(to).or_insert_with(|| Route::new(to)).probe(self);
+        }
+    }
+
+    /// Builds a request with messages to the member with this raft id.
+    fn request(&self, to: u64, messages: Vec<Bytes>) -> OttlaRaftRequest {
+        // `quorum` is set right after the driver has started, so the raft id is 0 for a moment at most.
+        let own = self.quorum.get().map_or(0, Handle::raft_id);
+        self.identity.request(own, node_of(to).unwrap_or(-1), messages)
+    }
+
     /// Returns the connection to a member at its current address.
     fn peer(&self, to: u64, lane: Lane) -> Option<Peer> {
         let endpoints = self.endpoints.lock();

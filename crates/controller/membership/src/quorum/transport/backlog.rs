@@ -1,4 +1,5 @@
-//! The entries and snapshots that are on their way to one member. On a slow link, these take seconds.
+//! Chooses the way of each message to one member, by the entries and snapshots that are on their way. On a
+//! slow link, these take seconds.
 
 use std::collections::HashMap;
 
@@ -7,13 +8,15 @@ use ottla_raft::{Message, MessageType};
 /// Maximum number of bytes that a heartbeat or vote waits behind. Beyond it, such a message overtakes.
 const MAX_BYTES_AHEAD: usize = 32 << 10;
 
-/// One of the two connections to a member.
+/// The way of a message to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lane {
     /// The usual connection. It keeps entries and snapshots in order.
     Main,
     /// The connection for other messages during a long transfer, which would otherwise cause an election.
     Bypass,
+    /// The responses to the member's polls, while this node's own requests get no answer.
+    Poll,
 }
 
 /// Identifies the payload of a message: its type, its term and the index before its entries.
@@ -42,26 +45,50 @@ enum Link {
     Stuck,
 }
 
-/// The payloads that are queued or being sent.
+/// The state of this node's own requests to a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Requests {
+    /// The member has answered the last one, perhaps with a refusal.
+    #[default]
+    Answered,
+    /// One waits for its answer.
+    Waiting,
+    /// One has failed since the last answer.
+    Failed,
+}
+
+/// The payloads that are queued or being sent, and the state of the lanes.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// Their sizes in bytes.
     sizes: HashMap<Payload, usize>,
     link: Link,
+    requests: Requests,
+    /// True if the member has polled since its last answer.
+    is_polled: bool,
 }
 
 impl Backlog {
-    /// Returns the connection for a message. `None` if its payload is on its way already: raft repeats
+    /// Returns the lane for a message. `None` if its payload is on its way already: raft repeats
     /// unconfirmed entries after each heartbeat, and these copies would fill a slow link.
     pub(super) fn admit(&mut self, message: &Message) -> Option<Lane> {
-        let Some(payload) = payload(message) else {
-            let keeps_order = message.msg_type == MessageType::MsgAppend as i32;
-            let overtakes = !keeps_order && self.is_long() && self.link != Link::Stuck;
-            return Some(if overtakes { Lane::Bypass } else { Lane::Main });
-        };
+        let lane = self.lane(message);
+        let Some(payload) = payload(message) else { return Some(lane) };
         let entries: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         let snapshot = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len());
-        self.sizes.insert(payload, entries + snapshot).is_none().then_some(Lane::Main)
+        self.sizes.insert(payload, entries + snapshot).is_none().then_some(lane)
+    }
+
+    fn lane(&self, message: &Message) -> Lane {
+        let keeps_order = message.msg_type == MessageType::MsgAppend as i32 || payload(message).is_some();
+        let may_overtake = !keeps_order && self.link != Link::Stuck;
+        if self.is_polled && (may_overtake || self.requests == Requests::Failed) {
+            Lane::Poll
+        } else if may_overtake && self.is_long() {
+            Lane::Bypass
+        } else {
+            Lane::Main
+        }
     }
 
     fn is_long(&self) -> bool {
@@ -71,6 +98,32 @@ impl Backlog {
     /// Records that the member has answered on [`Lane::Bypass`].
     pub(super) fn overtaken(&mut self) {
         if self.link == Link::Healthy && self.is_long() {
+            self.link = Link::Slow;
+        }
+    }
+
+    /// Records the start of an own request.
+    pub(super) fn asked(&mut self) {
+        if self.requests == Requests::Answered {
+            self.requests = Requests::Waiting;
+        }
+    }
+
+    /// Records an answer to an own request. A refusal counts, so that polls cannot undo it.
+    pub(super) fn answered(&mut self) {
+        self.requests = Requests::Answered;
+        self.is_polled = false;
+    }
+
+    /// Records that an own request got no answer.
+    pub(super) fn failed(&mut self) {
+        self.requests = Requests::Failed;
+    }
+
+    /// Records a poll. It has no effect if own requests are answered, because then this node was just late.
+    pub(super) fn polled(&mut self) {
+        self.is_polled = self.requests != Requests::Answered;
+        if self.requests == Requests::Waiting && self.link == Link::Healthy && !self.sizes.is_empty() {
             self.link = Link::Slow;
         }
     }
@@ -130,6 +183,41 @@ mod tests {
                 backlog.overtaken();
             }
             backlog.remove(payload(&entries).expect("has entries"), delivered);
+        }
+    }
+
+    #[test]
+    fn uses_polls_only_while_own_requests_get_no_answer() {
+        let mut backlog = Backlog::default();
+        let heartbeat = message(MessageType::MsgHeartbeat);
+        let steps: [(fn(&mut Backlog), _, _); 7] = [
+            (Backlog::polled, Lane::Main, Lane::Main),
+            (Backlog::asked, Lane::Main, Lane::Main),
+            (Backlog::polled, Lane::Poll, Lane::Main),
+            (Backlog::failed, Lane::Poll, Lane::Poll),
+            (Backlog::asked, Lane::Poll, Lane::Poll),
+            (Backlog::answered, Lane::Main, Lane::Main),
+            (Backlog::failed, Lane::Main, Lane::Main),
+        ];
+        for (index, (step, of_heartbeat, of_entries)) in (1..).zip(steps) {
+            step(&mut backlog);
+            assert_eq!(backlog.admit(&heartbeat), Some(of_heartbeat), "step {index}");
+            assert_eq!(backlog.admit(&append(index, 10)), Some(of_entries), "step {index}");
+        }
+    }
+
+    #[test]
+    fn gives_polls_nothing_when_only_small_requests_arrive() {
+        let mut backlog = Backlog::default();
+        let entries = append(1, 2000);
+        for lane in [Lane::Poll, Lane::Main] {
+            backlog.admit(&entries);
+            backlog.asked();
+            backlog.polled();
+            assert_eq!(backlog.admit(&message(MessageType::MsgHeartbeat)), Some(lane));
+            backlog.failed();
+            backlog.remove(payload(&entries).expect("has entries"), false);
+            backlog.answered();
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
 use ottla_net::peer::PeerError;
-use ottla_raft::{Handle, Message, encode_message, node_of};
+use ottla_raft::{Message, encode_message, node_of};
 use ottla_service::Task;
 use ottla_types::{ErrorCode, WarnOnce, warn_once};
 use parking_lot::Mutex;
@@ -21,6 +21,7 @@ use super::{
     DIRECTORY_TAG, Inner,
     backlog::{Backlog, Lane, is_snapshot, payload},
     explain,
+    poll::POLL_TAG,
 };
 
 /// Maximum number of messages that wait for a connection. Further ones are dropped.
@@ -35,21 +36,25 @@ type Item = Option<Message>;
 
 /// The queues to one member. Their tasks end when the route is dropped and the queues are empty.
 pub(super) struct Route {
-    member: Arc<Member>,
+    pub(super) member: Arc<Member>,
     queues: HashMap<Lane, mpsc::Sender<Item>>,
 }
 
 /// State that a route shares with its tasks.
-struct Member {
+pub(super) struct Member {
     raft_id: u64,
     backlog: Mutex<Backlog>,
+    /// The queue of [`Lane::Poll`], which has no task.
+    polled: Mutex<mpsc::Receiver<Item>>,
     warnings: WarnOnce,
 }
 
 impl Route {
     pub(super) fn new(raft_id: u64) -> Self {
-        let member = Member { raft_id, backlog: Mutex::default(), warnings: WarnOnce::default() };
-        Self { member: Arc::new(member), queues: HashMap::new() }
+        let (queue, waiting) = mpsc::channel(QUEUE);
+        let polled = Mutex::new(waiting);
+        let member = Member { raft_id, backlog: Mutex::default(), polled, warnings: WarnOnce::default() };
+        Self { member: Arc::new(member), queues: HashMap::from([(Lane::Poll, queue)]) }
     }
 
     /// Queues a message or drops it.
@@ -57,6 +62,10 @@ impl Route {
         let Some(lane) = self.member.backlog.lock().admit(&message) else { return };
         if let Err(refused) = self.queue(sender, lane).try_send(Some(message)) {
             self.member.finish(sender, refused.into_inner().as_slice(), false);
+        }
+        if lane == Lane::Poll {
+            // Only an own request shows that the connection works again.
+            self.probe(sender);
         }
     }
 
@@ -81,7 +90,12 @@ impl Member {
         while let Some(first) = queue.recv().await {
             let Some(sender) = sender.upgrade() else { return };
             let (mut messages, encoded) = gather(first, &mut queue);
+            self.backlog.lock().asked();
             let answer = self.ask(&sender, lane, encoded).await.map(|answer| ErrorCode(answer.error_code));
+            match answer {
+                Ok(_) | Err(PeerError::Refused(_)) => self.end_polls(&sender),
+                Err(_) => self.backlog.lock().failed(),
+            }
             let delivered = matches!(answer, Ok(ErrorCode::NONE));
             match answer {
                 Ok(ErrorCode::NONE) => _ = self.warnings.ends(),
@@ -97,7 +111,7 @@ impl Member {
             }
             if !delivered {
                 // The messages that waited meanwhile are outdated.
-                messages.extend(std::iter::from_fn(|| queue.try_recv().ok()).flatten());
+                messages.extend(waiting(&mut queue));
             } else if lane == Lane::Bypass {
                 self.backlog.lock().overtaken();
             }
@@ -105,7 +119,24 @@ impl Member {
         }
     }
 
-    /// Sends one request, and tells the quorum which process has answered.
+    /// Returns the encoded messages for the response to a poll.
+    pub(super) fn answer_poll(&self, sender: &Inner) -> Vec<Bytes> {
+        self.backlog.lock().polled();
+        let (messages, encoded) = gather(None, &mut self.polled.lock());
+        self.finish(sender, &messages, true);
+        encoded
+    }
+
+    /// Drops the messages that wait for a poll, after the member has answered an own request.
+    fn end_polls(&self, sender: &Inner) {
+        self.backlog.lock().answered();
+        let dropped: Vec<Message> = waiting(&mut self.polled.lock()).collect();
+        if dropped.iter().any(|message| payload(message).is_some()) {
+            self.finish(sender, &dropped, false);
+        }
+    }
+
+    /// Sends one request. Tells the quorum which process has answered, and passes polled messages on.
     async fn ask(
         &self,
         sender: &Inner,
@@ -113,10 +144,12 @@ impl Member {
         messages: Vec<Bytes>,
     ) -> Result<OttlaRaftResponse, PeerError> {
         let peer = sender.peer(self.raft_id, lane).ok_or(PeerError::Disconnected)?;
-        // `quorum` is set right after the driver has started, so the raft id is 0 for a moment at most.
-        let own = sender.quorum.get().map_or(0, Handle::raft_id);
-        let request = sender.identity.request(own, node_of(self.raft_id).unwrap_or(-1), messages);
-        let (_, answer) = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await?;
+        let mut request = sender.request(self.raft_id, messages);
+        let is_poll = sender.silent_leader() == Some(self.raft_id);
+        if is_poll {
+            request.unknown_tagged_fields.insert(POLL_TAG, Bytes::new());
+        }
+        let (_, mut answer) = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await?;
         if answer.error_code != 0 {
             peer.refused();
         }
@@ -125,6 +158,9 @@ impl Member {
             && let Ok(directory) = Uuid::from_slice(field)
         {
             quorum.answered(self.raft_id, directory);
+        }
+        if is_poll && let Some(field) = answer.unknown_tagged_fields.remove(&POLL_TAG) {
+            sender.deliver_polled(self.raft_id, field);
         }
         Ok(answer)
     }
@@ -144,12 +180,17 @@ impl Member {
     }
 }
 
+/// Takes the messages from a queue, without waiting for further ones.
+fn waiting(queue: &mut mpsc::Receiver<Item>) -> impl Iterator<Item = Message> {
+    std::iter::from_fn(|| queue.try_recv().ok()).flatten()
+}
+
 /// Returns the messages for the next request, and their encodings.
 fn gather(first: Item, queue: &mut mpsc::Receiver<Item>) -> (Vec<Message>, Vec<Bytes>) {
     let mut messages = Vec::new();
     let mut encoded = Vec::new();
     let mut bytes = 0;
-    for message in first.into_iter().chain(std::iter::from_fn(|| queue.try_recv().ok()).flatten()) {
+    for message in first.into_iter().chain(waiting(queue)) {
         let encoding = encode_message(&message);
         bytes += encoding.len();
         encoded.push(encoding);
