@@ -201,6 +201,9 @@ impl Log {
         if position == 0 {
             self.begin_file(&file)?;
         }
+        let began = shared.clock.monotonic();
+        // Reads need not verify the bytes from `position` on.
+        drop(self.reader.recent(&handle, position, began));
         if let Err(source) = write_batches(&file, position, batches, &shared.dont_cache) {
             // Remove the partial write. A later and shorter append would otherwise leave bytes of it behind
             // the log end.
@@ -209,8 +212,11 @@ impl Log {
             }
             return Err(Fault::io("append to", self.reader.segment_path(handle.base))(source));
         }
+        shared.background.appended(shared.clock.monotonic().saturating_sub(began));
         if shared.dont_cache.load(Ordering::Relaxed) {
             self.cached.appended(&file, position + bytes as u64, bytes);
+        } else {
+            shared.write_behind.appended(&handle, bytes);
         }
         if batches[0].header.max_timestamp == NONE {
             self.reader.correct_file_time(handle.base);

@@ -24,8 +24,8 @@ use crate::{
     write::{PAGE, write_slices},
 };
 
-/// Maximum number of bytes per write. Larger writes would delay the syncs of Produce requests.
-const STEP: usize = 128 << 10;
+/// Maximum number of bytes per write. Cloud disks count up to this size as one operation.
+const STEP: usize = 256 << 10;
 /// Number of bytes that are written between two checks of the disk's free space.
 const ROOM_STEP: u64 = 1 << 20;
 const PAGE_BYTES: usize = PAGE as usize;
@@ -67,7 +67,7 @@ impl BlockWriter {
         &self.file
     }
 
-    /// Writes the buffered bytes in steps of at most 128 KiB. The rest stays in the buffer, because small
+    /// Writes the buffered bytes in steps of at most 256 KiB. The rest stays in the buffer, because small
     /// writes cost more.
     ///
     /// # Errors

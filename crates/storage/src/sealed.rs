@@ -199,7 +199,7 @@ impl SealedSegment {
             buffer.resize(filled + wanted, 0);
         }
         let out = &mut buffer[filled..filled + wanted];
-        let got = read_once(file, out, position, &self.reader.shared.dont_cache)
+        let got = read_once(file, out, position, &self.reader.shared.reads_once)
             .map_err(|e| Fault::io("read", self.reader.segment_path(self.handle.base))(e))?;
         if got < wanted {
             return Err(self.damage(position, "the file is shorter than before"));

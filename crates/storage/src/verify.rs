@@ -1,15 +1,17 @@
 //! Verifies stored batches before they are read, and remembers damage until it is repaired (docs/adr/0027).
 
-use std::{cell::RefCell, ops::Range};
+use std::{cell::RefCell, ops::Range, time::Duration};
 
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
+use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use crate::{
     block::Block,
     fault::Fault,
-    files::Recent,
+    files::Handle,
     reader::LogReader,
+    recent::Recent,
     scan::{HEADERS, Scanner, WHOLE, read_full},
     state::Damage,
     view::View,
@@ -95,16 +97,25 @@ impl LogReader {
         Ok(None)
     }
 
+    /// Returns the recent bytes of a segment that has `size` bytes at `now`.
+    pub(crate) fn recent<'a>(
+        &self,
+        handle: &'a Handle,
+        size: u64,
+        now: Duration,
+    ) -> MappedMutexGuard<'a, Recent> {
+        MutexGuard::map(handle.recent.lock(), |slot| {
+            let recent = &mut **slot.get_or_insert_with(|| Recent::new(now, size));
+            recent.update(now, size, self.shared.verify_interval);
+            recent
+        })
+    }
+
     /// Verifies the blocks in `span`, except recent ones. `size` is the segment's size.
     fn verify_unless_recent(&self, view: &View, span: Range<u64>, size: u64) -> Result<(), Fault> {
-        let now = self.shared.clock.monotonic();
         let handle = &view.handle;
-        {
-            let mut recent = handle.recent.lock();
-            recent.take_if(|recent| now.saturating_sub(recent.since) >= self.shared.verify_interval);
-            if recent.get_or_insert_with(|| Recent::new(now, size)).contains(&span) {
-                return Ok(());
-            }
+        if self.recent(handle, size, self.shared.clock.monotonic()).contains(&span) {
+            return Ok(());
         }
         let mut blocks: Vec<Block> =
             self.with_index(view, |index| index.blocks(handle.base, span.clone()).collect())?;

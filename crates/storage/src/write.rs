@@ -1,9 +1,9 @@
-//! Writes appends with one vectored write, and frees page cache that no reader needs.
+//! Writes appends with one vectored write. By default, the pages stay in the page cache (docs/adr/0050).
 //!
-//! On many virtual machines, the kernel's first use of a memory page costs more than writing data to it. A
-//! log that fills the page cache always needs new pages. [`WriteMode::DontCache`] lets the kernel reuse the
-//! pages of written batches. Large writes carry `RWF_DONTCACHE`. Small writes stay cached until they fill a
-//! window, because the next append writes to the same page again.
+//! On many virtual machines, the kernel's first use of a memory page costs more than writing data to it.
+//! [`WriteMode::DontCache`] lets the kernel reuse the pages of written batches at once. Large writes then
+//! carry `RWF_DONTCACHE`. Small writes stay cached until they fill a window, because the next append writes
+//! to the same page again.
 //!
 //! [`WriteMode::DontCache`]: crate::WriteMode::DontCache
 
@@ -89,7 +89,7 @@ pub(crate) fn write_slices(
 }
 
 /// Reads from `position` until `out` is full or the file ends. Returns the number of bytes. `dont_cache`
-/// requests `RWF_DONTCACHE`, so that the read adds no pages to the page cache.
+/// requests `RWF_DONTCACHE`, so that the read adds no pages to the page cache. Cached pages stay.
 pub(crate) fn read_once(
     file: &File,
     out: &mut [u8],
@@ -107,8 +107,9 @@ pub(crate) fn read_once(
     })
 }
 
-/// Drops cached pages of a file before [`read_once`] reads it. Appends leave single pages in the cache. The
-/// kernel would then read page by page, which takes three times the processor time.
+/// Drops cached pages of a file before [`read_once`] reads it, if appends have used `dont_cache`. They leave
+/// only single pages in the cache. The kernel would then read page by page, which takes three times the
+/// processor time.
 pub(crate) fn forget_cached(file: &File, dont_cache: &AtomicBool) {
     if dont_cache.load(Ordering::Relaxed) {
         // If the kernel ignores this advice, the read is only slower.
@@ -121,7 +122,7 @@ pub(crate) fn forget_cached(file: &File, dont_cache: &AtomicBool) {
 fn is_refused(errno: Errno, dont_cache: &AtomicBool) -> bool {
     let refused = matches!(errno, Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS);
     if refused {
-        tracing::info!("RWF_DONTCACHE is not supported: logs use the page cache");
+        tracing::info!("RWF_DONTCACHE is not supported: segments stay in the page cache");
         dont_cache.store(false, Ordering::Relaxed);
     }
     refused

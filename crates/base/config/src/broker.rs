@@ -13,6 +13,7 @@ use crate::{
     fields::{FromValue, fields},
     groups::{GroupLimits, ShareGroupLimits},
     listeners::{Listeners, parse_server},
+    memory::{self, MemoryBudget},
     placeholders::dynamic::Secrets,
     reader::Reader,
     remote::RemoteConfig,
@@ -37,6 +38,7 @@ fields! {
         rack: Option<String> = "broker.rack";
         /// Host and port of the HTTP server. `None` if there is no HTTP server.
         http_address: Option<String> = "ottla.http.address";
+        metrics_groups_max_bytes: i64 = "ottla.metrics.groups.max.bytes";
         telemetry_max_bytes: i32 = "telemetry.max.bytes";
         /// `listeners` and related keys.
         listeners: Listeners = { Listeners::read(from) };
@@ -48,6 +50,8 @@ fields! {
         controller: ControllerConfig = { ControllerConfig::read(from) };
         /// `delegation.token.*`.
         tokens: DelegationTokens = { DelegationTokens::read(from) };
+        /// `ottla.memory.bytes` and its parts.
+        memory: MemoryBudget = { MemoryBudget::read(from.layers) };
         /// Log dirs.
         dirs: Dirs = { Dirs::read(from) };
         /// `log.cleaner.*`.
@@ -79,6 +83,7 @@ fields! {
         /// `offsets.*`.
         offsets: OffsetsConfig = { OffsetsConfig::read(from) };
         producer_id_expiration_ms: i32 = "producer.id.expiration.ms";
+        producer_id_expiration_min_ms: i64 = "ottla.producer.id.expiration.min.ms";
         producer_id_expiration_check_interval_ms: i32 = "producer.id.expiration.check.interval.ms";
         /// `transaction.*`.
         transactions: TransactionsConfig = { TransactionsConfig::read(from) };
@@ -140,6 +145,8 @@ fields! {
     ReplicaFetch(from: Reader<'_>) {
         fetchers: u32 = "num.replica.fetchers";
         max_bytes: i32 = "replica.fetch.max.bytes";
+        /// True if the operator has chosen `max_bytes`. It then also limits partitions with a backlog.
+        max_bytes_is_set: bool = { from.number_if_set("replica.fetch.max.bytes").is_some() };
         min_bytes: i32 = "replica.fetch.min.bytes";
         wait_max_ms: i32 = "replica.fetch.wait.max.ms";
         response_max_bytes: i32 = "replica.fetch.response.max.bytes";
@@ -193,9 +200,8 @@ impl FromValue for AcksAllFsync {
 impl FromValue for WriteMode {
     fn from_value(value: Option<Value>) -> Self {
         match Option::from_value(value).as_deref() {
-            Some("buffered") => Self::Buffered,
-            // `auto` also tries `DontCache`.
-            _ => Self::DontCache,
+            Some("dontcache") => Self::DontCache,
+            _ => Self::Buffered,
         }
     }
 }
@@ -211,7 +217,8 @@ fields! {
         cordoned: Vec<String> = "cordoned.log.dirs";
         /// Bytes per second that all moves between log dirs may copy.
         move_rate: i64 = "replica.alter.log.dirs.io.max.bytes.per.second";
-        num_recovery_threads_per_data_dir: i32 = "num.recovery.threads.per.data.dir";
+        /// `num.recovery.threads.per.data.dir`. `None` if the broker chooses the number.
+        recovery_threads: Option<usize> = { read_recovery_threads(from.layers) };
         log_flush_offset_checkpoint_interval_ms: i32 = "log.flush.offset.checkpoint.interval.ms";
         high_watermark_checkpoint_interval_ms: i64 = "replica.high.watermark.checkpoint.interval.ms";
         log_initial_task_delay_ms: i64 = "log.initial.task.delay.ms";
@@ -238,6 +245,8 @@ fields! {
         send_buffer_bytes: i32 = "socket.send.buffer.bytes";
         /// Maximum size of a frame.
         request_max_bytes: i32 = "socket.request.max.bytes";
+        /// The same, before the memory budget has lowered it.
+        wanted_request_max_bytes: usize = { memory::wanted_request_max(from.layers) };
         /// `queued.max.request.bytes`. `None` if the broker chooses the limit.
         queued_max_request_bytes: Option<i64> = {
             Some(from.layers.number("queued.max.request.bytes")).filter(|bytes| *bytes > 0)
@@ -431,13 +440,19 @@ fn read_bootstrap_servers(from: &mut Reader<'_>) -> Vec<(String, u16)> {
     servers
 }
 
-fn read_log_dirs(layers: &Layers) -> Vec<String> {
+pub(crate) fn read_log_dirs(layers: &Layers) -> Vec<String> {
     let key = if layers.set_text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
     layers.list(key)
 }
 
 /// Returns the directory of the metadata log. `/data` and `/data/` are the same directory, and the spelling
 /// in `log.dirs` takes precedence.
+/// Kafka's sample file sets the key to its default. So that value is no decision of the operator.
+fn read_recovery_threads(layers: &Layers) -> Option<usize> {
+    const DEFAULT: usize = 2;
+    usize::try_from(layers.number("num.recovery.threads.per.data.dir")).ok().filter(|n| *n != DEFAULT)
+}
+
 fn read_metadata_log_dir(layers: &Layers) -> String {
     let mut dirs = read_log_dirs(layers).into_iter();
     match layers.text("metadata.log.dir").filter(|dir| !dir.is_empty()) {

@@ -177,7 +177,7 @@ fn serves_readers_while_segments_are_replaced() {
     });
 }
 
-/// Large segments are written in several steps, and in `dontcache` mode past the page cache.
+/// Large segments are written in several steps, past the page cache.
 #[test]
 fn copies_large_segments_in_every_mode() {
     for write_mode in [WriteMode::Buffered, WriteMode::DontCache] {
@@ -466,7 +466,7 @@ fn keeps_sent_bytes_when_old_segment_is_freed() {
 }
 
 #[test]
-fn writes_new_segments_in_steps_of_128_kib() {
+fn writes_new_segments_in_steps_of_256_kib() {
     /// Asks for larger steps.
     struct Large;
     impl Transfers for Large {
@@ -491,7 +491,7 @@ fn writes_new_segments_in_steps_of_128_kib() {
     let unfinished = rewritten_in(&Large, &old, |_| true);
     let written =
         || fs::metadata(files.path().join(FILE).with_extension("log.cleaned")).expect("there").len();
-    assert_eq!(written(), 11 * (128 << 10), "the rest is not written yet");
+    assert_eq!(written(), 5 * (256 << 10), "the rest is not written yet");
     assert!(unfinished.replace(&Steps::default()).expect("replaces"));
     assert_eq!(read_all(&log.reader(), 0, 1 << 20).len(), 5 * simple(0, 300_000).size_in_bytes());
 }
