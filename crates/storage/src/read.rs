@@ -8,7 +8,7 @@ use ottla_types::Offset;
 use smallvec::SmallVec;
 
 use crate::{
-    Fault, LogReader,
+    Backlog, Fault, LogReader,
     scan::{At, HEADERS, Scanner, read_range},
 };
 
@@ -58,6 +58,8 @@ pub struct Slice {
     /// All records in `parts` are before this offset. The log has no whole batch between them and this
     /// offset. 0 if there is no batch.
     pub end: Offset,
+    /// Set if the batches were not written or read lately.
+    pub backlog: Option<Backlog>,
 }
 
 impl Slice {

@@ -17,6 +17,8 @@ use crate::{
 
 /// Number of bytes per step. A step ends with a block, so it can be longer.
 const STEP: u64 = 1 << 20;
+/// The same while clients wait for syncs of the disk. A longer read would delay them.
+const SHARED_STEP: u64 = 256 << 10;
 
 /// Result of a step of [`LogReader::scrub`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +46,7 @@ impl LogReader {
         self.state.read().segments.iter().map(|segment| segment.base).find(|base| *base > unreadable)
     }
 
-    /// Verifies about 1 MiB of batches from the offset `from` on. [`damage`](Self::damage) then has the
+    /// Verifies up to about 1 MiB of batches from the offset `from` on. [`damage`](Self::damage) then has the
     /// findings. Returns `None` at the log end.
     ///
     /// # Errors
@@ -58,8 +60,9 @@ impl LogReader {
             let Some(view) = view else { return Ok(None) };
             let base = view.handle.base;
             let start = self.start_for(&view, from)?.map_or(0, |(at, _)| at);
+            let step = if self.shared.background.step_bytes().is_some() { SHARED_STEP } else { STEP };
             let run: Vec<Block> =
-                self.with_index(&view, |index| index.blocks(base, start..start + STEP).collect())?;
+                self.with_index(&view, |index| index.blocks(base, start..start + step).collect())?;
             let Some(last) = run.last() else { return Ok(Some(Scrubbed { bytes: 0, next: view.end })) };
 
             let skipped = (start % PAGE) as usize;

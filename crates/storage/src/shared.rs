@@ -15,18 +15,22 @@ use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{
+    background::Background,
     delete::Deleter,
     fault::Fault,
     files::Files,
     index::Index,
+    log_names::LogNames,
     meta::MetaProperties,
     names,
+    read_ahead::ReadAhead,
     space::check_room,
     start::Start,
     store::{Changes, Family, Store},
     tail::TailCache,
     text,
     witness::Witness,
+    write_behind::WriteBehind,
 };
 
 /// Maximum number of sealed segments' indexes in memory, with up to 96 KiB each. Beyond it, the oldest is
@@ -50,9 +54,13 @@ pub(crate) struct DirState<L> {
     pub(crate) verify_interval: std::time::Duration,
     pub(crate) files: Files,
     pub(crate) tail: TailCache<L>,
-    /// True while appends and reads use `RWF_DONTCACHE`. Set to false if the kernel does not support the
-    /// flag.
+    pub(crate) read_ahead: Arc<ReadAhead>,
+    pub(crate) background: Background,
+    pub(crate) write_behind: WriteBehind,
+    /// True while appends use `RWF_DONTCACHE`. Set to false if the kernel does not support the flag.
     pub(crate) dont_cache: AtomicBool,
+    /// The same for reads of whole segments, which use the flag in each write mode.
+    pub(crate) reads_once: AtomicBool,
     /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the
     /// flag.
     pub(crate) direct: AtomicBool,
@@ -77,6 +85,7 @@ pub(crate) struct DirState<L> {
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
     pub(crate) names: AtomicU32,
+    pub(crate) log_names: LogNames,
     /// Holds the lock on the dir.
     pub(crate) witness: Witness,
 }

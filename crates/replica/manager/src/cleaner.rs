@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_metrics::Gauge;
 use ottla_replica_core::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
 use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, SealedSegment};
@@ -25,11 +26,7 @@ use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
 pub use self::status::CleanerStatus;
-use self::{
-    pace::{Pace, Rest},
-    run::Run,
-    status::LastCleaning,
-};
+use self::{pace::Pace, run::Run, status::LastCleaning};
 use crate::{
     DiskState, HostedTopic, Replica,
     dirs::Dirs,
@@ -44,6 +41,10 @@ const RETRY_MS: i64 = 300_000;
 /// Additional free bytes after which a log that did not fit is tried again at once.
 const MORE_ROOM: u64 = 1 << 20;
 
+/// Time without idle moments after which a thread does not yield to current traffic any more. Producers write
+/// more than it can clean with rests, and the disk would fill.
+const PATIENCE: Duration = Duration::from_secs(600);
+
 /// Cleans logs.
 pub(crate) struct Cleaner {
     registry: Arc<Registry>,
@@ -53,6 +54,8 @@ pub(crate) struct Cleaner {
     /// Never locked while a disk is used, because metrics need it.
     backlog: Mutex<Backlog>,
     pace: Pace,
+    /// Bytes of the maps of all threads.
+    maps: Gauge,
     /// `None` after [`stop`](Self::stop).
     threads: Mutex<Option<Vec<Worker>>>,
 }
@@ -128,7 +131,12 @@ impl Cleaner {
         let threads = Mutex::new(Some(Vec::new()));
         let backlog = Mutex::new(backlog);
         let pace = Pace::default();
-        Self { registry, dirs, due: Mutex::default(), backlog, pace, threads }
+        Self { registry, dirs, due: Mutex::default(), backlog, pace, maps: Gauge::default(), threads }
+    }
+
+    /// Returns the bytes of the maps of all threads.
+    pub(crate) fn map_bytes(&self) -> usize {
+        usize::try_from(self.maps.get()).unwrap_or(0)
     }
 
     /// Starts the first thread, unless `log.cleaner.enable` is false. Each thread starts the next one.
@@ -195,8 +203,11 @@ impl Cleaner {
             log: &log,
             registry: &self.registry,
             pace: &self.pace,
+            maps: &self.maps,
+            map_bytes: Default::default(),
             alarm,
-            rest: Rest::new(busy_since),
+            yields_until: busy_since + PATIENCE,
+            transfer: Default::default(),
             skipped: Default::default(),
         };
         let started = self.registry.clock.monotonic();

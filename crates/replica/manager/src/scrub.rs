@@ -70,7 +70,8 @@ struct Pass {
     buffer: Vec<u8>,
 }
 
-/// Verifies the next bytes, or begins a pass if one is due. Returns the time until the next step.
+/// Verifies the next bytes, or begins a pass if one is due. Returns the time from the begin of this step to
+/// the next one.
 fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration {
     if dir.is_offline() || dir.activity.state() != DiskState::Answers || registry.generation() == 0 {
         return millis(IDLE_MS);
@@ -79,7 +80,10 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
         Ok(pass) => current.insert(pass),
         Err(wait_ms) => return millis(wait_ms.min(MAX_SLEEP_MS)),
     };
+    let began = registry.clock.monotonic();
+    let transfer = dir.storage.background().begin();
     let bytes = pass.verify_next(dir, registry);
+    let until_rested = transfer.end() + registry.clock.monotonic().saturating_sub(began);
     let now = registry.clock.ticks();
     let is_over = pass.logs.is_empty();
     if is_over || now.since(pass.saved) >= SAVE_MS {
@@ -97,7 +101,8 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
         *current = None;
         return millis(wait_ms.clamp(1, MAX_SLEEP_MS));
     }
-    Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / registry.config().dirs.scrub_rate as f64)
+    let rate = registry.config().dirs.scrub_rate as f64;
+    Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / rate).max(until_rested)
 }
 
 /// Continues the stored pass, or begins the next one. The error is the time in ms until that is due.

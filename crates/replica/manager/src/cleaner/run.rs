@@ -2,25 +2,20 @@
 
 use std::{cell::Cell, hash::RandomState, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration};
 
-use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, write_empty};
+use ottla_metrics::Gauge;
+use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, compression, write_empty};
 use ottla_replica_core::compaction::{
     BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
 };
 use ottla_service::Alarm;
-use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfers};
+use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfer, Transfers};
 use ottla_types::Offset;
 
-use super::{
-    Taken, is_full,
-    pace::{Pace, Rest},
-};
+use super::{Taken, is_full, pace::Pace};
 use crate::{Replica, load, registry::Registry};
 
 /// Minimum number of bytes that are read at once. Smaller steps cost three times as much processor time.
 const MIN_STEP: usize = 512 << 10;
-/// Number of bytes that are read or written at once while Produce requests wait for syncs of the same disk. A
-/// larger transfer would delay them for longer.
-const SHARED_STEP: usize = 32 << 10;
 
 /// Longest pause for `log.cleaner.io.max.bytes.per.second`. Longer waits consist of several pauses, so that a
 /// new rate takes effect soon.
@@ -60,15 +55,24 @@ pub(super) struct Run<'a> {
     pub(super) registry: &'a Registry,
     pub(super) pace: &'a Pace,
     pub(super) alarm: &'a Alarm,
-    pub(super) rest: Rest,
+    /// Monotonic time until which the cleaning yields to current traffic.
+    pub(super) yields_until: Duration,
+    /// The running transfer, which includes the work on its records.
+    pub(super) transfer: Cell<Option<Transfer<'a>>>,
     /// The error of the last segment that was skipped, because its copy did not fit on the disk.
     pub(super) skipped: Cell<Option<Fault>>,
+    /// Bytes of the maps of all threads.
+    pub(super) maps: &'a Gauge,
+    /// This cleaning's share of `maps`.
+    pub(super) map_bytes: Cell<i64>,
 }
 
 impl Run<'_> {
     /// Cleans the log. Returns `None` if the cleaning ends early.
     pub(super) fn clean(&self) -> Result<Option<Cleaned>, Fault> {
-        match self.try_clean() {
+        let cleaned = self.try_clean();
+        self.count_map(0);
+        match cleaned {
             Ok(cleaned) => Ok(Some(cleaned)),
             Err(End::Stopped) => Ok(None),
             Err(End::Failed(fault)) => Err(fault),
@@ -118,6 +122,11 @@ impl Run<'_> {
         Ok(Cleaned { before, after })
     }
 
+    fn count_map(&self, bytes: usize) {
+        let bytes = bytes as i64;
+        self.maps.add(bytes - self.map_bytes.replace(bytes));
+    }
+
     fn new_map(&self) -> OffsetMap {
         let Dirtiness { first_dirty, end, .. } = self.log.dirtiness;
         let config = self.registry.config();
@@ -149,7 +158,7 @@ impl Run<'_> {
                 high_watermark: owned.partition.high_watermark(),
                 last_records: producers.last_records(),
                 aborted,
-                record_limit: DEFAULT_RECORD_LIMIT,
+                record_limit: DEFAULT_RECORD_LIMIT.min(compression::memory_limit()),
             }
         }))
     }
@@ -164,7 +173,9 @@ impl Run<'_> {
         for segment in segments.iter().filter(|segment| segment.end() > self.log.dirtiness.first_dirty) {
             let read = segment.read(self, buffer, |piece| {
                 for (at, header, payload) in piece.batches() {
-                    if !cleaning.index(&header, payload).map_err(|_| piece.damaged_at(at))? {
+                    let has_room = cleaning.index(&header, payload).map_err(|_| piece.damaged_at(at))?;
+                    self.count_map(cleaning.map_bytes());
+                    if !has_room {
                         return Ok(ControlFlow::Break(()));
                     }
                 }
@@ -314,6 +325,11 @@ impl Run<'_> {
         })
     }
 
+    /// True if the cleaning leaves the disk to current traffic.
+    fn yields(&self) -> bool {
+        self.registry.clock.monotonic() < self.yields_until
+    }
+
     /// False if the broker stops, the log is gone, or a move to another log dir waits for the cleaning's end.
     fn goes_on(&self) -> bool {
         !self.alarm.is_stopped()
@@ -326,30 +342,33 @@ impl Transfers for Run<'_> {
     type End = End;
 
     fn next_bytes(&self) -> usize {
-        if self.rest.is_needed(self.registry.clock.monotonic()) {
-            return SHARED_STEP;
+        if let Some(bytes) = self.log.place.dir.storage.background().step_bytes()
+            && self.yields()
+        {
+            return bytes;
         }
         let config = self.registry.config();
         let bytes = config.cleaner.io_buffer_size / config.cleaner.threads.max(1);
         usize::try_from(bytes).unwrap_or(0).max(MIN_STEP)
     }
 
-    /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if Produce requests wait for
-    /// the same disk.
+    /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if they have delayed current
+    /// traffic.
     fn transferred(&self, bytes: usize) -> Result<(), End> {
         // The watchdog must notice a hang, even if no client uses this disk.
         self.log.place.dir.activity.note_use();
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
         let planned = rate();
         let now = self.registry.clock.monotonic();
-        let syncs = self.log.place.dir.syncer.count();
-        let mut wait = self.pace.wait_after(bytes, planned, now).max(self.rest.after_transfer(now, syncs));
+        let rest = self.transfer.take().map_or(Duration::ZERO, Transfer::end);
+        let rest = if self.yields() { rest } else { Duration::ZERO };
+        let mut wait = self.pace.wait_after(bytes, planned, now).max(rest);
         while !wait.is_zero() && rate() == planned && self.goes_on() {
             let pause = wait.min(MAX_PAUSE);
             self.alarm.pause(pause);
             wait -= pause;
         }
-        self.rest.ended(self.registry.clock.monotonic());
+        self.transfer.set(Some(self.log.place.dir.storage.background().begin()));
         if self.goes_on() { Ok(()) } else { Err(End::Stopped) }
     }
 }

@@ -1,0 +1,215 @@
+//! Decides how long background work leaves a disk alone. All times are monotonic.
+//!
+//! Background work *owes* a rest for each delay that it has caused. So it has the whole disk as long as
+//! current traffic does not become slower.
+
+use std::time::Duration;
+
+/// Length of a rest, as a multiple of the delay that it makes up for.
+const REST_PER_DELAY: u32 = 3;
+/// Longest rest, as a multiple of the transfer before it. So background work keeps a quarter of the time.
+const REST_PER_TRANSFER: u32 = 3;
+/// Longest wait after a transfer, and the most that background work can owe. Further delays are ignored.
+const MAX_REST: Duration = Duration::from_millis(500);
+/// Time for which a sync or a delay counts as current.
+const LATELY: Duration = Duration::from_secs(1);
+/// Duration from which an append has probably waited for the disk. Shorter ones only copy to the page cache.
+pub(super) const SLOW_APPEND: Duration = Duration::from_millis(10);
+
+/// Smallest transfer beside syncs, in bytes. Fast disks get this size.
+const MIN_STEP: usize = 32 << 10;
+/// Largest transfer beside syncs, in bytes. Cloud disks count up to this size as one operation.
+const MAX_STEP: usize = 256 << 10;
+/// Bytes of a transfer for each microsecond of a usual sync. This is the rate of a small cloud disk.
+const STEP_PER_MICRO: u128 = 128;
+
+/// The transfers of background work on one disk, and the calls of current traffic beside them.
+#[derive(Debug, Default)]
+pub(super) struct Rests {
+    /// Number of running transfers.
+    running: usize,
+    /// Time at which a transfer ended last, or began on an idle disk.
+    counted: Duration,
+    /// Average duration of the syncs that no transfer has overlapped.
+    usual_sync: Option<Duration>,
+    last_sync: Option<Duration>,
+    last_delay: Option<Duration>,
+    owed: Duration,
+    /// Time at which the planned rests end.
+    resume: Duration,
+    /// Sum of all planned rests.
+    total: Duration,
+}
+
+impl Rests {
+    /// Notes the begin of a transfer.
+    pub(super) fn begin(&mut self, now: Duration) {
+        if self.running == 0 {
+            self.counted = now;
+        }
+        self.running += 1;
+    }
+
+    /// Notes the end of a transfer. Returns how long its caller must wait before the next one. Rests follow
+    /// each other, so many callers have no larger share than one, and take turns.
+    pub(super) fn end(&mut self, now: Duration) -> Duration {
+        let busy = now.saturating_sub(self.counted);
+        self.running -= 1;
+        self.counted = now;
+        let rest = self.owed.min(busy * REST_PER_TRANSFER);
+        self.owed -= rest;
+        let from = self.resume.max(now);
+        self.resume = (from + rest).min(now + MAX_REST);
+        self.total += self.resume.saturating_sub(from);
+        self.resume - now
+    }
+
+    /// Notes a sync for which a client has waited, and which ends at `now`.
+    pub(super) fn synced(&mut self, took: Duration, now: Duration) {
+        self.last_sync = Some(now);
+        if self.overlaps(took, now) {
+            // Syncs vary by themselves. Without a usual duration, a rest is needed to find it.
+            self.delayed(took.saturating_sub(self.usual_sync.unwrap_or_default() * 3 / 2), now);
+        } else {
+            // One stall of the disk must not make later delays look usual.
+            let average = |usual: Duration| (usual * 7 + took.min(usual * 2)) / 8;
+            self.usual_sync = Some(self.usual_sync.filter(|usual| !usual.is_zero()).map_or(took, average));
+        }
+    }
+
+    /// Notes an append that ends at `now`.
+    pub(super) fn appended(&mut self, took: Duration, now: Duration) {
+        if self.overlaps(took, now) {
+            self.delayed(took.saturating_sub(SLOW_APPEND), now);
+        }
+    }
+
+    /// True if background work has delayed current traffic lately.
+    pub(super) fn is_delaying(&self, now: Duration) -> bool {
+        is_lately(self.last_delay, now)
+    }
+
+    /// Returns the size in bytes of a transfer that takes about as long as a sync. `None` if no client has
+    /// waited for a sync lately.
+    pub(super) fn step_bytes(&self, now: Duration) -> Option<usize> {
+        let bytes = self.usual_sync.map_or(u128::MAX, |usual| usual.as_micros() * STEP_PER_MICRO);
+        let bytes = usize::try_from(bytes).unwrap_or(MAX_STEP).clamp(MIN_STEP, MAX_STEP);
+        is_lately(self.last_sync, now).then(|| 1 << bytes.ilog2())
+    }
+
+    pub(super) fn total(&self) -> Duration {
+        self.total
+    }
+
+    fn overlaps(&self, took: Duration, now: Duration) -> bool {
+        self.running > 0 || self.counted + took > now
+    }
+
+    fn delayed(&mut self, delay: Duration, now: Duration) {
+        if delay.is_zero() {
+            return;
+        }
+        // Calls that have waited at the same time count once.
+        let new = self.last_delay.map_or(delay, |last| delay.min(now.saturating_sub(last)));
+        self.owed = (self.owed + new * REST_PER_DELAY).min(MAX_REST);
+        self.last_delay = Some(now);
+    }
+}
+
+fn is_lately(time: Option<Duration>, now: Duration) -> bool {
+    time.is_some_and(|time| now.saturating_sub(time) < LATELY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// Returns the state of a disk whose syncs take `usual`. The last one has ended at one second.
+    fn with_syncs_of(usual: Duration) -> Rests {
+        let mut rests = Rests::default();
+        rests.synced(usual, ms(1000));
+        rests
+    }
+
+    /// Runs a transfer of 10 ms from `at` on. A sync that took `sync` ends with it. Returns the rest.
+    fn transfer(rests: &mut Rests, at: Duration, sync: Duration) -> Duration {
+        rests.begin(at);
+        rests.synced(sync, at + ms(10));
+        rests.end(at + ms(10))
+    }
+
+    #[test]
+    fn rests_as_much_as_syncs_have_become_slower() {
+        let rest = |sync| transfer(&mut with_syncs_of(ms(4)), ms(2000), ms(sync));
+        assert_eq!([4, 6, 7, 10].map(rest), [0, 0, 3, 12].map(ms));
+    }
+
+    #[test]
+    fn keeps_a_quarter_of_the_time_when_all_syncs_are_slow() {
+        let mut rests = with_syncs_of(ms(4));
+        let mut now = ms(2000);
+        for _ in 0..100 {
+            now += ms(10) + transfer(&mut rests, now, ms(900));
+        }
+        assert_eq!((now, rests.total()), (ms(2000 + 100 * 40), ms(100 * 30)));
+    }
+
+    #[test]
+    fn stops_resting_when_the_delays_end() {
+        let mut rests = with_syncs_of(ms(4));
+        let mut now = ms(2000);
+        now += ms(10) + transfer(&mut rests, now, ms(60_000));
+        assert!(rests.is_delaying(now));
+        for _ in 0..100 {
+            now += ms(10) + transfer(&mut rests, now, ms(4));
+        }
+        assert_eq!(rests.total(), MAX_REST);
+        assert!(!rests.is_delaying(now));
+    }
+
+    #[test]
+    fn lets_concurrent_transfers_rest_one_after_the_other() {
+        let mut rests = with_syncs_of(ms(4));
+        (0..3).for_each(|_| rests.begin(ms(2000)));
+        rests.synced(ms(400), ms(2005));
+        assert_eq!([2010, 2020, 2030].map(|now| ms(now) + rests.end(ms(now))), [2040, 2070, 2100].map(ms));
+    }
+
+    #[test]
+    fn counts_concurrent_delays_once() {
+        let mut rests = with_syncs_of(ms(4));
+        rests.begin(ms(2000));
+        (0..50).for_each(|_| rests.synced(ms(10), ms(2100)));
+        assert_eq!(rests.end(ms(2100)), ms(12));
+    }
+
+    #[test]
+    fn owes_nothing_for_calls_that_no_transfer_overlaps() {
+        let mut rests = with_syncs_of(ms(4));
+        rests.synced(ms(500), ms(1600));
+        rests.appended(ms(500), ms(1600));
+        assert_eq!(transfer(&mut rests, ms(2000), ms(4)), ms(0));
+        assert!(transfer(&mut rests, ms(3000), ms(10)) > ms(0), "the stall has not become usual");
+    }
+
+    #[test]
+    fn rests_after_a_slow_append_that_ends_later() {
+        let mut rests = Rests::default();
+        rests.begin(ms(1000));
+        assert_eq!(rests.end(ms(1010)), ms(0));
+        rests.appended(ms(15), ms(1020));
+        rests.begin(ms(1020));
+        assert_eq!(rests.end(ms(1030)), ms(15));
+    }
+
+    #[test]
+    fn chooses_larger_steps_when_syncs_are_slower() {
+        let step = |micros| with_syncs_of(Duration::from_micros(micros)).step_bytes(ms(1500));
+        assert_eq!([100, 400, 1_000, 4_000].map(step), [32, 32, 64, 256].map(|kib| Some(kib << 10)));
+        assert_eq!(with_syncs_of(ms(4)).step_bytes(ms(2000)), None);
+    }
+}
