@@ -151,7 +151,8 @@ fn broker_entry(name: &str, layers: &Layers) -> ConfigEntry {
     let key = table::find_broker(name).unwrap_or(&table::UNKNOWN);
     let set = layers.set_text(name).and_then(|text| Value::parse(key, text).ok());
     let default = if key.name == name { crate::settings::default_of(key) } else { None };
-    let mut entry = entry(key, set.or(default), None, broker_synonyms(name, layers));
+    let mut entry =
+        entry(key, layers.derived_value(name).or(set).or(default), None, broker_synonyms(name, layers));
     name.clone_into(&mut entry.name);
     entry.read_only = key.name != name || !key.is_dynamic();
     entry

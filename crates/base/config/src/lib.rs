@@ -41,6 +41,7 @@ mod log_levels;
 mod login;
 mod lookup;
 mod mechanism;
+mod memory;
 mod pattern;
 mod placeholders;
 pub mod properties;
@@ -93,6 +94,9 @@ pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 pub use login::{PasswordLogin, SaslLogin};
 pub use lookup::Lookup;
 pub use mechanism::SaslMechanism;
+pub use memory::{
+    Creator, Growth, Holding, MemoryBudget, MemoryLimit, MemoryOrigin, MemoryPart, StateMemory,
+};
 pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig, WriteMode};
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;

@@ -9,6 +9,7 @@ use crate::{
     jaas::parse_file,
     jvm::{self, Jvm},
     key::{ConfigType, Key},
+    memory::MemoryLimit,
     placeholders::{self, ReadFile, Sources},
     properties,
     provider::{self, Flat},
@@ -40,6 +41,8 @@ pub struct Inputs<'a> {
     pub logins: Option<FileText<'a>>,
     /// Reads files for config providers, also later for dynamic values.
     pub files: ReadFile,
+    /// The limit of the cgroup, or the memory of the machine.
+    pub memory: MemoryLimit,
 }
 
 /// A valid configuration.
@@ -71,6 +74,7 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     }
     let mut settings = provider::merge(&sources);
     mirror_node_id(&mut settings);
+    settings.memory = inputs.memory;
     settings.jvm = Jvm::read(inputs.environment);
     if let Some(file) = inputs.logins {
         let error = |problem| ConfigErrors(vec![ConfigError::LoginFile { path: file.path.into(), problem }]);

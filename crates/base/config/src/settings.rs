@@ -7,6 +7,7 @@ use crate::{
     jaas::LoginContexts,
     jvm::Jvm,
     key::{Key, Scope},
+    memory::{MemoryBudget, MemoryLimit},
     placeholders::{Providers, dynamic::Secrets},
     remote, synonyms, table,
     value::Value,
@@ -63,6 +64,7 @@ pub struct Settings {
     logins: LoginContexts,
     pub(crate) providers: Arc<Providers>,
     pub(crate) jvm: Jvm,
+    pub(crate) memory: MemoryLimit,
 }
 
 impl Settings {
@@ -110,6 +112,8 @@ pub struct Layers {
     /// Dynamic values of this broker.
     pub broker: Overrides,
     effective: BTreeMap<String, String>,
+    /// Values that follow from the memory budget. They override all layers.
+    derived: BTreeMap<&'static str, i64>,
     /// Values of the placeholders in dynamic values. Empty, unless [`crate::BrokerConfig::start_with`] read
     /// them.
     pub(crate) secrets: Secrets,
@@ -130,7 +134,10 @@ impl Layers {
             }
             effective.insert(name.to_string(), text.to_string());
         }
-        Self { fixed, cluster, broker, effective, secrets: Secrets::default() }
+        let derived = BTreeMap::new();
+        let mut layers = Self { fixed, cluster, broker, effective, derived, secrets: Secrets::default() };
+        layers.derived = MemoryBudget::read(&layers).derived_values(&layers);
+        layers
     }
 
     /// Returns layers without dynamic values. The URL of a store turns tiered storage on by default.
@@ -160,7 +167,12 @@ impl Layers {
     pub fn value(&self, name: &str) -> Option<Value> {
         let key = table::find(Scope::Broker, name).expect("a broker key");
         let set = self.set_text(name).and_then(|text| Value::parse(key, text).ok());
-        set.or_else(|| default_of(key))
+        self.derived_value(name).or(set).or_else(|| default_of(key))
+    }
+
+    /// Returns the value of a key that the memory budget has changed.
+    pub(crate) fn derived_value(&self, name: &str) -> Option<Value> {
+        self.derived.get(name).copied().map(Value::Number)
     }
 
     /// Returns the value of a number with a default.

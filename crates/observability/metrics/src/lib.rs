@@ -6,6 +6,7 @@
 
 mod decisions;
 mod histogram;
+mod memory;
 mod rates;
 mod recent;
 mod requests;
@@ -24,6 +25,7 @@ use std::{
 
 pub use decisions::{Decision, Decisions};
 pub use histogram::{Histogram, QUANTILES};
+pub use memory::MemoryUse;
 pub use rates::Rates;
 pub use recent::RecentTimes;
 pub use requests::{ApiMetrics, RequestMetrics, Times, Waiting};
@@ -61,6 +63,8 @@ pub struct Metrics {
     pub log_flushes: Arc<Timings>,
     /// Fetch sessions of this broker.
     pub fetch_sessions: Arc<FetchSessionCounts>,
+    /// Use of the memory budget.
+    pub memory: MemoryUse,
     /// Large responses that are not sent yet.
     pub responses: Arc<ResponseCounts>,
     /// State of the listeners' revocation lists.

@@ -222,8 +222,7 @@ fn prefers_arguments_to_environment_to_file() {
         file: Some(FileText { path: "s.properties", text: &text }),
         environment: &[("KAFKA_NUM_PARTITIONS".into(), "3".into()), ("KAFKA_BROKER_RACK".into(), "r".into())],
         overrides: &["num.partitions=4".into()],
-        logins: None,
-        files: ReadFile::default(),
+        ..Inputs::default()
     };
     let loaded = load(&inputs).unwrap();
     assert_eq!(loaded.broker.new_topics.num_partitions, 4);

@@ -21,7 +21,7 @@ pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
         let problem = of_prefix(name, config).or_else(|| of_key(name, setting, settings))?;
         Some(format!("{}: {problem}", setting.origin))
     });
-    of_keys.chain(config.sasl.warnings()).collect()
+    of_keys.chain(config.sasl.warnings()).chain(config.memory.warnings(&config.layers)).collect()
 }
 
 /// Finds a prefix that matches no listener. Kafka ignores such a key silently, even `ssl.client.auth`.

@@ -19,7 +19,7 @@ keys! { LOG: Broker;
     done "log.cleaner.backoff.ms": Long = "15000", AtLeast(0), Medium, ClusterWide;
         "Pause of the compactor when it has no work."
     done "log.cleaner.dedupe.buffer.size": Long = "134217728", Any, Medium, ClusterWide;
-        "Memory that all compactor threads share for their key maps."
+        "Memory that all compactor threads share for their key maps, which grow with their keys. A small ottla.memory.bytes lowers the default."
     done "log.cleaner.delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide;
         "Time that delete markers stay in a compacted topic."
     done "log.cleaner.enable": Boolean = "true", Any, Medium, ReadOnly;
@@ -105,5 +105,5 @@ keys! { LOG: Broker;
     done "message.max.bytes": Int = "1048588", AtLeast(0), High, ClusterWide;
         "Maximum size of a record batch."
     done "num.recovery.threads.per.data.dir": Int = "2", AtLeast(1), High, ClusterWide;
-        "Threads per data directory that recover and close logs."
+        "Threads per data directory that open and recover logs. With the default, the broker takes up to 64 for many logs."
 }

@@ -59,7 +59,7 @@ keys! { NETWORK: Broker;
     needless "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
         "Kafka's threads that read and write connections. Ottla has one thread per processor for all connections."
     done "queued.max.request.bytes": Long = "-1", Any, Medium, ReadOnly;
-        "Maximum memory for unanswered requests of all connections, -1 for the broker's choice (256 MiB). An eighth is reserved for requests of up to 16 KiB, and an eighth for finishing half-read requests. One very large request may exceed the limit. TLS handshakes get another eighth."
+        "Maximum memory for unanswered requests of all connections, -1 for an eighth of ottla.memory.bytes, at most 256 MiB. A quarter is reserved for finishing half-read requests. One very large request, and 16 KiB per connection, may exceed the limit. TLS handshakes get another eighth."
     needless "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly;
         "Requests that may wait before reading stops. Ottla limits their bytes instead: queued.max.request.bytes."
     done "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
@@ -79,7 +79,7 @@ keys! { NETWORK: Broker;
     done "socket.receive.buffer.bytes": Int = "102400", Any, High, ReadOnly;
         "Receive buffer of a socket, -1 for the system's choice."
     done "socket.request.max.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
-        "Largest request frame that is accepted."
+        "Largest request frame that is accepted; at most half of the memory for requests, unless queued.max.request.bytes is set."
     done "socket.send.buffer.bytes": Int = "102400", Any, High, ReadOnly;
         "Send buffer of a socket, -1 for the system's choice."
     done "telemetry.max.bytes": Int = "1048576", AtLeast(1), Low, ReadOnly;

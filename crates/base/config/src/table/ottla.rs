@@ -39,7 +39,13 @@ keys! { OTTLA: Broker;
     done "ottla.log.verify.interval.ms": Long = "30000", AtLeast(0), Low, ReadOnly;
         "Reads verify stored bytes, unless this process wrote or verified them within this time; 0 verifies each read from a file."
     done "ottla.log.write.mode": String = "auto", OneOf(&["auto", "buffered", "dontcache"]), Medium, ReadOnly;
-        "Write mode of segments: buffered keeps written pages in the page cache, dontcache drops them, auto suits the file system."
+        "Write mode of segments: auto and buffered keep written pages in the page cache; dontcache drops them, so that late consumers read from the disk."
+    done "ottla.memory.bytes": Long = "-1", BetweenOr(67_108_864, i64::MAX, -1), High, ReadOnly;
+        "Memory budget of the process, from which the limits of requests, caches and state follow; -1 for the limit of the cgroup, or else the machine's memory."
+    done "ottla.metrics.groups.max.bytes": Long = "8388608", AtLeast(0), Low, ReadOnly;
+        "Maximum bytes of /metrics for the topics and partitions of groups. Further groups show only their total lag."
+    done "ottla.producer.id.expiration.min.ms": Long = "900000", AtLeast(1), Medium, ReadOnly;
+        "Time that an idle producer id is kept even if the memory for producers is over half full. It must exceed the delivery timeout of all producers."
     done "ottla.remote.backup.interval.ms": Long = "60000", BetweenOr(1, 86_400_000, -1), Medium, ReadOnly;
         "Tiered: interval of the uploads of topics, configs, ACLs, users, group offsets and compacted topics, which a restore needs; -1 turns them off."
     done "ottla.remote.cache.bytes": Long = "268435456", AtLeast(1), Medium, ClusterWide;

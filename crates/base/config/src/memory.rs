@@ -1,0 +1,218 @@
+//! The memory budget of a process, and its division into parts (docs/adr/0053).
+
+mod part;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, fmt};
+
+pub use part::MemoryPart;
+pub use state::{Creator, Growth, Holding, StateMemory};
+
+use crate::{
+    broker::read_log_dirs,
+    key::Scope,
+    remote,
+    settings::{Layers, default_of},
+    table,
+    value::Value,
+};
+
+const KEY: &str = "ottla.memory.bytes";
+const REQUEST_MAX: &str = "socket.request.max.bytes";
+const MIB: usize = 1 << 20;
+/// Smallest budget in bytes. A node does not start with less.
+const SMALLEST: usize = 64 * MIB;
+/// Budget in bytes from which each part has its cap. It is also the budget if no limit is known.
+const AMPLE: usize = 8 << 30;
+
+/// The source of a memory limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MemoryOrigin {
+    /// `ottla.memory.bytes`.
+    Key,
+    /// The lowest limit of the process's cgroup and its ancestors.
+    Cgroup,
+    /// The memory of the machine.
+    Machine,
+    /// No limit is known.
+    #[default]
+    Assumed,
+}
+
+/// The memory that a process may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryLimit {
+    /// The limit in bytes.
+    pub bytes: usize,
+    /// The source of the limit.
+    pub origin: MemoryOrigin,
+}
+
+impl Default for MemoryLimit {
+    fn default() -> Self {
+        Self { bytes: AMPLE, origin: MemoryOrigin::Assumed }
+    }
+}
+
+impl fmt::Display for MemoryLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let origin = match self.origin {
+            MemoryOrigin::Key => KEY,
+            MemoryOrigin::Cgroup => "the limit of the cgroup",
+            MemoryOrigin::Machine => "the memory of the machine",
+            MemoryOrigin::Assumed => "assumed, because no limit can be read",
+        };
+        write!(f, "{} MiB ({origin})", self.bytes / MIB)
+    }
+}
+
+/// The memory of a process, divided into parts. The rest is for the program, metadata, partitions, stacks,
+/// the allocator and the page cache.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemoryBudget {
+    /// The whole budget.
+    pub total: MemoryLimit,
+    parts: [usize; MemoryPart::ALL.len()],
+    is_tiered: bool,
+}
+
+impl MemoryBudget {
+    /// Divides the budget. A part whose key is set gets that value.
+    pub(crate) fn read(layers: &Layers) -> Self {
+        let set = set_bytes(layers, KEY).filter(|bytes| *bytes > 0);
+        let total = set.map_or(layers.fixed.memory, |bytes| MemoryLimit { bytes, origin: MemoryOrigin::Key });
+        let dirs = log_dirs(layers);
+        let mut parts = MemoryPart::ALL.map(|part| {
+            let size = part.size(dirs);
+            let share = if total.bytes >= AMPLE { size.cap } else { None };
+            let share = share.unwrap_or(total.bytes / part::SHARES * size.shares);
+            let chosen = share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor);
+            set_part(layers, part).unwrap_or(chosen)
+        });
+        if let Some(requests) = set_part(layers, MemoryPart::Requests) {
+            // The key limits each of the two kinds of responses, too.
+            let responses = &mut parts[MemoryPart::Responses as usize];
+            *responses = requests.saturating_mul(2).min(*responses);
+        }
+        Self { total, parts, is_tiered: layers.flag(remote::SWITCH) }
+    }
+
+    /// Returns the limit of a part in bytes, for the whole process.
+    pub fn of(&self, part: MemoryPart) -> usize {
+        self.parts[part as usize]
+    }
+
+    /// Returns the parts with their limits in bytes. Omits those of tiered storage if it is off.
+    pub fn parts(&self) -> impl Iterator<Item = (MemoryPart, usize)> {
+        let is_used = |part: &MemoryPart| {
+            self.is_tiered || !matches!(part, MemoryPart::RemoteCache | MemoryPart::RemoteIndexes)
+        };
+        MemoryPart::ALL.into_iter().filter(is_used).map(|part| (part, self.of(part)))
+    }
+
+    /// Checks that a node can work with this budget.
+    ///
+    /// # Errors
+    /// The budget is too small. The text has the remedy.
+    pub fn check(&self) -> Result<(), String> {
+        if self.total.bytes >= SMALLEST {
+            return Ok(());
+        }
+        Err(format!(
+            "The memory budget of {} is too small. Give the container or service at least {} MiB",
+            self.total,
+            SMALLEST / MIB
+        ))
+    }
+
+    /// Returns the values of the keys that the budget changes.
+    pub(crate) fn derived_values(&self, layers: &Layers) -> BTreeMap<&'static str, i64> {
+        let mut values = BTreeMap::new();
+        for part in MemoryPart::ALL {
+            let Some(key) = part.key() else { continue };
+            let is_lowered = part.size(log_dirs(layers)).cap.is_some_and(|cap| self.of(part) < cap);
+            if is_lowered && set_part(layers, part).is_none() {
+                values.insert(key, self.of(part) / copies(layers, part));
+            }
+        }
+        // Kafka's sample file sets this key, so the budget also lowers a value that is set.
+        let largest = self.of(MemoryPart::Requests) / 2;
+        if wanted_request_max(layers) > largest && set_part(layers, MemoryPart::Requests).is_none() {
+            values.insert(REQUEST_MAX, largest);
+        }
+        values.insert(KEY, self.total.bytes);
+        values.into_iter().map(|(key, bytes)| (key, i64::try_from(bytes).unwrap_or(i64::MAX))).collect()
+    }
+
+    /// Returns warnings about keys that do not fit into the memory, one line each.
+    pub(crate) fn warnings(&self, layers: &Layers) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let found = layers.fixed.memory;
+        if self.total.bytes > found.bytes && found.origin != MemoryOrigin::Assumed {
+            warnings
+                .push(format!("{KEY} is more than {found}. The kernel may kill this node: lower the key"));
+        }
+        let sum = self.parts().fold(0_usize, |sum, (_, bytes)| sum.saturating_add(bytes));
+        let set = self.parts().filter(|(part, _)| set_part(layers, *part).is_some());
+        let set: Vec<_> = set.filter_map(|(part, _)| part.key()).collect();
+        if sum > self.total.bytes && !set.is_empty() {
+            warnings.push(format!(
+                "With {}, the parts of the memory budget add up to {} MiB, but the budget is {}. The kernel \
+                 may kill this node: lower or remove these keys",
+                set.join(" and "),
+                sum / MIB,
+                self.total
+            ));
+        }
+        let largest = layers.number(REQUEST_MAX).unsigned_abs() as usize;
+        if set_bytes(layers, REQUEST_MAX).is_some_and(|set| set > largest && set != default_request_max()) {
+            warnings.push(format!(
+                "{REQUEST_MAX} is lowered to {largest}, which is half of the memory for requests. For larger \
+                 requests, raise queued.max.request.bytes"
+            ));
+        }
+        warnings
+    }
+}
+
+impl fmt::Display for MemoryBudget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts: Vec<_> =
+            self.parts().map(|(part, bytes)| format!("{} {}", part.name(), bytes.div_ceil(MIB))).collect();
+        write!(f, "{}. Limits of its parts in MiB: {}", self.total, parts.join(", "))
+    }
+}
+
+/// Returns the value of a key that is set, and not negative.
+fn set_bytes(layers: &Layers, key: &str) -> Option<usize> {
+    layers.set_text(key)?.trim().parse().ok()
+}
+
+/// Returns the size of a part whose key is set. As in Kafka, 0 does not limit requests.
+fn set_part(layers: &Layers, part: MemoryPart) -> Option<usize> {
+    let bytes = set_bytes(layers, part.key()?).filter(|bytes| *bytes > 0 || part != MemoryPart::Requests)?;
+    Some(bytes.saturating_mul(copies(layers, part)))
+}
+
+/// Returns how often the value of a part's key is used.
+fn copies(layers: &Layers, part: MemoryPart) -> usize {
+    if part == MemoryPart::TailCache { log_dirs(layers) } else { 1 }
+}
+
+fn log_dirs(layers: &Layers) -> usize {
+    read_log_dirs(layers).len().max(1)
+}
+
+/// Returns `socket.request.max.bytes` without regard to the budget.
+pub(crate) fn wanted_request_max(layers: &Layers) -> usize {
+    set_bytes(layers, REQUEST_MAX).unwrap_or_else(default_request_max)
+}
+
+fn default_request_max() -> usize {
+    match table::find(Scope::Broker, REQUEST_MAX).and_then(default_of) {
+        Some(Value::Number(bytes)) => bytes.unsigned_abs() as usize,
+        _ => unreachable!("the key is a number with a default"),
+    }
+}

@@ -1,0 +1,140 @@
+//! The parts of the memory budget, and the rule for the size of each.
+
+use super::MIB;
+
+/// Number of shares into which the budget is divided. So a share is 1 MiB of a budget of 128 MiB.
+pub(super) const SHARES: usize = 128;
+
+/// A use of memory that grows with the load or with the state of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryPart {
+    /// Requests that are being read or served.
+    Requests,
+    /// Responses that are not sent yet.
+    Responses,
+    /// Free buffers that are kept for reuse.
+    BufferPools,
+    /// The kernel's buffers of the clients' sockets.
+    Connections,
+    /// Buffers for decompressing batches.
+    Decompression,
+    /// The newest records of all log dirs.
+    TailCache,
+    /// Page cache for records that were verified or read ahead, and are not sent yet.
+    ReadAhead,
+    /// Responses of leaders to this broker's followers.
+    Followers,
+    /// Fetch sessions.
+    FetchSessions,
+    /// Share sessions.
+    ShareSessions,
+    /// The key maps of compaction.
+    Compaction,
+    /// The state of idempotent producers in all partitions.
+    Producers,
+    /// Groups and their offsets.
+    Groups,
+    /// Transactional ids.
+    Transactions,
+    /// Memtables and block caches of RocksDB.
+    RocksDb,
+    /// Records that the console reads.
+    Console,
+    /// Tiered storage: uploads, and the cache of remote records.
+    RemoteCache,
+    /// Tiered storage: the cache of remote indexes.
+    RemoteIndexes,
+}
+
+/// The rule for the size of a part. Floor and cap are in bytes.
+pub(super) struct Size {
+    pub(super) shares: usize,
+    pub(super) floor: usize,
+    /// `None` if the part grows with any budget.
+    pub(super) cap: Option<usize>,
+}
+
+impl MemoryPart {
+    /// All parts, in the order of their declaration.
+    pub const ALL: [Self; 18] = [
+        Self::Requests,
+        Self::Responses,
+        Self::BufferPools,
+        Self::Connections,
+        Self::Decompression,
+        Self::TailCache,
+        Self::ReadAhead,
+        Self::Followers,
+        Self::FetchSessions,
+        Self::ShareSessions,
+        Self::Compaction,
+        Self::Producers,
+        Self::Groups,
+        Self::Transactions,
+        Self::RocksDb,
+        Self::Console,
+        Self::RemoteCache,
+        Self::RemoteIndexes,
+    ];
+
+    /// Returns the name of the part in the log and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Responses => "responses",
+            Self::BufferPools => "buffer_pools",
+            Self::Connections => "connections",
+            Self::Decompression => "decompression",
+            Self::TailCache => "tail_cache",
+            Self::ReadAhead => "read_ahead",
+            Self::Followers => "followers",
+            Self::FetchSessions => "fetch_sessions",
+            Self::ShareSessions => "share_sessions",
+            Self::Compaction => "compaction",
+            Self::Producers => "producers",
+            Self::Groups => "groups",
+            Self::Transactions => "transactions",
+            Self::RocksDb => "rocksdb",
+            Self::Console => "console",
+            Self::RemoteCache => "remote_cache",
+            Self::RemoteIndexes => "remote_indexes",
+        }
+    }
+
+    /// Returns the key with which an operator can set the size.
+    pub(super) fn key(self) -> Option<&'static str> {
+        match self {
+            Self::Requests => Some("queued.max.request.bytes"),
+            Self::TailCache => Some("ottla.tail.cache.bytes"),
+            Self::Compaction => Some("log.cleaner.dedupe.buffer.size"),
+            Self::RemoteCache => Some("ottla.remote.cache.bytes"),
+            Self::RemoteIndexes => Some("remote.log.index.file.cache.total.size.bytes"),
+            _ => None,
+        }
+    }
+
+    /// Returns the rule for a node with this number of log dirs.
+    pub(super) fn size(self, dirs: usize) -> Size {
+        let (shares, floor_mib, cap_mib) = match self {
+            Self::Requests => (16, 8, Some(256)),
+            Self::Responses => (6, 3, Some(512)),
+            Self::BufferPools => (3, 1, Some(84)),
+            Self::Connections => (8, 4, None),
+            Self::Decompression => (4, 4, Some(512)),
+            Self::TailCache => (4, 1, Some(32 * dirs)),
+            Self::ReadAhead => (8, 4, Some(512)),
+            Self::Followers => (4, 2, Some(256)),
+            Self::FetchSessions => (3, 1, Some(256)),
+            Self::ShareSessions => (1, 0, Some(64)),
+            Self::Compaction => (6, 2, Some(128)),
+            Self::Producers => (10, 4, None),
+            Self::Groups => (8, 4, None),
+            Self::Transactions => (3, 1, None),
+            Self::RocksDb => (0, 5 * dirs, Some(5 * dirs)),
+            Self::Console => (3, 2, Some(256)),
+            Self::RemoteCache => (10, 8, Some(256)),
+            Self::RemoteIndexes => (2, 1, Some(1024)),
+        };
+        Size { shares, floor: floor_mib * MIB, cap: cap_mib.map(|cap| cap * MIB) }
+    }
+}

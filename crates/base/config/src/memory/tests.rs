@@ -1,0 +1,87 @@
+use super::*;
+use crate::{ConfigSource, Inputs, Loaded, Overrides, describe_broker, load};
+
+fn in_container(mib: usize, overrides: &[&str]) -> Loaded {
+    let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
+    let memory = MemoryLimit { bytes: mib * MIB, origin: MemoryOrigin::Cgroup };
+    load(&Inputs { overrides: &overrides, memory, ..Inputs::default() }).unwrap()
+}
+
+fn described(loaded: &Loaded, key: &str) -> (String, ConfigSource) {
+    let entry = describe_broker(&loaded.broker.layers).into_iter().find(|entry| entry.name == key).unwrap();
+    (entry.value.unwrap(), entry.source)
+}
+
+#[test]
+fn lists_parts_in_the_order_of_their_numbers() {
+    for (number, part) in MemoryPart::ALL.into_iter().enumerate() {
+        assert_eq!(part as usize, number);
+    }
+}
+
+#[test]
+fn leaves_room_for_the_program_in_each_budget() {
+    for mib in [64, 100, 128, 512, 2048, 8191, 8192, 1 << 20] {
+        let loaded = in_container(mib, &[]);
+        let sum: usize = loaded.broker.memory.parts().map(|(_, bytes)| bytes).sum();
+        assert!(sum <= mib * MIB / 5 * 4, "{sum} bytes of {mib} MiB");
+        let all: usize = MemoryPart::ALL.map(|part| loaded.broker.memory.of(part)).iter().sum();
+        assert!(all < mib * MIB, "{all} bytes of {mib} MiB with tiered storage");
+        assert_eq!(loaded.warnings, [""; 0]);
+    }
+}
+
+#[test]
+fn keeps_kafkas_defaults_when_memory_is_ample() {
+    let loaded = in_container(8192, &[]);
+    for key in MemoryPart::ALL.into_iter().filter_map(MemoryPart::key).chain([REQUEST_MAX]) {
+        let default = table::find(Scope::Broker, key).unwrap().default_text().unwrap();
+        assert_eq!(described(&loaded, key).0, default, "{key}");
+    }
+}
+
+#[test]
+fn lowers_and_describes_defaults_in_a_small_container() {
+    let loaded = in_container(128, &["log.dirs=/a,/b"]);
+    assert_eq!(loaded.broker.cleaner.dedupe_buffer_size, 6 << 20);
+    assert_eq!(loaded.broker.dirs.tail_cache_bytes, 2 << 20);
+    assert_eq!(loaded.broker.sockets.request_max_bytes, 8 << 20);
+    for (key, mib) in [(KEY, 128), ("queued.max.request.bytes", 16), ("ottla.remote.cache.bytes", 10)] {
+        assert_eq!(described(&loaded, key), ((mib * MIB).to_string(), ConfigSource::Default));
+    }
+}
+
+#[test]
+fn prefers_the_key_and_warns_when_it_exceeds_the_limit() {
+    let loaded = in_container(128, &["ottla.memory.bytes=536870912"]);
+    assert_eq!(loaded.broker.memory.of(MemoryPart::Requests), 64 * MIB);
+    assert!(loaded.warnings[0].contains("more than 128 MiB (the limit of the cgroup)"));
+}
+
+#[test]
+fn obeys_set_parts_and_warns_when_they_do_not_fit() {
+    let loaded = in_container(128, &["log.cleaner.dedupe.buffer.size=134217728"]);
+    assert_eq!(loaded.broker.cleaner.dedupe_buffer_size, 128 << 20);
+    assert!(loaded.warnings[0].starts_with("With log.cleaner.dedupe.buffer.size, the parts"));
+    let cluster = Overrides::from([("log.cleaner.dedupe.buffer.size".into(), "1000".into())]);
+    let changed = in_container(128, &[]).broker.start_with(&cluster, &Overrides::new());
+    assert_eq!(changed.memory.of(MemoryPart::Compaction), 1000);
+}
+
+#[test]
+fn lowers_the_largest_request_unless_its_memory_is_set() {
+    let sample = in_container(128, &["socket.request.max.bytes=104857600"]);
+    assert_eq!(described(&sample, REQUEST_MAX).0, "8388608");
+    assert_eq!(sample.warnings, [""; 0]);
+    let raised = in_container(128, &["socket.request.max.bytes=20000000"]);
+    assert!(raised.warnings[0].contains("is lowered to 8388608"));
+    let both = in_container(128, &["socket.request.max.bytes=20000000", "queued.max.request.bytes=20000000"]);
+    assert_eq!(both.broker.sockets.request_max_bytes, 20_000_000);
+}
+
+#[test]
+fn refuses_a_budget_that_is_too_small() {
+    assert!(in_container(64, &[]).broker.memory.check().is_ok());
+    let problem = in_container(63, &[]).broker.memory.check().unwrap_err();
+    assert!(problem.contains("63 MiB (the limit of the cgroup) is too small"), "{problem}");
+}

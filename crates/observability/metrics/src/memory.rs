@@ -1,0 +1,56 @@
+//! The memory that the parts of the memory budget use.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// Returns the bytes that one owner uses now.
+type Measure = Arc<dyn Fn() -> usize + Send + Sync>;
+
+/// Asks the owners of memory for their use, when a page of metrics is written.
+#[derive(Default)]
+pub struct MemoryUse(Mutex<Vec<(&'static str, Measure)>>);
+
+impl MemoryUse {
+    /// Adds an owner to the part with this name, and does not keep the owner alive. `bytes` must not wait for
+    /// a disk.
+    pub fn add<T: Send + Sync + 'static>(&self, part: &'static str, owner: &Arc<T>, bytes: fn(&T) -> usize) {
+        let owner = Arc::downgrade(owner);
+        let measure = Arc::new(move || owner.upgrade().map_or(0, |owner| bytes(&owner)));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((part, measure));
+    }
+
+    /// Returns the bytes that all owners of a part use. `None` if the part has no owner.
+    #[must_use]
+    pub fn of(&self, part: &str) -> Option<usize> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        all.iter()
+            .filter(|(name, _)| *name == part)
+            .map(|(_, measure)| measure())
+            .reduce(usize::saturating_add)
+    }
+}
+
+impl fmt::Debug for MemoryUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MemoryUse")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adds_up_the_living_owners_of_a_part() {
+        let memory = MemoryUse::default();
+        let first = Arc::new(vec![0_u8; 3]);
+        let second = Arc::new(vec![0_u8; 4]);
+        memory.add("a", &first, Vec::len);
+        memory.add("a", &second, Vec::len);
+        assert_eq!((memory.of("a"), memory.of("b")), (Some(7), None));
+        drop(second);
+        assert_eq!(memory.of("a"), Some(3));
+    }
+}
