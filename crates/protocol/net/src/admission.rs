@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use ottla_types::Millis;
+use ottla_types::{Millis, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
@@ -48,6 +48,7 @@ pub struct Admission {
     pub(crate) arrivals: Arrivals,
     /// Start of the clock for `arrivals`.
     since: Instant,
+    full_warnings: WarnEachMinute,
 }
 
 /// Number of connections of a listener.
@@ -101,6 +102,7 @@ impl Admission {
             ids: AtomicU64::new(1),
             arrivals,
             since: Instant::now(),
+            full_warnings: WarnEachMinute::default(),
         })
     }
 
@@ -122,6 +124,11 @@ impl Admission {
         counts.connections.iter().map(|(listener, count)| (Arc::clone(listener), *count)).collect()
     }
 
+    /// Returns the number of connections of all listeners, with the reserved places.
+    pub(crate) fn total(&self) -> usize {
+        self.counts.lock().total
+    }
+
     /// Waits until the listener may accept one more connection.
     pub(crate) async fn room(self: &Arc<Self>, listener: &Arc<str>) -> Room {
         loop {
@@ -139,7 +146,13 @@ impl Admission {
         let mut counts = self.counts.lock();
         let exempt = counts.limits.exempt.as_ref() == Some(listener);
         let is_full = |limit: Option<usize>| limit.is_some_and(|most| counts.total >= most);
-        if is_full(counts.limits.process_max) || (!exempt && is_full(counts.limits.total)) {
+        if is_full(counts.limits.process_max) {
+            let total = counts.total;
+            drop(counts);
+            self.report_full(listener, total);
+            return None;
+        }
+        if !exempt && is_full(counts.limits.total) {
             return None;
         }
         let here = counts.by_listener.get(listener).copied().unwrap_or(0);
@@ -149,6 +162,15 @@ impl Admission {
         counts.total += usize::from(!exempt);
         counts.by_listener.insert(Arc::clone(listener), here + 1);
         Some(Room { admission: Arc::clone(self), listener: Arc::clone(listener), in_total: !exempt })
+    }
+
+    fn report_full(&self, listener: &str, total: usize) {
+        if self.full_warnings.warns(self.now()) {
+            tracing::warn!(
+                "New clients of listener {listener} wait, because this node has room for only {total} \
+                 connections. Raise its limit of open files, or give it more memory (ottla.memory.bytes)"
+            );
+        }
     }
 
     /// Counts a connection from `ip`. Returns `None` if there are too many from this address.

@@ -43,7 +43,7 @@ async fn closes_slow_senders_when_memory_is_low() {
         }));
     }
     sleep(Duration::from_millis(300)).await;
-    // Small requests have their own share of the memory, so they pass at once.
+    // Small requests need no share of the memory, so they pass at once.
     for len in [10, 1000, 16_000] {
         without_time(answered(&world, len)).await;
     }
@@ -226,10 +226,10 @@ async fn serves_other_frames_when_oversized_ones_stall() {
     let memory = Memory::new(BufferPool::new(0), 256 << 20);
     let [mut first, mut second, mut small, all] =
         [0, 0, 0, usize::MAX].map(|bytes| memory.try_reserve(bytes).expect("the memory is free"));
-    assert_eq!(memory.extend(&mut first, 1 << 20, 30 << 20).now_or_never(), Some(Some(())));
-    let mut waiting = Box::pin(memory.extend(&mut second, 1 << 20, 30 << 20));
+    assert_eq!(memory.extend(&mut first, 1 << 20, 30 << 20, &[]).now_or_never(), Some(Some(())));
+    let mut waiting = Box::pin(memory.extend(&mut second, 1 << 20, 30 << 20, &[]));
     assert_eq!(waiting.as_mut().now_or_never(), None, "one oversized frame at a time");
-    assert_eq!(memory.extend(&mut small, 1 << 20, 1 << 20).now_or_never(), Some(Some(())));
+    assert_eq!(memory.extend(&mut small, 1 << 20, 1 << 20, &[]).now_or_never(), Some(Some(())));
     assert!(memory.is_scarce());
     drop(all);
     assert!(!memory.is_scarce());

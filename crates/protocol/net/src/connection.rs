@@ -22,8 +22,9 @@ use crate::{
     any_session::AnySession,
     blocking::TimeSlice,
     end::End,
-    frame_reader::{Arrived, FrameReader, SLOW_AFTER},
-    outbox::{Answer, Answers, Outbox, Queued, send_ready},
+    frame_reader::{Arrived, FrameError, FrameReader, SLOW_AFTER},
+    memory::SMALL_READ,
+    outbox::{Answer, Answers, Outbox, Queued},
     response_memory::ResponseKind,
     shared::{ServerState, Turn, drain_begins, interruption},
     transport::Transport,
@@ -187,20 +188,42 @@ impl<'a> ActiveConnection<'a> {
     }
 
     async fn read(&mut self, max: usize) -> Result<(), End> {
-        let read = self.reader.read(self.transport, &self.shared.memory, max, &mut self.arrived);
-        if self.answers.is_empty() {
-            return Ok(read.await?);
-        }
-        // Continue to send responses. They free memory that the next request may wait for.
-        tokio::pin!(read);
+        let Self { shared, transport, .. } = *self;
         loop {
-            tokio::select! {
+            let may_borrow = self.answers.is_empty();
+            // Continue to send responses. They free memory that the next request may wait for.
+            let answer = tokio::select! {
                 biased;
-                done = &mut read => return Ok(done?),
-                Some(answer) = self.answers.next() =>
-                    send_ready(self.shared, self.transport, &mut self.answers, answer).await?,
-            }
+                done = self.reader.read(transport, &shared.memory, max, may_borrow, &mut self.arrived) => {
+                    return done.map_err(|error| match error {
+                        FrameError::Size(size @ 1.., _) if max == shared.limits.request_max_bytes => {
+                            End::TooLarge { size, limit: max }
+                        }
+                        error => error.into(),
+                    });
+                }
+                Some(answer) = self.answers.next(), if !may_borrow => answer,
+                never = shared.memory.report_wait(|| transport.peer()) => match never {},
+            };
+            self.send_ready(answer).await?;
         }
+    }
+
+    /// True if the requests that are not served yet hold more of the budget than any connection may borrow.
+    fn holds_requests(&self) -> bool {
+        let arrived: usize = self.arrived.iter().map(|arrived| arrived.permit.num_permits()).sum();
+        arrived + self.reader.reserved() > SMALL_READ
+    }
+
+    async fn send(&mut self, outbox: Outbox) -> Result<(), End> {
+        let holds_more = !self.answers.is_empty() || self.holds_requests();
+        outbox.send(self.shared, self.transport, holds_more).await
+    }
+
+    /// Sends a response, and all following ones that are ready.
+    async fn send_ready(&mut self, first: Answer) -> Result<(), End> {
+        let outbox = Outbox::of_ready(first, &mut self.answers);
+        self.send(outbox).await
     }
 
     /// True if one more request may be served. If no response is pending, always true, except for a client
@@ -235,7 +258,8 @@ impl<'a> ActiveConnection<'a> {
             }
             let mut turn = Turn::Free;
             if work != Work::Quick {
-                std::mem::take(&mut outbox).send(self.shared, self.transport).await?;
+                // The request holds memory during this write.
+                std::mem::take(&mut outbox).send(self.shared, self.transport, true).await?;
                 // Boxed, so that the futures of all other connections stay small.
                 turn = Box::pin(self.turn(work)).await?;
             }
@@ -244,7 +268,7 @@ impl<'a> ActiveConnection<'a> {
             if let Some(answer) = self.queue(outcome, permit) {
                 outbox.push(answer);
                 if outbox.is_full() {
-                    std::mem::take(&mut outbox).send(self.shared, self.transport).await?;
+                    self.send(std::mem::take(&mut outbox)).await?;
                 }
                 self.active = Instant::now();
             }
@@ -252,7 +276,7 @@ impl<'a> ActiveConnection<'a> {
                 self.slice.yield_if_over().await;
             }
         }
-        outbox.send(self.shared, self.transport).await?;
+        self.send(outbox).await?;
         if self.closing && self.answers.is_empty() {
             return Err(End::Refused);
         }
@@ -281,7 +305,7 @@ impl<'a> ActiveConnection<'a> {
                 Some(answer) = self.answers.next() => answer,
                 end = left(), if work == Work::Long && is_last => return Err(end),
             };
-            send_ready(self.shared, transport, &mut self.answers, answer).await?;
+            Outbox::of_ready(answer, &mut self.answers).send(self.shared, transport, true).await?;
             self.awaited = Instant::now();
         }
     }
@@ -373,9 +397,9 @@ impl<'a> ActiveConnection<'a> {
             () = self.transport.left(), if ends_at_once => return Err(End::Peer),
             Some(answer) = self.answers.next(), if !self.answers.is_empty() => {
                 if unfinished {
-                    self.reader.waited(since.elapsed());
+                    self.reader.waited(since.elapsed(), &self.shared.memory);
                 }
-                send_ready(self.shared, self.transport, &mut self.answers, answer).await?;
+                self.send_ready(answer).await?;
                 self.active = Instant::now();
                 self.awaited = self.active;
                 return Ok(false);
@@ -408,11 +432,11 @@ impl<'a> ActiveConnection<'a> {
         let is_paused = self.paused.is_some_and(|end| end > now);
         // The next requests of this client may have arrived with the last one, and would hold their memory
         // for the whole pause.
-        if is_paused && self.answers.is_empty() && self.shared.memory.is_scarce() {
+        if is_paused && self.answers.is_empty() && self.holds_requests() && self.shared.memory.is_scarce() {
             return Err(End::Stalled);
         }
         if unfinished {
-            self.reader.waited(now - since);
+            self.reader.waited(now - since, &self.shared.memory);
             // Check the speed even if bytes have just come. A single byte now and then is no progress.
             if self.shared.memory.is_scarce() && self.reader.is_slow(self.transport.unread()) {
                 return Err(End::Stalled);

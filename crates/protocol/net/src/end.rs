@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr};
 
 use tracing::{debug, info, warn};
 
-use crate::frame_reader::FrameError;
+use crate::{frame_reader::FrameError, memory::Memory};
 
 /// Reason why a connection ended.
 pub(crate) enum End {
@@ -16,6 +16,8 @@ pub(crate) enum End {
     Refused,
     /// A request arrived too slowly while memory was low.
     Stalled,
+    /// A request announced `size` bytes, which is more than `socket.request.max.bytes`.
+    TooLarge { size: i64, limit: usize },
     /// Responses stayed unsent for too long while memory was low.
     Unread,
     /// The client did not finish the TLS handshake in time.
@@ -47,17 +49,25 @@ impl From<io::Error> for End {
 
 impl End {
     /// Logs the reason. Invalid frames and missing memory are warnings. All other reasons are normal.
-    pub(crate) fn log(&self, peer: SocketAddr) {
+    pub(crate) fn log(&self, peer: SocketAddr, memory: &Memory) {
         match self {
             Self::Peer => debug!("Connection with {peer} closed by the peer"),
             Self::Idle => debug!("Connection with {peer} closed: idle longer than connections.max.idle.ms"),
             Self::Refused => debug!("Connection with {peer} closed: a request could not be served"),
+            Self::TooLarge { size, limit } => warn!(
+                "Closing connection with {peer}: {}. To accept such requests, raise socket.request.max.bytes \
+                 and queued.max.request.bytes. In a small container, both follow the memory",
+                FrameError::Size(*size, *limit)
+            ),
+            Self::Stalled if memory.warns_about(peer) => {
+                warn!("Closing connection with {peer}: memory is low, and its request arrives too slowly");
+            }
             Self::Stalled => {
                 debug!("Connection with {peer} closed: memory is low, and its request arrives too slowly");
             }
             Self::Unread => info!(
                 "Closing connection with {peer}: memory for responses is low, and the client does not take its \
-                 responses. If the client is healthy, raise queued.max.request.bytes"
+                 responses. If the client is healthy, give the node more memory (ottla.memory.bytes)"
             ),
             Self::Silent => debug!("Connection with {peer} closed: no TLS handshake in time"),
             Self::Unauthenticated => {

@@ -20,6 +20,8 @@ use crate::{
 const MIN_SPEED: u64 = 64 << 10;
 /// Waiting time before the speed of a frame is judged.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(2);
+/// Minimum bytes per read outside the budget. Of a large frame, the rest stays in the kernel.
+const FIRST_READ: usize = 1 << 10;
 
 /// A complete frame, and its share of the memory budget until the frame is answered.
 pub(crate) struct Arrived {
@@ -55,7 +57,7 @@ pub(crate) enum FrameError {
     Closed,
     #[error("invalid receive (size = {0} larger than or out of the limit of {1})")]
     Size(i64, usize),
-    #[error("no memory for the rest of a request: raise queued.max.request.bytes")]
+    #[error("no memory for the rest of a request, because slow senders hold it: find them in this log")]
     Scarce,
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -68,8 +70,19 @@ impl FrameReader {
     }
 
     /// Adds time that the connection waited for the rest of the current frame.
-    pub(crate) fn waited(&mut self, time: Duration) {
+    pub(crate) fn waited(&mut self, time: Duration, memory: &Memory) {
         self.waited += time;
+        if let Some(partial) = &self.partial
+            && self.waited >= SLOW_AFTER
+        {
+            memory.note_slow(&partial.permit);
+        }
+    }
+
+    /// Returns the bytes of the budget that the current frame holds.
+    pub(crate) fn reserved(&self) -> usize {
+        let permit = self.partial.as_ref().map(|partial| &partial.permit).or(self.head_permit.as_ref());
+        permit.map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
     /// Returns the number of bytes that are worth waiting for before the next read. This is usually the rest
@@ -98,12 +111,14 @@ impl FrameReader {
             && (arrived as u128) * 1000 < self.waited.as_millis() * u128::from(MIN_SPEED)
     }
 
-    /// Reads the available bytes once, and appends the completed frames to `out`.
+    /// Reads the available bytes once, and appends the completed frames to `out`. If the connection
+    /// `may_borrow`, small frames do not wait for memory. A cancelled call loses nothing.
     pub(crate) async fn read(
         &mut self,
         transport: &Transport,
         memory: &Memory,
         max: usize,
+        may_borrow: bool,
         out: &mut VecDeque<Arrived>,
     ) -> Result<(), FrameError> {
         if let Some(partial) = &mut self.partial {
@@ -119,20 +134,17 @@ impl FrameReader {
             }
             return Ok(());
         }
-        if self.head.len() >= SMALL_READ {
-            let len = frame_len(&self.head, max)?.expect("the prefix is complete");
-            let data = &self.head[4..];
-            let size = memory.buffer_size(transport.unread(), data.len(), len);
-            let held = self.head_permit.take().or_else(|| memory.try_reserve(0));
-            let mut permit = held.expect("zero bytes are always free");
-            memory.extend(&mut permit, size, len).await.ok_or(FrameError::Scarce)?;
-            self.partial = Some(Box::new(Partial::begin(data, len, size, permit, memory)));
-            self.head = Vec::new();
-            return Ok(());
+        let announced = frame_len(&self.head, max)?;
+        if let Some(len) = announced
+            && self.needs_buffer(len, transport, memory)
+        {
+            return self.begin_partial(len, transport, memory).await;
         }
         // The permit is held only during this call. So a connection that waits for its turn holds almost no
         // memory.
-        let (mut permit, most, small) = memory.reserve_read().await;
+        let mut permit = memory.reserve_read(may_borrow).await;
+        let borrowed = || announced.map_or(0, |len| len + 4).clamp(FIRST_READ, SMALL_READ);
+        let most = permit.as_ref().map_or_else(borrowed, OwnedSemaphorePermit::num_permits);
         let mut buf = memory.pool.take(most);
         let kept = self.head.len();
         buf.as_mut()[..kept].copy_from_slice(&self.head);
@@ -141,19 +153,45 @@ impl FrameReader {
         let mut data = &buf.as_ref()[..kept + n];
         while let Some(len) = frame_len(data, max)? {
             let Some(frame) = data.get(4..4 + len) else { break };
-            let permit = permit.split(len).expect("the permit covers all frames of the read");
+            let permit = match &mut permit {
+                Some(permit) => permit.split(len).expect("the permit covers all frames of the read"),
+                None => memory.nothing(),
+            };
             out.push_back(Arrived { frame: copy_out(frame, &memory.pool), permit });
             self.waited = Duration::ZERO;
             data = &data[4 + len..];
         }
-        if small || data.len() < SMALL_READ {
-            // The reserve is only for small frames. The next call reads the rest of a large frame with memory
-            // from the main budget.
-            self.head_permit = None;
-            self.head = data.to_vec();
-            return Ok(());
+        if let Some(permit) = permit
+            && data.len() >= SMALL_READ
+        {
+            return self.keep(data, transport, memory, max, permit);
         }
-        self.keep(data, transport, memory, max, permit)
+        self.head_permit = None;
+        self.head = data.to_vec();
+        Ok(())
+    }
+
+    /// True if so much of a large frame has arrived that it gets a buffer and memory of its own.
+    fn needs_buffer(&self, len: usize, transport: &Transport, memory: &Memory) -> bool {
+        let has_come = || self.head.len() >= FIRST_READ && self.head.len() + transport.unread() >= SMALL_READ;
+        self.head.len() >= SMALL_READ || (len > POOLED_MIN && memory.is_scarce() && has_come())
+    }
+
+    /// Waits for memory, and moves `head` into the buffer of its frame of `len` bytes.
+    async fn begin_partial(
+        &mut self,
+        len: usize,
+        transport: &Transport,
+        memory: &Memory,
+    ) -> Result<(), FrameError> {
+        let data = &self.head[4..];
+        let size = memory.buffer_size(transport.unread(), data.len(), len);
+        let held = self.head_permit.get_or_insert_with(|| memory.nothing());
+        memory.extend(held, size, len, data).await.ok_or(FrameError::Scarce)?;
+        let permit = self.head_permit.take().expect("it was just extended");
+        self.partial = Some(Box::new(Partial::begin(data, len, size, permit, memory)));
+        self.head = Vec::new();
+        Ok(())
     }
 
     /// Keeps the long start of a frame until the rest arrives. `permit` covers the whole read.
@@ -204,7 +242,7 @@ impl Partial {
             return Ok(());
         }
         let size = memory.buffer_size(transport.unread(), self.filled, self.len);
-        memory.extend(&mut self.permit, size, self.len).await.ok_or(FrameError::Scarce)?;
+        memory.extend(&mut self.permit, size, self.len, self.buf.as_ref()).await.ok_or(FrameError::Scarce)?;
         let mut larger = memory.pool.take(size);
         larger.as_mut()[..self.filled].copy_from_slice(&self.buf.as_ref()[..self.filled]);
         self.buf = larger;

@@ -22,6 +22,7 @@ mod outbox;
 mod pacing;
 pub mod peer;
 mod pool;
+mod receive_buffers;
 mod response_memory;
 mod server;
 mod service;
@@ -35,6 +36,7 @@ pub use frame::{Frame, Part};
 pub use listener::{Bound, ListenError, Listener, bind};
 pub use ottla_config::SecurityProtocol;
 pub use pool::BufferPool;
+pub use receive_buffers::Crowding;
 pub use server::Server;
 pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome, Work};
 
@@ -46,6 +48,8 @@ pub use tls::{Tls, TlsError, read_file};
 mod attack_tests;
 #[cfg(test)]
 mod held_tests;
+#[cfg(test)]
+mod memory_tests;
 #[cfg(test)]
 mod pause_tests;
 #[cfg(test)]

@@ -1,6 +1,12 @@
-//! The memory budget for requests that are being read or served, shared by all connections.
+//! The memory budget for requests that are being read or served, shared by all connections
+//! (docs/adr/0053).
+//!
+//! No wait for it can deadlock. A frame that holds memory and needs more gets its whole length from a
+//! reserve. Requests that wait for others can hold all memory, so those others have their own ways in.
 
 use std::{
+    convert::Infallible,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -8,73 +14,133 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use ottla_codec::api::FETCH;
+use ottla_types::WarningLimit;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep},
+};
+use tracing::warn;
 
 use crate::pool::{BufferPool, POOLED_MIN};
 
-/// Longest time that a half-read frame waits for memory while no frame is finished from the reserve. Its
+/// Longest time that a half-read frame waits for memory while only slow senders use the reserve. Its
 /// connection is closed then. Otherwise thousands of stalled senders would be found only one after the other.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(12);
+/// Time after which the log names a client that waits for memory.
+const LONG_WAIT: Duration = Duration::from_secs(5);
 /// Maximum bytes per read.
 const READ: usize = 128 << 10;
-/// Maximum bytes per read while fewer than [`READ`] bytes are free. This is the size of the longest small
-/// frame with its prefix.
+/// Size in bytes of the longest small frame with its prefix. While the budget is used up, a connection
+/// without pending responses may read this much outside of it. So heartbeats always pass.
 pub(crate) const SMALL_READ: usize = POOLED_MIN + 4;
 /// Maximum size of a frame's buffer, as a multiple of the bytes that have arrived, including those in the
 /// kernel.
 const GROWTH: usize = 4;
+/// A frame gets its whole buffer at once while memory is low, if it is at most this multiple of the bytes
+/// that have arrived. Half-read frames would otherwise fill the budget, and only the reserve would work.
+const SCARCE_GROWTH: usize = 64;
+/// Maximum size in bytes of a frame that is finished from a shared reserve. Larger ones take turns.
+const FINISHED_MAX: usize = 8 << 20;
 /// Minimum size in bytes of a frame's first buffer while much memory is free.
 const FIRST_BUFFER: usize = 256 << 10;
 
 /// Memory budget that all connections share.
-#[derive(Clone)]
 pub(crate) struct Memory {
     pub(crate) pool: Arc<BufferPool>,
     budget: Arc<Semaphore>,
     total: usize,
-    /// Reserve for frames that fit into one small read. Heartbeats pass even if large requests use all other
-    /// memory.
-    small: Arc<Semaphore>,
-    small_total: usize,
-    /// Reserve for half-read frames that `budget` cannot extend, as large as `small`. A frame gets its whole
-    /// length from here, and never waits again. So half-read frames cannot wait for each other.
-    finishing: Arc<Semaphore>,
-    /// Replaces `finishing` for frames above a quarter of its size. As in Kafka, one such frame at a time may
-    /// exceed the budget.
-    oversized: Arc<Semaphore>,
-    /// Number of frames that were finished with memory from `finishing` or `oversized`.
-    finished: Arc<AtomicU64>,
-    /// Further budget for unfinished TLS handshakes, as large as `small`. So they take nothing from requests.
-    handshakes: Arc<Semaphore>,
+    /// Reserve for half-read frames that `budget` cannot extend. A frame gets its whole length from here, and
+    /// never waits again. So half-read frames cannot wait for each other.
+    finishing: Reserve,
+    /// Replaces `finishing` for Fetch requests. Produce requests keep memory until followers have fetched.
+    fetches: Reserve,
+    /// Replaces `finishing` for larger frames. As in Kafka, one such frame at a time may exceed the budget.
+    oversized: Reserve,
+    /// Further budget for unfinished TLS handshakes. So they take nothing from requests.
+    handshakes: Reserve,
+    events: Events,
+}
+
+/// A number of bytes beside the main budget.
+struct Reserve {
+    free: Arc<Semaphore>,
+    total: usize,
+}
+
+impl Reserve {
+    fn new(total: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(total)), total }
+    }
+
+    fn used(&self) -> usize {
+        self.total - self.free.available_permits()
+    }
+}
+
+struct Events {
+    /// Number of frames that were finished with memory from a reserve.
+    finished: AtomicU64,
+    /// Number of times that a slow sender was seen with memory from a reserve.
+    slow: AtomicU64,
+    /// Admits warnings about ten clients, and then none for a minute.
+    warnings: WarningLimit<10, 60_000>,
+    /// Start of the clock for `warnings`.
+    since: Instant,
 }
 
 impl Memory {
     pub(crate) fn new(pool: Arc<BufferPool>, queued_max_bytes: usize) -> Self {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
-        let small_total = all / 8;
-        let total = all - 2 * small_total;
-        let reserve = || Arc::new(Semaphore::new(small_total));
+        let sixteenth = all / 16;
+        let total = all - 4 * sixteenth;
         Self {
             pool,
             budget: Arc::new(Semaphore::new(total)),
             total,
-            small: reserve(),
-            small_total,
-            finishing: reserve(),
-            oversized: reserve(),
-            finished: Arc::default(),
-            handshakes: reserve(),
+            finishing: Reserve::new(3 * sixteenth),
+            fetches: Reserve::new(sixteenth),
+            oversized: Reserve::new(2 * sixteenth),
+            handshakes: Reserve::new(2 * sixteenth),
+            events: Events {
+                finished: AtomicU64::new(0),
+                slow: AtomicU64::new(0),
+                warnings: WarningLimit::default(),
+                since: Instant::now(),
+            },
         }
+    }
+
+    /// Returns the bytes that requests have reserved, without an oversized one.
+    pub(crate) fn used(&self) -> usize {
+        self.total - self.budget.available_permits() + self.finishing.used() + self.fetches.used()
+    }
+
+    /// True if the log may name this client now, because of memory.
+    pub(crate) fn warns_about(&self, client: SocketAddr) -> bool {
+        self.events.warnings.admits(client, self.events.since.elapsed().into())
+    }
+
+    /// Names a client in the log after [`LONG_WAIT`]. Never returns.
+    pub(crate) async fn report_wait(&self, client: impl FnOnce() -> Option<SocketAddr>) -> Infallible {
+        sleep(LONG_WAIT).await;
+        if let Some(client) = client().filter(|client| self.warns_about(*client)) {
+            warn!(
+                "A request of {client} has waited {LONG_WAIT:?} for memory. If the disks are not slow, give \
+                 the node more memory (ottla.memory.bytes, queued.max.request.bytes)"
+            );
+        }
+        std::future::pending().await
     }
 
     /// Reserves memory for `bytes` bytes of an unfinished TLS handshake if it is free now.
     pub(crate) fn try_reserve_handshake(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.handshakes.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+        self.handshakes.free.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
     /// True if little memory is left for TLS handshakes. Slow ones must then end.
     pub(crate) fn is_scarce_for_handshakes(&self) -> bool {
-        self.handshakes.available_permits() < self.small_total / 2
+        self.handshakes.used() > self.handshakes.total / 2
     }
 
     /// Waits until requests may hold `bytes` more bytes. A request larger than the whole budget takes all of
@@ -84,23 +150,28 @@ impl Memory {
         self.budget.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 
-    /// Extends the reservation of a frame of `len` bytes to at least `size` bytes. Returns `None` after
-    /// [`MEMORY_TIMEOUT`] without progress.
+    /// Extends the reservation of a frame of `len` bytes to at least `size` bytes. `start` has the first
+    /// bytes of the frame. Returns `None` after [`MEMORY_TIMEOUT`] without progress.
     pub(crate) async fn extend(
         &self,
         held: &mut OwnedSemaphorePermit,
         size: usize,
         len: usize,
+        start: &[u8],
     ) -> Option<()> {
         if self.is_finishing(held) {
             return Some(());
         }
         let more = size.min(self.total).saturating_sub(held.num_permits());
-        let quarter = self.small_total / 4;
-        // An oversized frame does not ask for all permits, because long polls keep a few of them.
-        let (reserve, whole) =
-            if len > quarter { (&self.oversized, 3 * quarter) } else { (&self.finishing, len) };
-        let finishing = async { reserve.clone().acquire_many_owned(self.permits(whole)).await };
+        let (reserve, whole) = if start.starts_with(&FETCH.to_be_bytes()) && len <= self.fetches.total / 2 {
+            (&self.fetches, len)
+        } else if len <= self.finished_max() {
+            (&self.finishing, len)
+        } else {
+            // An oversized frame does not ask for all permits, because long polls keep a few of them.
+            (&self.oversized, self.oversized.total / 4 * 3)
+        };
+        let finishing = async { reserve.free.clone().acquire_many_owned(self.permits(whole)).await };
         tokio::select! {
             biased;
             permit = self.reserve(more) => held.merge(permit),
@@ -110,16 +181,26 @@ impl Memory {
         Some(())
     }
 
-    fn is_finishing(&self, held: &OwnedSemaphorePermit) -> bool {
-        Arc::ptr_eq(held.semaphore(), &self.finishing) || Arc::ptr_eq(held.semaphore(), &self.oversized)
+    fn finished_max(&self) -> usize {
+        FINISHED_MAX.min(self.finishing.total / 2)
     }
 
-    /// Waits until no frame was finished from the reserve for [`MEMORY_TIMEOUT`].
+    fn is_finishing(&self, held: &OwnedSemaphorePermit) -> bool {
+        let reserves = [&self.finishing, &self.fetches, &self.oversized];
+        reserves.iter().any(|reserve| Arc::ptr_eq(held.semaphore(), &reserve.free))
+    }
+
+    /// Waits until slow senders have kept the reserves from finishing a frame for [`MEMORY_TIMEOUT`]. If
+    /// complete requests hold the reserves, this node is slow itself, and clients go on waiting.
     async fn stalled(&self) {
+        let Events { finished, slow, .. } = &self.events;
         loop {
-            let before = self.finished.load(Ordering::Relaxed);
-            tokio::time::sleep(MEMORY_TIMEOUT).await;
-            if self.finished.load(Ordering::Relaxed) == before {
+            let finished_before = finished.load(Ordering::Relaxed);
+            let slow_before = slow.load(Ordering::Relaxed);
+            sleep(MEMORY_TIMEOUT).await;
+            if finished.load(Ordering::Relaxed) == finished_before
+                && slow.load(Ordering::Relaxed) > slow_before
+            {
                 return;
             }
         }
@@ -128,8 +209,20 @@ impl Memory {
     /// Notes that the frame with this reservation is complete.
     pub(crate) fn note_finished(&self, held: &OwnedSemaphorePermit) {
         if self.is_finishing(held) {
-            self.finished.fetch_add(1, Ordering::Relaxed);
+            self.events.finished.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Notes that the frame with this reservation has long waited for its sender.
+    pub(crate) fn note_slow(&self, held: &OwnedSemaphorePermit) {
+        if self.is_finishing(held) {
+            self.events.slow.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns a reservation of no bytes.
+    pub(crate) fn nothing(&self) -> OwnedSemaphorePermit {
+        self.try_reserve(0).expect("zero bytes are always free")
     }
 
     /// Reserves memory for `bytes` bytes if it is free now.
@@ -141,26 +234,19 @@ impl Memory {
         u32::try_from(bytes.min(self.total)).expect("the total fits")
     }
 
-    /// Reserves memory for one read. Also returns the size in bytes, and true if the memory comes from the
-    /// reserve for small frames.
-    pub(crate) async fn reserve_read(&self) -> (OwnedSemaphorePermit, usize, bool) {
-        if let Some(permit) = self.try_reserve(READ) {
-            return (permit, READ, false);
-        }
-        let permits = u32::try_from(SMALL_READ).expect("the size is small");
-        tokio::select! {
-            biased;
-            permit = self.small.clone().acquire_many_owned(permits) =>
-                (permit.expect("the semaphore is never closed"), SMALL_READ, true),
-            permit = self.reserve(READ) => (permit, READ, false),
+    /// Reserves [`READ`] bytes for one read. If they are not free and the connection `may_borrow`, returns
+    /// `None` instead of waiting.
+    pub(crate) async fn reserve_read(&self, may_borrow: bool) -> Option<OwnedSemaphorePermit> {
+        match self.try_reserve(READ) {
+            None if !may_borrow => Some(self.reserve(READ).await),
+            reserved => reserved,
         }
     }
 
     /// True if little memory is left. Connections that hold memory without progress must then be closed.
     pub(crate) fn is_scarce(&self) -> bool {
-        // A frame that waits for `finishing` or `oversized` also waits for the budget, and so empties it.
+        // A frame that waits for a reserve also waits for the budget, and so empties it.
         self.budget.available_permits() < self.total / 4
-            || self.small.available_permits() < self.small_total / 2
     }
 
     fn is_plentiful(&self) -> bool {
@@ -170,7 +256,8 @@ impl Memory {
     /// Returns the buffer size for a frame of `len` bytes. `arrived` bytes of it have been read, and `unread`
     /// bytes wait in the kernel. The buffer is larger than `arrived`, unless the frame is complete.
     pub(crate) fn buffer_size(&self, unread: usize, arrived: usize, len: usize) -> usize {
-        if len <= arrived * GROWTH {
+        let is_usual = len <= self.finished_max().min((arrived + unread) * SCARCE_GROWTH);
+        if len <= arrived * GROWTH || (is_usual && self.is_scarce()) {
             return len;
         }
         let floor = if self.is_plentiful() { FIRST_BUFFER } else { 0 };

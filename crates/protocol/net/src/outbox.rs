@@ -19,6 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::{
     Frame,
     end::End,
+    memory::SMALL_READ,
     response_memory::{Counted, ResponseKind, ResponseMemory},
     shared::ServerState,
     transport::{Transport, WriteLimits},
@@ -27,7 +28,7 @@ use crate::{
 /// Size in bytes at which collected responses are written. The responses to one read then cost one system
 /// call and wake the client once.
 const GATHERED: usize = 64 << 10;
-/// Longest time that a client may leave responses unread while memory is low.
+/// Longest time that a client may leave responses unread while memory is low, if its requests hold some.
 const UNREAD_SCARCE: Duration = Duration::from_secs(10);
 
 /// A response, with the resources that are released after it was sent.
@@ -53,6 +54,19 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
+    /// Collects a response, and all following ones that are ready.
+    pub(crate) fn of_ready(first: Answer, answers: &mut Answers) -> Self {
+        let mut outbox = Self::default();
+        outbox.push(first);
+        // The caller polls the responses again before it waits, so no wake-up is lost.
+        while !outbox.is_full()
+            && let Some(Some(next)) = answers.next().now_or_never()
+        {
+            outbox.push(next);
+        }
+        outbox
+    }
+
     pub(crate) fn push(&mut self, answer: Answer) {
         let Answer { frame, last, is_dropped, permit, ready } = answer;
         if let Some(frame) = frame {
@@ -69,10 +83,18 @@ impl Outbox {
         self.last || self.bytes >= GATHERED
     }
 
-    pub(crate) async fn send(self, shared: &ServerState, transport: &Transport) -> Result<(), End> {
+    /// Writes the responses. `holds_more` is true if other requests of the connection may hold much memory.
+    pub(crate) async fn send(
+        self,
+        shared: &ServerState,
+        transport: &Transport,
+        holds_more: bool,
+    ) -> Result<(), End> {
         if !self.frame.is_empty() {
-            let limits =
-                WriteLimits { idle: shared.limits.idle, scarce: UNREAD_SCARCE, memory: &shared.memory };
+            let held: usize = self.held.iter().map(|(permit, _)| permit.num_permits()).sum();
+            // A consumer that pauses between two polls takes no memory from the requests of others.
+            let scarce = if holds_more || held > SMALL_READ { UNREAD_SCARCE } else { shared.limits.idle };
+            let limits = WriteLimits { idle: shared.limits.idle, scarce, memory: &shared.memory };
             let counted = self.held.iter().filter_map(|(_, ready)| ready.counted.as_ref());
             let largest = counted.max_by_key(|counted| counted.bytes).map(|counted| counted.kind);
             tokio::select! {
@@ -90,24 +112,6 @@ impl Outbox {
 
 /// Responses of one connection in the order of its requests.
 pub(crate) type Answers = FuturesOrdered<BoxFuture<'static, Answer>>;
-
-/// Sends a response, and all following ones that are ready.
-pub(crate) async fn send_ready(
-    shared: &ServerState,
-    transport: &Transport,
-    answers: &mut Answers,
-    first: Answer,
-) -> Result<(), End> {
-    let mut outbox = Outbox::default();
-    outbox.push(first);
-    // The caller polls the responses again before it waits, so no wake-up is lost.
-    while !outbox.is_full()
-        && let Some(Some(next)) = answers.next().now_or_never()
-    {
-        outbox.push(next);
-    }
-    outbox.send(shared, transport).await
-}
 
 /// The finished responses of a connection that wait for earlier ones.
 #[derive(Default)]

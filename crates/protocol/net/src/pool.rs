@@ -33,6 +33,11 @@ impl BufferPool {
         Arc::new(Self { classes: Mutex::new(classes), keep_max })
     }
 
+    /// Returns the bytes of the free buffers.
+    pub fn kept(&self) -> usize {
+        self.classes.lock().kept
+    }
+
     /// Returns a buffer of at least `len` bytes. It may contain old data.
     pub(crate) fn take(self: &Arc<Self>, len: usize) -> PooledBuf {
         let (class, size) = class_of(len);

@@ -3,7 +3,8 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use ottla_metrics::ResponseCounts;
+use ottla_config::MemoryPart;
+use ottla_metrics::{MemoryUse, ResponseCounts};
 use ottla_service::Task;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,7 +25,7 @@ pub struct Server {
     open_session: OpenSession,
     on_close: OnClose,
     limits: Limits,
-    memory: Memory,
+    memory: Arc<Memory>,
     responses: Arc<ResponseMemory>,
     admission: Arc<Admission>,
     /// The open listeners by name. `None` after [`stop`](Self::stop).
@@ -49,8 +50,9 @@ impl Server {
         pool: Arc<BufferPool>,
         counts: Arc<ResponseCounts>,
     ) -> Self {
-        let responses = ResponseMemory::new(limits.queued_max_bytes.max(1 << 20), counts);
-        let memory = Memory::new(pool, limits.queued_max_bytes);
+        let unsent_max = limits.unsent_max_bytes.min(limits.queued_max_bytes);
+        let responses = ResponseMemory::new(unsent_max.max(1 << 20), counts);
+        let memory = Arc::new(Memory::new(pool, limits.queued_max_bytes));
         Self {
             open_session: opener(service),
             on_close: Arc::new(drop),
@@ -60,6 +62,12 @@ impl Server {
             admission,
             open: Mutex::new(Some(HashMap::new())),
         }
+    }
+
+    /// Reports the memory of requests and of free buffers.
+    pub fn report_to(&self, used: &MemoryUse) {
+        used.add(MemoryPart::Requests.name(), &self.memory, Memory::used);
+        used.add(MemoryPart::BufferPools.name(), &self.memory.pool, BufferPool::kept);
     }
 
     /// Sets a function that gets the id of each connection that has ended.

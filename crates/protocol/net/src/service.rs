@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use ottla_security_core::Principal;
 
-use crate::{Frame, SecurityProtocol};
+use crate::{Crowding, Frame, SecurityProtocol};
 
 /// Information about a client's connection.
 #[derive(Clone, Debug)]
@@ -145,8 +145,10 @@ pub struct Limits {
     /// `socket.request.max.bytes`: a longer frame closes the connection.
     pub request_max_bytes: usize,
     /// `queued.max.request.bytes`: memory for requests that are being read or served, over all connections.
-    /// One eighth of it is reserved for small requests. Unsent responses have a budget of the same size.
+    /// A quarter of it is reserved for finishing half-read requests.
     pub queued_max_bytes: usize,
+    /// Memory for each of the two kinds of unsent responses, unless `queued_max_bytes` is less.
+    pub unsent_max_bytes: usize,
     /// Maximum number of requests per connection that wait for their responses. Beyond it, no more requests
     /// are read from the connection.
     pub in_flight_max: usize,
@@ -165,6 +167,8 @@ pub struct Limits {
     pub send_buffer: Option<usize>,
     /// `socket.receive.buffer.bytes`; `None` lets the kernel decide.
     pub receive_buffer: Option<usize>,
+    /// Smaller receive buffers for many connections. `None` if all get the same.
+    pub crowding: Option<Crowding>,
     /// `socket.listen.backlog.size`.
     pub backlog: u32,
 }
@@ -174,6 +178,7 @@ impl Default for Limits {
         Self {
             request_max_bytes: 100 << 20,
             queued_max_bytes: 256 << 20,
+            unsent_max_bytes: 256 << 20,
             in_flight_max: 64,
             idle: Duration::from_secs(600),
             handshake: Duration::from_secs(30),
@@ -181,6 +186,7 @@ impl Default for Limits {
             drain: Duration::from_secs(2),
             send_buffer: None,
             receive_buffer: None,
+            crowding: None,
             backlog: 512,
         }
     }

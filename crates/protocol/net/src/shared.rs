@@ -31,7 +31,7 @@ pub(crate) struct ServerState {
     pub(crate) open_session: OpenSession,
     pub(crate) on_close: OnClose,
     pub(crate) limits: Limits,
-    pub(crate) memory: Memory,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) turns: Turns,
     /// True once the shutdown has begun. A notification with the value false ends the waiting requests. One

@@ -23,7 +23,11 @@
 //! ([`transaction`]). If the answer takes time, the batches are appended after the handler has returned. The
 //! connection's next request then waits for the response.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::FutureExt;
 use ottla_codec::{
@@ -69,6 +73,9 @@ mod transaction;
 
 /// Size in bytes of a partition's records above which their append leaves the worker.
 const LONG_APPEND: usize = 4 << 20;
+
+/// Approximate memory in bytes that waits for the acknowledgement of one batch.
+const WAITING_BYTES: usize = 128;
 
 /// Serves Produce.
 pub(crate) struct Produce {
@@ -141,11 +148,13 @@ impl Handler for Produce {
             let named = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name);
             named.check(ctx, Operation::Write, &image)
         });
+        let refuse = |(topic, code)| {
+            refuse_all(ProduceRequest::default().with_topic_data(vec![topic]), code, None).responses
+        };
+        let mut refused: Vec<_> = refused.into_iter().flat_map(refuse).collect();
+        detach(&mut refused);
         Authorization::without(refused, |response: &mut ProduceResponse, refused| {
-            for (topic, code) in refused {
-                let request = ProduceRequest::default().with_topic_data(vec![topic]);
-                response.responses.extend(refuse_all(request, code, None).responses);
-            }
+            response.responses.extend(refused);
         })
     }
 
@@ -182,14 +191,16 @@ impl Handler for Produce {
                 }
             };
         }
-        let written = self.appender.append(ctx, request, joined);
+        let mut written = self.appender.append(ctx, request, joined);
         if acks == 0 {
             return if written.failed { Reply::Close } else { Reply::None };
         }
         if written.tickets.iter().all(|ticket| ticket.ready() == Some(ErrorCode::NONE)) {
             return Reply::Now(written.response);
         }
-        Reply::later(written.acknowledged(self.appender.clone()))
+        // A slow follower of one partition must not keep the memory for requests from all producers.
+        let holds = detach(&mut written.response.responses) + written.tickets.len() * WAITING_BYTES;
+        Reply::later(written.acknowledged(self.appender.clone())).holding(holds)
     }
 }
 
@@ -306,6 +317,10 @@ impl Appending<'_> {
         if begins_transaction && adds_partitions(self.ctx.api_version) {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
+        // The client would count an earlier refused batch as written if this one were appended.
+        if self.ctx.client.has_unknown_refusals.load(Ordering::Relaxed) {
+            return Err(ProduceRefusal::no_memory());
+        }
         self.append(hosted, topic, partition, Origin::Client)
             .map_err(|refusal| self.explain(refusal, topic, partition))
     }
@@ -317,6 +332,12 @@ impl Appending<'_> {
         (id, name): (TopicId, &TopicName),
         partition: &PartitionProduceData,
     ) -> ProduceRefusal {
+        let known = &self.handler.refused;
+        if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
+            // A flood of new producers must not displace the refusals of other producers.
+            self.ctx.client.has_unknown_refusals.store(true, Ordering::Relaxed);
+            return refusal;
+        }
         // Each partition gets a copy. The start of a huge name shows that no topic has it.
         let name = &name.as_str()[..name.floor_char_boundary(2 * MAX_TOPIC_NAME)];
         let stream = || Stream {
@@ -324,7 +345,6 @@ impl Appending<'_> {
             topic: (id, name.into()),
             partition: partition.index,
         };
-        let known = &self.handler.refused;
         let records = partition.records.as_deref();
         let code = known.answer(self.ctx.now, stream, records, refusal.code, refusal.epoch_if_no_appends);
         ProduceRefusal { code, ..refusal }
@@ -365,14 +385,16 @@ impl Appending<'_> {
             frame: Some(&self.frame),
             leader_epoch: None,
         };
-        self.handler.replicas.append(replica, records, &options).map_err(|refusal| {
-            // A partition can need a verification that it did not need when the request came, as after an
-            // election. The producer has made no mistake then, and its retry is verified.
-            let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
-                && is_transactional(records)
-                && !self.joined.contains_key(replica.name());
-            if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
-        })
+        self.handler.replicas.append_for(Some(&self.ctx.creator()), replica, records, &options).map_err(
+            |refusal| {
+                // A partition can need a verification that it did not need when the request came, as after an
+                // election. The producer has made no mistake then, and its retry is verified.
+                let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
+                    && is_transactional(records)
+                    && !self.joined.contains_key(replica.name());
+                if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
+            },
+        )
     }
 }
 
@@ -405,6 +427,16 @@ fn refusal_response(index: i32, refusal: ProduceRefusal) -> PartitionProduceResp
         .with_log_start_offset(refusal.log_start)
         .with_error_message(refusal.message.map(StrBytes::from_string))
         .with_record_errors(errors.collect())
+}
+
+/// Copies the names, so that they do not keep the request's frame in memory. Returns the topics' bytes.
+fn detach(topics: &mut [TopicProduceResponse]) -> usize {
+    let mut bytes = size_of_val(topics);
+    for topic in topics {
+        topic.name = TopicName(StrBytes::from_string(topic.name.as_str().to_owned()));
+        bytes += topic.name.len() + size_of_val(&topic.partition_responses[..]);
+    }
+    bytes
 }
 
 /// Adds leaders and their addresses for partitions that other brokers lead (KIP-951).

@@ -28,6 +28,11 @@ impl<K: Eq + Hash> Connections<K> {
         Self { options, buffers: BufferPool::new(buffer_bytes), peers: Mutex::default() }
     }
 
+    /// Returns the pool of the buffers for large answers.
+    pub fn buffers(&self) -> &Arc<BufferPool> {
+        &self.buffers
+    }
+
     /// Returns the connection for a key, which must reach the node `id`. The first request opens the
     /// connection. If the key had another node or address before, its old connection is closed, and requests
     /// in flight fail.
