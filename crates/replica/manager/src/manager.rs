@@ -3,12 +3,12 @@
 use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Creator, MemoryPart, StateMemory};
 use ottla_metadata::{Image, TopicsDelta};
-use ottla_metrics::{Counter, Traffic};
+use ottla_metrics::{Counter, Metrics, Traffic};
 use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_service::{Alarm, Worker};
-use ottla_storage::{Fault, Log, LogDir};
+use ottla_storage::{Fault, Log, LogDir, MAX_DISK_THREADS, in_parallel};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
 };
@@ -64,6 +64,7 @@ impl ReplicaManager {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Fault> {
         let watchdog = Worker::default();
+        options.metrics.memory.add(MemoryPart::Producers.name(), &options.producer_memory, StateMemory::used);
         let (dirs, logs) = load::load(dirs, &options, &watchdog.alarm)?;
         let parts = Parts::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
@@ -75,6 +76,11 @@ impl ReplicaManager {
         };
         let upkeep = parts.dirs.opened().iter().map(upkeep).collect();
         let cleaner = Arc::new(Cleaner::new(Arc::clone(&parts.registry), Arc::clone(&parts.dirs)));
+        let used = &options.metrics.memory;
+        used.add(MemoryPart::Compaction.name(), &cleaner, Cleaner::map_bytes);
+        used.add(MemoryPart::TailCache.name(), &parts.dirs, |dirs| {
+            dirs.opened().iter().map(|dir| dir.storage.tail_bytes()).sum()
+        });
         let manager =
             Self { parts, hosting, upkeep, watchdog, started_with_loss, losses, newly_held, cleaner };
         manager.start_threads().map_err(|source| {
@@ -83,6 +89,12 @@ impl ReplicaManager {
             Fault::Io { op: "start the threads for", path, source }
         })?;
         Ok(Arc::new(manager))
+    }
+
+    /// Returns the counters of the node.
+    #[must_use]
+    pub fn metrics(&self) -> &Metrics {
+        &self.parts.in_sync.metrics
     }
 
     fn start_threads(&self) -> std::io::Result<()> {
@@ -111,10 +123,16 @@ impl ReplicaManager {
             dir.fail_on_error(dir.storage.free_reserve());
         }
         let replicas = self.parts.registry.clear();
-        let logs = replicas.iter().flat_map(|replica| replica.end()).chain(unclaimed);
-        let closed = logs.map(Log::close).fold(Ok(()), Result::and);
-        let dirs = self.parts.dirs.online().map(|dir| dir.storage.clone().close(broker_epoch));
-        dirs.fold(closed, Result::and)
+        let logs: Vec<Log> = replicas.iter().flat_map(|replica| replica.end()).chain(unclaimed).collect();
+        let synced = self.in_each_dir(&LogDir::sync_logs);
+        let closed = logs.into_iter().map(Log::close).fold(synced, Result::and);
+        closed.and(self.in_each_dir(&|dir| dir.clone().close(broker_epoch)))
+    }
+
+    /// Runs `work` for all online dirs at the same time. Returns the first fault.
+    fn in_each_dir(&self, work: &(dyn Fn(&LogDir) -> Result<(), Fault> + Sync)) -> Result<(), Fault> {
+        let dirs = self.parts.dirs.online().map(|dir| &dir.storage).collect();
+        in_parallel(dirs, MAX_DISK_THREADS, work).into_iter().collect()
     }
 
     /// Ends all threads and tasks without a change on disk, as in a crash.
@@ -279,7 +297,7 @@ impl ReplicaManager {
     }
 
     /// Returns a counter of changes that replicas' views do not show, such as a failed log dir. When it
-    /// changes, followers' fetch sessions check all their partitions.
+    /// changes, fetch sessions check all their partitions.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.parts.registry.generation()
@@ -296,7 +314,21 @@ impl ReplicaManager {
         records: &Bytes,
         options: &AppendOptions<'_>,
     ) -> Result<Appended, ProduceRefusal> {
-        let result = replica.append(records, options);
+        self.append_for(None, replica, records, options)
+    }
+
+    /// Same as [`append`](Self::append). A new producer of `client` needs room in the memory for producers.
+    ///
+    /// # Errors
+    /// Also [`ProduceRefusal::no_memory`].
+    pub fn append_for(
+        &self,
+        client: Option<&Creator<'_>>,
+        replica: &Arc<Replica>,
+        records: &Bytes,
+        options: &AppendOptions<'_>,
+    ) -> Result<Appended, ProduceRefusal> {
+        let result = replica.append(records, options, client);
         replica.count_append(records.len(), &result);
         result
     }

@@ -1,4 +1,4 @@
-//! The last offset of each key, in a table of fixed size.
+//! The last offset of each key, in a table that grows with its keys.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
@@ -6,6 +6,12 @@ use ottla_types::Offset;
 
 /// Size of a slot in bytes. Kafka needs 24.
 const SLOT: usize = 16;
+/// Factor by which the table grows. Meanwhile, the old table needs memory beside the new one.
+const GROWTH: usize = 4;
+/// Minimum number of slots of the first table, unless the largest table has fewer.
+const FIRST_SLOTS: usize = 1 << 10;
+/// Maximum share of used slots in a table that can still grow.
+const GROWING_LOAD: f64 = 0.8;
 
 /// Hashes keys for an [`OffsetMap`].
 #[derive(Clone, Debug)]
@@ -33,11 +39,11 @@ impl KeyHash {
     fn stored(self) -> u128 {
         u128::from(self.0) << 32 | u128::from(self.1 as u32)
     }
+}
 
-    /// Returns the slot where the search begins, of `slots` slots.
-    fn first_slot(self, slots: usize) -> usize {
-        ((u128::from(self.1) * slots as u128) >> 64) as usize
-    }
+/// Returns the slot where the search for a stored hash begins, of `slots` slots.
+fn first_slot(stored: u128, slots: usize) -> usize {
+    (((stored >> 32) * slots as u128) >> 64) as usize
 }
 
 /// Maps keys to offsets. Stores a 96-bit hash of each key instead of the key.
@@ -53,22 +59,64 @@ pub struct OffsetMap {
     /// Offset of the first record.
     base: Offset,
     len: usize,
+    /// Number of keys that fit into the current table.
     max_len: usize,
+    /// Number of slots of the largest table.
+    max_slots: usize,
+    load: f64,
     latest: Offset,
 }
 
 impl OffsetMap {
-    /// Creates a map for offsets from `first` on. The map takes at most `max_bytes` bytes, and not more than
-    /// `records` records need. `load` is the maximum share of used slots
+    /// Creates a map for offsets from `first` on. The map grows to at most `max_bytes` bytes, and not beyond
+    /// what `records` records need. `load` is the maximum share of used slots
     /// (`log.cleaner.io.buffer.load.factor`).
     pub fn new(seed: RandomState, first: Offset, records: u64, max_bytes: usize, load: f64) -> Self {
         let load = load.clamp(0.01, 0.99);
         let needed = ((records as f64 / load) as usize).saturating_add(2);
-        let slots = (max_bytes / SLOT).clamp(2, needed.max(2));
-        let max_len = ((slots as f64 * load) as usize).clamp(1, slots - 1);
-        // The kernel allocates zeroed pages only when a slot in them is used.
-        let hasher = KeyHasher(seed);
-        Self { slots: vec![0; slots], hasher, base: first, len: 0, max_len, latest: first - 1 }
+        let max_slots = (max_bytes / SLOT).clamp(2, needed.max(2));
+        let mut map = Self {
+            slots: Vec::new(),
+            hasher: KeyHasher(seed),
+            base: first,
+            len: 0,
+            max_len: 0,
+            max_slots,
+            load,
+            latest: first - 1,
+        };
+        map.grow();
+        map
+    }
+
+    /// Moves the keys into the next larger table. The sizes are fractions of the largest one.
+    fn grow(&mut self) {
+        let mut slots = self.max_slots;
+        while slots / GROWTH > self.slots.len().max(FIRST_SLOTS) {
+            slots /= GROWTH;
+        }
+        let load = if slots < self.max_slots { self.load.min(GROWING_LOAD) } else { self.load };
+        self.max_len = ((slots as f64 * load) as usize).clamp(1, slots - 1);
+        let old = std::mem::replace(&mut self.slots, vec![0; slots]);
+        for slot in old.into_iter().filter(|slot| *slot != 0) {
+            let at = self.place(slot >> 32);
+            self.slots[at] = slot;
+        }
+    }
+
+    /// Returns the slot that has a stored hash, or else the free slot for it.
+    #[inline]
+    fn place(&self, stored: u128) -> usize {
+        let mut at = first_slot(stored, self.slots.len());
+        while self.slots[at] != 0 && self.slots[at] >> 32 != stored {
+            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+        }
+        at
+    }
+
+    /// Returns the size of the table in bytes.
+    pub fn bytes(&self) -> usize {
+        self.slots.len() * SLOT
     }
 
     /// Returns the hasher for the keys of this map.
@@ -79,7 +127,7 @@ impl OffsetMap {
     /// Reads the slots of several keys. The processor fetches them from memory at the same time, so that
     /// later calls need not wait for each one.
     pub fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
-        let read = |all, key: KeyHash| all | self.slots[key.first_slot(self.slots.len())];
+        let read = |all, key: KeyHash| all | self.slots[first_slot(key.stored(), self.slots.len())];
         std::hint::black_box(keys.fold(0, read));
     }
 
@@ -90,21 +138,16 @@ impl OffsetMap {
             self.base = offset;
         }
         let Ok(relative) = u32::try_from(offset - self.base + 1) else { return false };
+        if self.len == self.max_len && self.slots.len() < self.max_slots {
+            self.grow();
+        }
         let hash = key.stored();
-        let mut at = key.first_slot(self.slots.len());
-        loop {
-            let slot = self.slots[at];
-            if slot == 0 {
-                if self.len == self.max_len {
-                    return false;
-                }
-                self.len += 1;
-                break;
+        let at = self.place(hash);
+        if self.slots[at] == 0 {
+            if self.len == self.max_len {
+                return false;
             }
-            if slot >> 32 == hash {
-                break;
-            }
-            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+            self.len += 1;
         }
         self.slots[at] = hash << 32 | u128::from(relative);
         self.latest = self.latest.max(offset);
@@ -113,18 +156,8 @@ impl OffsetMap {
 
     /// Returns the last offset of `key`, if it has a record in the map's range.
     pub fn get(&self, key: KeyHash) -> Option<Offset> {
-        let hash = key.stored();
-        let mut at = key.first_slot(self.slots.len());
-        loop {
-            let slot = self.slots[at];
-            if slot == 0 {
-                return None;
-            }
-            if slot >> 32 == hash {
-                return Some(self.base + i64::from(slot as u32) - 1);
-            }
-            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
-        }
+        let slot = self.slots[self.place(key.stored())];
+        (slot != 0).then(|| self.base + i64::from(slot as u32) - 1)
     }
 
     /// Returns the last offset that the map covers. Records after it must stay.
@@ -175,6 +208,25 @@ mod tests {
             assert_eq!(map.find(&key.to_be_bytes()), last);
         }
         assert_eq!(map.find(b"other"), None);
+    }
+
+    #[test]
+    fn grows_with_its_keys_and_not_with_records() {
+        let mut map = OffsetMap::new(RandomState::new(), 0, u64::MAX, 128 << 20, 0.9);
+        for offset in 0..200_000i64 {
+            assert!(map.note(&(offset % 100_000).to_be_bytes(), offset));
+        }
+        assert_eq!((map.len(), map.bytes()), (100_000, 2 << 20));
+        for key in 0..100_000i64 {
+            assert_eq!(map.find(&key.to_be_bytes()), Some(100_000 + key));
+        }
+    }
+
+    #[test]
+    fn grows_up_to_its_limit() {
+        let mut map = OffsetMap::new(RandomState::new(), 0, u64::MAX, 30_001 * SLOT, 0.9);
+        let stored = (0..i64::MAX).take_while(|n| map.note(&n.to_be_bytes(), *n)).count();
+        assert_eq!((stored, map.bytes()), (27_000, 30_001 * SLOT));
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct LastRecord {
 impl ProducerTable {
     /// Returns the last record of every producer.
     pub fn last_records(&self) -> HashMap<ProducerId, LastRecord> {
-        let last = |(id, state): (ProducerId, &crate::ProducerState)| {
+        let last = |(id, state): (ProducerId, crate::ProducerState)| {
             (id, LastRecord { offset: state.last_offset(), epoch: state.epoch() })
         };
         self.iter().map(last).collect()
@@ -167,6 +167,11 @@ impl Cleaning {
     /// Notes that all batches before `offset` were indexed. Later segments may begin after a gap.
     pub fn cover(&mut self, offset: Offset) {
         self.map.cover(offset - 1);
+    }
+
+    /// Returns the size of the map in bytes.
+    pub fn map_bytes(&self) -> usize {
+        self.map.bytes()
     }
 
     /// Returns the end of the cleaning. The next cleaning begins there.
