@@ -128,9 +128,11 @@ impl<'a> Consumer<'a> {
                     let batches = data.records.unwrap_or_default();
                     let aborted = data.aborted_transactions.unwrap_or_default();
                     let hides_aborted = self.options.is_committed;
-                    let read = read_records(batches, &aborted, hides_aborted, &mut offsets, &mut |one| {
-                        each(&at, one)
-                    });
+                    let limit = ottla_records::DEFAULT_RECORD_LIMIT;
+                    let read =
+                        read_records(batches, &aborted, hides_aborted, limit, &mut offsets, &mut |one| {
+                            each(&at, one)
+                        });
                     *position = offsets.start;
                     if !read.map_err(|reason| Error::Corrupt { at, reason })? {
                         break;

@@ -118,14 +118,16 @@ pub struct FetchedRecord<'a> {
 
 /// Passes the records within `offsets` to `each`, without transaction markers. Moves the start of `offsets`
 /// behind them. Returns false if `each` has returned false. Then `offsets` begins with that record.
-/// With `hides_aborted`, batches of aborted transactions are skipped without decoding.
+/// With `hides_aborted`, batches of aborted transactions are skipped without decoding. `record_limit` is the
+/// maximum size of a decompressed record in bytes.
 ///
 /// # Errors
-/// A batch is malformed, or its checksum is wrong.
+/// A batch is malformed, its checksum is wrong, or a record is too large.
 pub fn read_records(
     batches: Bytes,
     aborted: &[AbortedTransaction],
     hides_aborted: bool,
+    record_limit: usize,
     offsets: &mut Range<i64>,
     each: &mut dyn FnMut(FetchedRecord<'_>) -> bool,
 ) -> Result<bool, BatchError> {
@@ -136,7 +138,7 @@ pub fn read_records(
         let is_aborted = aborted.hides(batch)?;
         let is_hidden = batch.header.is_control() || (is_aborted && hides_aborted);
         if !is_hidden {
-            let mut records = batch.records()?;
+            let mut records = batch.records_up_to(record_limit)?;
             while let Some(record) = records.try_next()?
                 && record.offset < offsets.end
             {
@@ -180,7 +182,7 @@ mod tests {
     /// Returns the offsets that were passed, and the next position.
     fn read(log: Vec<u8>, mut offsets: Range<i64>, refused: i64) -> Result<(Vec<i64>, i64), BatchError> {
         let mut seen = Vec::new();
-        read_records(log.into(), &[], false, &mut offsets, &mut |one| {
+        read_records(log.into(), &[], false, usize::MAX, &mut offsets, &mut |one| {
             seen.push(one.record.offset);
             one.record.offset != refused
         })?;
@@ -196,7 +198,10 @@ mod tests {
         let aborted = [AbortedTransaction::default().with_producer_id(7.into())];
         for (hides, next) in [(true, 1), (false, 0)] {
             let mut offsets = 0..9;
-            assert_eq!(read_records(log.clone(), &aborted, hides, &mut offsets, &mut |_| false), Ok(hides));
+            assert_eq!(
+                read_records(log.clone(), &aborted, hides, usize::MAX, &mut offsets, &mut |_| false),
+                Ok(hides)
+            );
             assert_eq!(offsets.start, next);
         }
     }

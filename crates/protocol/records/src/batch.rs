@@ -65,7 +65,15 @@ impl Batch {
     /// # Errors
     /// [`BatchError::UnknownCodec`], [`BatchError::Count`], and errors at the start of a compressed payload.
     pub fn records(&self) -> Result<Records<'_>, BatchError> {
-        Records::new(self, DEFAULT_RECORD_LIMIT)
+        self.records_up_to(DEFAULT_RECORD_LIMIT)
+    }
+
+    /// Same as [`records`](Self::records), but refuses compressed records of more than `limit` bytes.
+    ///
+    /// # Errors
+    /// As `records`.
+    pub fn records_up_to(&self, limit: usize) -> Result<Records<'_>, BatchError> {
+        Records::new(self, limit)
     }
 
     /// Returns a reader of each record's offset, timestamp and size, without key and value. Its memory does
@@ -74,7 +82,7 @@ impl Batch {
     /// # Errors
     /// As [`Batch::records`].
     pub fn entries(&self) -> Result<Entries<'_>, BatchError> {
-        Entries::new(self, u64::MAX)
+        Entries::new(self, u64::MAX, usize::MAX)
     }
 
     /// Returns the first record at or after the offset `from` with at least this timestamp, in milliseconds.

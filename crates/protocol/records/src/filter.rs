@@ -62,7 +62,7 @@ impl BatchFilter {
             choice.has_tombstone |= kept & tombstones != 0;
             group.clear();
         };
-        let mut cursor = Cursor::new(header, payload, u64::MAX)?;
+        let mut cursor = Cursor::new(header, payload, u64::MAX, limit)?;
         each_body(&mut cursor, limit, |base, index, body| {
             let fields = record::parse(body).map_err(|fault| BatchError::Record { index, fault })?;
             tombstones |= u64::from(fields.value.is_none()) << group.len();
@@ -105,7 +105,7 @@ impl BatchFilter {
         let start = out.len();
         out.resize(start + BatchHeader::LEN, 0);
         let mut encoder = Encoder::new(header.compression()?, None, std::mem::take(out));
-        let mut cursor = Cursor::new(header, payload, u64::MAX)?;
+        let mut cursor = Cursor::new(header, payload, u64::MAX, limit)?;
         each_body(&mut cursor, limit, |base, index, body| {
             if self.kept[index.unsigned_abs() as usize / 64] >> (index % 64) & 1 == 0 {
                 return Ok(());

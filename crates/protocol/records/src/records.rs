@@ -40,12 +40,18 @@ pub struct Records<'a> {
 
 impl<'a> Records<'a> {
     pub(crate) fn new(batch: &'a Batch, limit: usize) -> Result<Self, BatchError> {
-        Self::bounded(batch, limit, u64::MAX)
+        Self::bounded(batch, limit, u64::MAX, limit)
     }
 
-    /// Refuses records of more than `limit` bytes, and payloads of more than `total` decompressed bytes.
-    pub(crate) fn bounded(batch: &'a Batch, limit: usize, total: u64) -> Result<Self, BatchError> {
-        let cursor = Cursor::new(&batch.header, batch.payload(), total)?;
+    /// Refuses records of more than `limit` bytes, payloads of more than `total` decompressed bytes, and
+    /// blocks of more than `block`.
+    pub(crate) fn bounded(
+        batch: &'a Batch,
+        limit: usize,
+        total: u64,
+        block: usize,
+    ) -> Result<Self, BatchError> {
+        let cursor = Cursor::new(&batch.header, batch.payload(), total, block)?;
         Ok(Self { base: cursor.base(), cursor, limit })
     }
 
@@ -109,9 +115,9 @@ pub struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
-    /// Refuses payloads of more than `limit` decompressed bytes.
-    pub(crate) fn new(batch: &'a Batch, limit: u64) -> Result<Self, BatchError> {
-        let cursor = Cursor::new(&batch.header, batch.payload(), limit)?;
+    /// Refuses payloads of more than `limit` decompressed bytes, and blocks of more than `block`.
+    pub(crate) fn new(batch: &'a Batch, limit: u64, block: usize) -> Result<Self, BatchError> {
+        let cursor = Cursor::new(&batch.header, batch.payload(), limit, block)?;
         Ok(Self { base: cursor.base(), cursor })
     }
 

@@ -8,6 +8,9 @@ use crate::{
     varint,
 };
 
+/// Size in bytes up to which a block of a codec is never refused.
+const BLOCK_MIN: usize = 1 << 20;
+
 /// The bytes of the records.
 #[derive(Debug)]
 pub(crate) enum Source<'a> {
@@ -25,6 +28,8 @@ pub(crate) struct Stream<'a> {
     /// Bytes that may still be decompressed. More are refused.
     allowance: u64,
     limit: u64,
+    /// Maximum size of a block or frame that must be decompressed in one piece, in bytes.
+    block_limit: usize,
 }
 
 impl Stream<'_> {
@@ -46,8 +51,8 @@ impl Stream<'_> {
 
     fn fault(&self, fault: DecompressError) -> BatchError {
         match fault {
-            DecompressError::TooLarge(limit) if limit as u64 == self.limit => {
-                BatchError::TooLarge { limit: self.limit }
+            DecompressError::TooLarge(limit) if limit == self.block_limit => {
+                BatchError::TooLarge { limit: limit as u64 }
             }
             fault => BatchError::Decompress { codec: self.codec, fault },
         }
@@ -67,7 +72,13 @@ pub(crate) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    pub(crate) fn new(header: &BatchHeader, payload: &'a [u8], limit: u64) -> Result<Self, BatchError> {
+    /// Refuses payloads of more than `limit` decompressed bytes, and blocks of more than `block_limit`.
+    pub(crate) fn new(
+        header: &BatchHeader,
+        payload: &'a [u8],
+        limit: u64,
+        block_limit: usize,
+    ) -> Result<Self, BatchError> {
         let codec = header.compression()?;
         if header.records_count < 0 {
             return Err(BatchError::Count(header.records_count));
@@ -75,13 +86,15 @@ impl<'a> Cursor<'a> {
         let source = if codec == Codec::None {
             Source::Plain(payload)
         } else {
-            let decoder = Decoder::with_limit(codec, payload, usize::try_from(limit).unwrap_or(usize::MAX));
+            let block_limit = block_limit.max(BLOCK_MIN).min(usize::try_from(limit).unwrap_or(usize::MAX));
+            let decoder = Decoder::with_limit(codec, payload, block_limit);
             Source::Stream(Box::new(Stream {
                 decoder,
                 window: Buffer::take(),
                 codec,
                 allowance: limit,
                 limit,
+                block_limit,
             }))
         };
         let append_time =

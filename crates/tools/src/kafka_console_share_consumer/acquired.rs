@@ -63,7 +63,8 @@ impl Outcomes {
                 }
                 decided.is_ok()
             };
-            read_records(partition.records.clone(), &[], false, &mut (0..i64::MAX), &mut decide)
+            let limit = ottla_records::DEFAULT_RECORD_LIMIT;
+            read_records(partition.records.clone(), &[], false, limit, &mut (0..i64::MAX), &mut decide)
                 .map_err(|reason| Error::Corrupt { at: at.clone(), reason })?;
             decided?;
             self.add_gaps(at.partition, &mut open, i64::MAX);

@@ -28,8 +28,9 @@ use std::{hash::RandomState, net::SocketAddr, sync::Arc};
 
 use arc_swap::ArcSwap;
 pub use counts::ConsoleCounts;
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, MemoryPart};
 use ottla_metadata::ImageCell;
+use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
 use ottla_security_core::{Principal, acl::Authorizer};
 use ottla_service::Task;
@@ -67,6 +68,8 @@ pub struct ConsoleParts {
     pub log_in: LogIn,
     /// Counters for the page of metrics.
     pub counts: Arc<ConsoleCounts>,
+    /// Counters of the node, for the use of memory.
+    pub metrics: Arc<Metrics>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
     /// Returns random numbers that nobody can predict.
@@ -93,6 +96,7 @@ struct ConsoleState {
     pages: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
     searches: Semaphore,
+    reads: records::ReadMemory,
     runs: watch::Receiver<()>,
 }
 
@@ -115,6 +119,7 @@ impl Console {
             local.to_string()
         };
         info!("The console is at {}://{shown}", if tls.is_some() { "https" } else { "http" });
+        let reads = records::ReadMemory::new(parts.configs.borrow().memory.of(MemoryPart::Console));
         let shared = Arc::new(ConsoleState {
             parts,
             cookie: format!("ottla-{}", local.port()),
@@ -125,8 +130,10 @@ impl Console {
             pages: Semaphore::new(server::MAX_PAGES).into(),
             uploads: Semaphore::new(server::MAX_UPLOADS).into(),
             searches: Semaphore::new(1),
+            reads,
             runs,
         });
+        shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, |shared| shared.reads.used());
         if !local.ip().is_loopback() && tls.is_none() && shared.needs_login() {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
         }

@@ -1,6 +1,7 @@
 //! Reads a topic in both directions, and searches it.
 
 mod fetch;
+mod memory;
 pub(crate) mod show;
 
 use std::{collections::VecDeque, ops::Range};
@@ -8,6 +9,7 @@ use std::{collections::VecDeque, ops::Range};
 pub(crate) use fetch::{Fate, Source};
 use futures::{StreamExt as _, stream};
 use memchr::memmem::Finder;
+pub(crate) use memory::ReadMemory;
 use ottla_records::RecordView;
 use ottla_types::SharedSort as _;
 

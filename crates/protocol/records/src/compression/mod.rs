@@ -6,12 +6,14 @@
 
 mod gzip;
 mod lz4;
+mod memory;
 mod pool;
 mod snappy;
 mod zstd;
 
 use std::fmt;
 
+pub use memory::{kept_bytes, memory_limit, set_memory_limit};
 pub(crate) use pool::Buffer;
 
 /// The codec of a payload. Its code is in bits 0 to 2 of the batch attributes.

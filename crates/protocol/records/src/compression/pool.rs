@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 
+use super::memory::Kept;
+
 /// Minimum space in bytes for the next output of a codec. Producers write LZ4 blocks of this size. A zstd
 /// block has twice the size.
 pub(crate) const CHUNK: usize = 64 << 10;
@@ -11,7 +13,7 @@ const KEEP: usize = 1 << 20;
 const KEPT: usize = 3;
 
 thread_local! {
-    static BUFFERS: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    static BUFFERS: RefCell<Vec<Kept<Vec<u8>>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A window over a stream. It has the bytes that were produced and not yet consumed.
@@ -27,7 +29,8 @@ pub(crate) struct Buffer {
 impl Buffer {
     /// Returns an empty buffer. Reuses a kept one, if there is any.
     pub(crate) fn take() -> Self {
-        let bytes = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten().unwrap_or_default();
+        let kept = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten();
+        let bytes = kept.map(Kept::into_value).unwrap_or_default();
         Self { bytes, start: 0, end: 0 }
     }
 
@@ -108,7 +111,8 @@ impl Drop for Buffer {
         let _ = BUFFERS.try_with(|pool| {
             let mut pool = pool.borrow_mut();
             if pool.len() < KEPT {
-                pool.push(bytes);
+                let size = bytes.len();
+                pool.extend(Kept::new(bytes, size));
             }
         });
     }

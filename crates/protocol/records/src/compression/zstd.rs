@@ -9,7 +9,7 @@ use std::{cell::RefCell, fmt};
 
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{Buffer, DecompressError, pool::CHUNK};
+use super::{Buffer, DecompressError, memory::Kept, pool::CHUNK};
 
 /// Maximum size of a kept context in bytes. Larger contexts are freed.
 const KEEP: usize = 4 << 20;
@@ -28,8 +28,8 @@ const OUTPUT_TOO_SMALL: usize = 70usize.wrapping_neg();
 const CORRUPT: DecompressError = DecompressError::Corrupt("the zstd bytes are malformed");
 
 thread_local! {
-    static DECODER: RefCell<Option<DCtx<'static>>> = const { RefCell::new(None) };
-    static ENCODER: RefCell<Option<CCtx<'static>>> = const { RefCell::new(None) };
+    static DECODER: RefCell<Option<Kept<DCtx<'static>>>> = const { RefCell::new(None) };
+    static ENCODER: RefCell<Option<Kept<CCtx<'static>>>> = const { RefCell::new(None) };
 }
 
 /// Decompresses a payload of one or more frames.
@@ -51,7 +51,7 @@ impl fmt::Debug for Decoder<'_> {
 impl<'a> Decoder<'a> {
     pub(super) fn new(input: &'a [u8], limit: usize) -> Self {
         let kept = DECODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
-        let mut context = kept.unwrap_or_else(DCtx::create);
+        let mut context = kept.map_or_else(DCtx::create, Kept::into_value);
         // Neither call can fail. The first one ends any open frame, and the value of the second is valid.
         let _ = context.reset(ResetDirective::SessionOnly);
         let _ = context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX));
@@ -131,7 +131,8 @@ fn window(input: &[u8]) -> u64 {
 impl Drop for Decoder<'_> {
     fn drop(&mut self) {
         if let Some(context) = self.context.take_if(|context| context.sizeof() <= KEEP) {
-            let _ = DECODER.try_with(|slot| *slot.borrow_mut() = Some(context));
+            let size = context.sizeof();
+            let _ = DECODER.try_with(|slot| *slot.borrow_mut() = Kept::new(context, size));
         }
     }
 }
@@ -151,7 +152,7 @@ impl fmt::Debug for Encoder {
 impl Encoder {
     pub(super) fn new(level: Option<i32>, out: Vec<u8>) -> Self {
         let kept = ENCODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
-        let mut context = kept.unwrap_or_else(CCtx::create);
+        let mut context = kept.map_or_else(CCtx::create, Kept::into_value);
         let _ = context.reset(ResetDirective::SessionAndParameters);
         let _ = context
             .set_parameter(CParameter::CompressionLevel(level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)));
@@ -183,8 +184,9 @@ impl Encoder {
                 break;
             }
         }
-        if self.context.sizeof() <= KEEP {
-            let _ = ENCODER.try_with(|slot| *slot.borrow_mut() = Some(self.context));
+        let size = self.context.sizeof();
+        if size <= KEEP {
+            let _ = ENCODER.try_with(|slot| *slot.borrow_mut() = Kept::new(self.context, size));
         }
         self.out
     }

@@ -115,6 +115,9 @@ pub struct ProduceRules<'a> {
     /// Maximum decompressed size of a payload in bytes. It limits the time that a decompression bomb can
     /// cost.
     pub max_uncompressed_bytes: u64,
+    /// Maximum size in bytes of a block or record that must be in memory in one piece after decompression. A
+    /// batch with a larger one gets MESSAGE_TOO_LARGE.
+    pub max_held_bytes: usize,
 }
 
 impl<'a> ProduceRules<'a> {
@@ -134,6 +137,7 @@ impl<'a> ProduceRules<'a> {
             max_record_bytes: 2_147_483_639,
             now,
             max_uncompressed_bytes: 1 << 30,
+            max_held_bytes: usize::MAX,
         }
     }
 

@@ -102,15 +102,16 @@ pub(super) fn check(batch: &Batch, source: Codec, rules: &ProduceRules<'_>) -> R
     let mut misplaced = None;
     let mut is_too_large = false;
     let limit = rules.record_limit(source);
-    let walked = Entries::new(batch, rules.max_uncompressed_bytes).and_then(|entries| {
-        entries.for_each(|index, entry| {
-            if entry.offset_delta != index && misplaced.is_none() {
-                misplaced = Some((index, entry.offset_delta));
-            }
-            is_too_large |= entry.size > limit;
-            checker.record(index, entry.timestamp, entry.has_key);
-        })
-    });
+    let walked =
+        Entries::new(batch, rules.max_uncompressed_bytes, rules.max_held_bytes).and_then(|entries| {
+            entries.for_each(|index, entry| {
+                if entry.offset_delta != index && misplaced.is_none() {
+                    misplaced = Some((index, entry.offset_delta));
+                }
+                is_too_large |= entry.size > limit;
+                checker.record(index, entry.timestamp, entry.has_key);
+            })
+        });
     // As in Kafka, a large record hides faults behind it.
     let walked = if is_too_large { Err(BatchError::RecordTooLarge { limit }) } else { walked };
     walked.map_err(|error| Refusal::of_batch(&error))?;

@@ -58,8 +58,9 @@ fn reencode(
     checker: &mut Checker<'_>,
 ) -> Result<(i64, Option<Vec<u8>>), BatchError> {
     let allowed = rules.record_limit(batch.compression()?);
-    let limit = RECORD_LIMIT.max(rules.max_message_bytes.saturating_mul(4)).min(allowed);
-    let mut records = Records::bounded(batch, limit, rules.max_uncompressed_bytes)?;
+    let limit =
+        RECORD_LIMIT.max(rules.max_message_bytes.saturating_mul(4)).min(allowed).min(rules.max_held_bytes);
+    let mut records = Records::bounded(batch, limit, rules.max_uncompressed_bytes, rules.max_held_bytes)?;
     let explain = |error| match error {
         BatchError::TooLarge { limit } if limit == allowed as u64 => {
             BatchError::RecordTooLarge { limit: allowed }

@@ -41,7 +41,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let facts = Facts::gather(client, id).await?;
     let (shown, pages) = html::pages(request, facts.positions.len());
     let positions = &facts.positions[shown];
-    let ages = join_all(positions.iter().map(|position| age(client, position, now))).await;
+    let ages = join_all(positions.iter().map(|position| age(request, position, now))).await;
     let oldest = positions
         .iter()
         .zip(&ages)
@@ -94,9 +94,9 @@ impl Position {
 }
 
 /// Returns the age of the next record in milliseconds. `None` without one, or if the user may not read it.
-async fn age(client: &Client, position: &Position, now: i64) -> Option<i64> {
+async fn age(request: &Request, position: &Position, now: i64) -> Option<i64> {
     let source = Source {
-        client,
+        request,
         topic: &position.at.topic,
         partition: position.at.partition,
         leader: position.leader,

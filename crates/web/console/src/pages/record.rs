@@ -1,7 +1,6 @@
 //! One record.
 
 use maud::{Markup, html};
-use ottla_client::Client;
 use ottla_types::TopicPartition;
 
 use super::records::fate;
@@ -46,12 +45,12 @@ impl Record {
 }
 
 /// Reads the first record from an offset on.
-pub(crate) async fn read(client: &Client, at: &TopicPartition, offset: i64) -> Result<(Record, Fate)> {
-    let leaders = cluster::leaders([&cluster::topic(client, &at.topic).await?]);
+pub(crate) async fn read(request: &Request, at: &TopicPartition, offset: i64) -> Result<(Record, Fate)> {
+    let leaders = cluster::leaders([&cluster::topic(request.client(), &at.topic).await?]);
     let leader = *leaders
         .get(at)
         .ok_or_else(|| PageError::missing(format!("{at} does not exist. Check the link.")))?;
-    let source = Source { client, topic: &at.topic, partition: at.partition, leader };
+    let source = Source { request, topic: &at.topic, partition: at.partition, leader };
     let found = source.first(offset, |record, fate| {
         let headers =
             record.headers.take(MAX_HEADERS).map(|it| (it.key.to_vec(), it.value.map(<[u8]>::to_vec)));
@@ -78,7 +77,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let partition = request.required("partition")?;
     let wanted = request.required("offset")?;
-    let (record, outcome) = read(request.client(), &TopicPartition::new(name, partition), wanted).await?;
+    let (record, outcome) = read(request, &TopicPartition::new(name, partition), wanted).await?;
     let index = partition.to_string();
     let offset = record.offset.to_string();
     let actions = html! {

@@ -55,13 +55,13 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
 pub(crate) async fn resend(request: &Request) -> Result<Reply> {
     let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
     let offset = request.required("offset")?;
-    let (letter, fate) = record::read(request.client(), &at, offset).await?;
+    let (letter, fate) = record::read(request, &at, offset).await?;
     let origin = if letter.offset == offset && fate == Fate::Committed { letter.origin() } else { None };
     let (origin, first) = origin.ok_or_else(|| PageError::invalid("This record is no dead letter."))?;
     // A dead letter has the key and the value only if its group copies them.
     let has_copy =
         (letter.key.is_some() || letter.value.is_some()) && letter.header("__dlq.ottla.omitted").is_none();
-    let mut record = if has_copy { letter } else { record::read(request.client(), &origin, first).await?.0 };
+    let mut record = if has_copy { letter } else { record::read(request, &origin, first).await?.0 };
     if record.is_cut || (!has_copy && record.offset != first) {
         return Err(PageError::missing("The record is no longer complete, so it cannot be sent again."));
     }

@@ -48,7 +48,7 @@ async fn choose(request: &Request) -> Result<Chosen<'_>> {
     let spans = cluster::ranges(client, &leaders).await.into_iter().filter_map(|(at, range)| {
         Some((
             at.partition,
-            (Source { client, topic, partition: at.partition, leader: *leaders.get(&at)? }, range),
+            (Source { request, topic, partition: at.partition, leader: *leaders.get(&at)? }, range),
         ))
     });
     Ok(Chosen { spans: spans.collect_tree(), leaders })

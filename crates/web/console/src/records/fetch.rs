@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-use ottla_client::{Client, Error, FetchOptions, Position, read_records};
+use ottla_client::{Error, FetchOptions, Position, read_records};
 use ottla_codec::messages::fetch_response::PartitionData;
 use ottla_records::{BatchError, RecordView};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use crate::request::{PageError, Result};
+use crate::request::{PageError, Request, Result};
 
 /// Smallest size of a fetch in bytes.
 const MIN_BYTES: i64 = 16 << 10;
@@ -29,7 +29,7 @@ pub(crate) enum Fate {
 /// A partition with its leader.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
-    pub client: &'a Client,
+    pub request: &'a Request,
     pub topic: &'a str,
     pub partition: i32,
     pub leader: NodeId,
@@ -42,12 +42,14 @@ impl Source<'_> {
     pub(crate) async fn each(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
         while !offsets.is_empty() {
             let bytes = (offsets.end - offsets.start).saturating_mul(1024).clamp(MIN_BYTES, MAX_BYTES);
+            let memory = &self.request.shared.reads;
+            let _share = memory.reserve(bytes as usize).await;
             let data = self.records(offsets.start, bytes as i32).await?;
             let before = offsets.start;
             if before >= data.high_watermark {
                 return Ok(offsets.end);
             }
-            let goes_on = pass(&data, &mut offsets, each).map_err(|error| {
+            let goes_on = pass(&data, memory.record_limit(), &mut offsets, each).map_err(|error| {
                 PageError::invalid(format!(
                     "Offset {} cannot be read: {error}. Begin at a later one.",
                     offsets.start
@@ -99,7 +101,7 @@ impl Source<'_> {
     ) -> Result<PartitionData> {
         let from = vec![Position::new(TopicPartition::new(self.topic, self.partition), offset)];
         let options = FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, is_committed };
-        let Some((_, mut data)) = self.client.fetch(self.leader, from, options).await?.pop() else {
+        let Some((_, mut data)) = self.request.client().fetch(self.leader, from, options).await?.pop() else {
             return Err(PageError::busy("Your quota for reading is used up. Try again in a moment."));
         };
         if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
@@ -116,10 +118,15 @@ impl Source<'_> {
 }
 
 /// Passes the records of a response, and moves the start of `offsets`. False if `each` has returned false.
-fn pass(data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool, BatchError> {
+fn pass(
+    data: &PartitionData,
+    record_limit: usize,
+    offsets: &mut Range<i64>,
+    each: &mut Each<'_>,
+) -> Result<bool, BatchError> {
     let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
     let batches = data.records.clone().unwrap_or_default();
-    let goes_on = read_records(batches, aborted, false, offsets, &mut |one| {
+    let goes_on = read_records(batches, aborted, false, record_limit, offsets, &mut |one| {
         let fate = match one.is_aborted {
             true => Fate::Aborted,
             false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => Fate::Undecided,

@@ -371,5 +371,17 @@ fn stops_at_the_limit_when_zstd_has_a_large_window() {
     let frame = [0x28, 0xb5, 0x2f, 0xfd, 0, 17 << 3].into_iter().chain(blocks).collect();
     let batch = raw(&[record(0)]).codec(Codec::Zstd).payload(frame).build();
     refused_by(TOO_LARGE, &batch, &ProduceRules { max_uncompressed_bytes: 1 << 20, ..rules() });
+    refused_by(TOO_LARGE, &batch, &ProduceRules { max_held_bytes: 2 << 20, ..rules() });
     refused_by(SERVER_ERROR, &batch, &rules());
+}
+
+#[test]
+fn limits_only_records_that_must_be_in_memory() {
+    let huge = RawRecord { value: Some(vec![0; 3 << 20]), ..record(0) };
+    let batch = raw(&[huge]).codec(Codec::Lz4).build();
+    let small = ProduceRules { max_held_bytes: 2 << 20, ..rules() };
+    assert!(check_produce(&batch, &small).is_ok());
+    let compression = crate::validate::TargetCompression::Codec(Codec::Zstd, None);
+    assert!(check_produce(&batch, &ProduceRules { compression, ..rules() }).is_ok());
+    refused_by(TOO_LARGE, &batch, &ProduceRules { compression, ..small });
 }
