@@ -13,15 +13,18 @@ use ottla_types::{Clock, METADATA_TOPIC, TopicId};
 use parking_lot::Mutex;
 
 use crate::{
+    background::Background,
     config::DirOptions,
     damaged,
     delete::Deleter,
     fault::Fault,
     files::Files,
     load::{LoadReport, Loader},
+    log_names::LogNames,
     loss,
     meta::MetaProperties,
     names::{self, Aside},
+    parallel::in_parallel,
     pin::Pin,
     reader::{LogReader, SharedDir},
     recover::{self, Place},
@@ -31,6 +34,7 @@ use crate::{
     store::Store,
     tail::TailCache,
     witness::Witness,
+    write_behind::WriteBehind,
 };
 
 pub use self::checkpointing::CheckpointReport;
@@ -70,13 +74,17 @@ impl LogDir {
             path,
             meta,
             store,
+            background: Background::new(Arc::clone(&clock)),
             clock,
             flushes: options.flushes,
             verify_interval: options.verify_interval,
             files: Files::new(options.max_open_files),
             tail: TailCache::new(options.tail_bytes),
+            read_ahead: options.read_ahead,
+            write_behind: WriteBehind::default(),
             dont_cache: AtomicBool::new(dont_cache),
-            direct: AtomicBool::new(dont_cache),
+            reads_once: AtomicBool::new(true),
+            direct: AtomicBool::new(true),
             dirty: Mutex::default(),
             checkpointing: Mutex::default(),
             start,
@@ -88,6 +96,7 @@ impl LogDir {
             unsynced: Mutex::new(true),
             deleter: Deleter::default(),
             names: AtomicU32::new(0),
+            log_names: LogNames::default(),
             witness: Witness::new(lock, start == Start::ForeignUnclean),
         };
         Ok(Self { shared: Arc::new(shared) })
@@ -97,6 +106,18 @@ impl LogDir {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.shared.path
+    }
+
+    /// Returns the segments whose write-back has not started yet.
+    #[must_use]
+    pub fn write_behind(&self) -> &WriteBehind {
+        &self.shared.write_behind
+    }
+
+    /// Returns the background work on the directory's disk.
+    #[must_use]
+    pub fn background(&self) -> &Background {
+        &self.shared.background
     }
 
     /// Returns the size of the directory's volume and its free space, both in bytes.
@@ -139,7 +160,20 @@ impl LogDir {
         self.shared.previous_broker_epoch
     }
 
-    /// Sets the number of threads for [`load`](Self::load). 0 stands for one per processor.
+    /// Returns the number of threads on which a job for many logs may wait for the disk. See
+    /// [`in_parallel`](crate::in_parallel).
+    #[must_use]
+    pub fn max_threads(&self) -> usize {
+        self.shared.files.max_threads()
+    }
+
+    /// Returns the clock that the directory was opened with.
+    #[must_use]
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.shared.clock
+    }
+
+    /// Sets the number of threads for [`load`](Self::load). With 0, it follows the number of logs.
     pub fn set_recovery_threads(&self, threads: usize) {
         self.shared.recovery_threads.store(threads, Ordering::Relaxed);
     }
@@ -226,6 +260,12 @@ impl LogDir {
         self.shared.tail.pin(bytes)
     }
 
+    /// Returns the bytes that the tail cache keeps in memory.
+    #[must_use]
+    pub fn tail_bytes(&self) -> usize {
+        self.shared.tail.used()
+    }
+
     /// Restores the marker of the last clean shutdown. Call this if the broker does not start after all, and
     /// has loaded no partition yet. Otherwise the next start would run a recovery.
     ///
@@ -241,18 +281,31 @@ impl LogDir {
         }
     }
 
+    /// Syncs all open logs. They share their waits for the disk. Call it before many logs are closed, because
+    /// [`Log::close`](crate::Log::close) syncs each log by itself.
+    ///
+    /// # Errors
+    /// The first [`Fault`]. The other logs are still synced.
+    pub fn sync_logs(&self) -> Result<(), Fault> {
+        let mut logs = self.open_logs();
+        logs.retain(|log| log.recovery_point() < log.log_end());
+        in_parallel(logs, self.max_threads(), |log| log.sync_up_to(log.log_end()).map(drop))
+            .into_iter()
+            .collect()
+    }
+
+    fn open_logs(&self) -> Vec<Arc<LogReader>> {
+        self.shared.logs.lock().values().filter_map(|registered| registered.reader.upgrade()).collect()
+    }
+
     /// Writes the marker of a clean shutdown, for this broker and for Kafka. The caller should have closed
     /// every log; open logs are synced here. The directory stays locked until the last clone is dropped.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails. The next start then runs a recovery.
     pub fn close(self, broker_epoch: i64) -> Result<(), Fault> {
-        let open: Vec<Arc<LogReader>> =
-            self.shared.logs.lock().values().filter_map(|registered| registered.reader.upgrade()).collect();
-        for reader in &open {
-            reader.sync_up_to(reader.log_end())?;
-            reader.mark_dirty();
-        }
+        self.sync_logs()?;
+        self.open_logs().iter().for_each(LogReader::mark_dirty);
         self.checkpoint()?;
         self.write_kafka_checkpoints()?;
         self.shared.deleter.finish();

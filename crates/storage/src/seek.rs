@@ -2,20 +2,26 @@
 
 use std::{fs::File, sync::Arc};
 
+use bytes::BytesMut;
 use ottla_types::Offset;
+use smallvec::SmallVec;
 
 use crate::{
+    backlog::Loaded,
     fault::{Fault, ReadError},
     read::{Part, Slice},
     reader::LogReader,
     scan::{HEADERS, Scanner},
     state::{NONE, State},
+    tail::TailBatch,
     view::View,
 };
 
-/// Maximum number of cached batches per read. Longer reads use the segment file or end there. The limit keeps
-/// the socket's vectored writes short: each batch can need two slices.
-const TAIL_BATCHES: usize = 256;
+/// Maximum number of cached batches that a read returns without any copy. Each one is a slice of its own in
+/// the socket's vectored writes, so thousands would take too many system calls.
+const UNJOINED_BATCHES: usize = 256;
+/// Maximum size in bytes of a cached batch that a longer read copies, to join it with its neighbours.
+const JOINED_MAX: usize = 1 << 10;
 
 /// Location of a batch in a segment.
 struct Located {
@@ -31,7 +37,8 @@ impl LogReader {
     /// The result has at most `max_bytes` and only batches that end before `upper_bound`. With
     /// `at_least_one_batch`, the first batch is returned whatever its size. A read ends with its segment, so
     /// it may return less than is available. The result is empty only if there is no batch, or none that
-    /// fits.
+    /// fits. Reads of backlogs share a budget. When it is used up, they are shorter, or empty without
+    /// `at_least_one_batch`.
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::Fault`]
@@ -83,7 +90,8 @@ impl LogReader {
         (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
     }
 
-    /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`.
+    /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`, or if unsent
+    /// responses hold too much of it.
     fn read_tail(&self, state: &State, args: &ReadArgs) -> Option<Slice> {
         if state.tail.front()?.base > args.from {
             return None;
@@ -93,18 +101,11 @@ impl LogReader {
             self.shared.tail.demand.read_at(batch.place);
         }
         let mut slice = Slice::default();
-        for (batches, batch) in state.tail.range(first..).enumerate() {
+        let mut count = 0;
+        for batch in state.tail.range(first..) {
             let fits =
                 slice.bytes + batch.len() <= args.max_bytes || (slice.is_empty() && args.at_least_one_batch);
             if !fits || batch.next > args.upper_bound {
-                break;
-            }
-            if batches == TAIL_BATCHES {
-                // One file range is cheaper to send than many small batches. This is true only if the range
-                // is in the page cache.
-                if !self.shared.dont_cache.load(std::sync::atomic::Ordering::Relaxed) {
-                    return None;
-                }
                 break;
             }
             if slice.is_empty() {
@@ -112,12 +113,10 @@ impl LogReader {
             }
             slice.bytes += batch.len();
             slice.end = batch.next;
-            slice.parts.push(Part::Memory(batch.head.clone()));
-            if !batch.rest.is_empty() {
-                slice.parts.push(Part::Memory(batch.rest.clone()));
-            }
+            count += 1;
         }
-        Some(slice)
+        slice.parts = parts_of(state.tail.range(first..first + count));
+        self.shared.tail.loans.lend(&mut slice.parts, slice.bytes).then_some(slice)
     }
 
     fn read_files(&self, args: &ReadArgs) -> Result<Slice, Fault> {
@@ -130,8 +129,8 @@ impl LogReader {
             return Ok(Slice::default());
         }
         let wanted = found.position..found.position.saturating_add(args.max_bytes.max(1) as u64);
-        let whole = self.verified(&found.view, wanted)?;
-        let view = whole.map_err(|damage| self.unreadable(damage.segment, damage.bytes.start))?;
+        let loaded = self.load(&found.view, wanted, args.upper_bound, args.at_least_one_batch)?;
+        let Some(Loaded { view, backlog }) = loaded else { return Ok(Slice::default()) };
         let found = Located { view, ..found };
         let file = self.open_segment(&found.view.handle)?;
         let end = if args.upper_bound >= found.view.end {
@@ -151,6 +150,7 @@ impl LogReader {
             slice.first_batch_offset = found.offset;
             slice.end = end_offset;
             slice.parts.push(Part::File { file, offset: found.position, len });
+            slice.backlog = backlog;
         }
         Ok(slice)
     }
@@ -245,6 +245,32 @@ impl LogReader {
         let entry = self.with_index(view, |index| index.floor(relative))?;
         Ok(entry.map(|entry| (u64::from(entry.position), base + i64::from(entry.relative))))
     }
+}
+
+/// Returns the bytes of cached batches. Among many batches, each run of small ones becomes one part.
+fn parts_of<'a>(batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone) -> SmallVec<[Part; 2]> {
+    let are_many = batches.len() > UNJOINED_BATCHES;
+    let is_joined = |batch: &&TailBatch| are_many && batch.len() <= JOINED_MAX;
+    let mut run = BytesMut::with_capacity(batches.clone().filter(is_joined).map(TailBatch::len).sum());
+    let mut parts = SmallVec::new();
+    for batch in batches {
+        if is_joined(&batch) {
+            run.extend_from_slice(&batch.head);
+            run.extend_from_slice(&batch.rest);
+            continue;
+        }
+        if !run.is_empty() {
+            parts.push(Part::Memory(run.split().freeze()));
+        }
+        parts.push(Part::Memory(batch.head.clone()));
+        if !batch.rest.is_empty() {
+            parts.push(Part::Memory(batch.rest.clone()));
+        }
+    }
+    if !run.is_empty() {
+        parts.push(Part::Memory(run.freeze()));
+    }
+    parts
 }
 
 /// Arguments of a read.

@@ -18,7 +18,7 @@ use ottla_types::Offset;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::{demand::Demand, pin::Pin};
+use crate::{demand::Demand, loan::Loans, pin::Pin};
 
 /// Maximum size of a batch that is copied, in bytes. Larger ones keep their network buffer.
 const COPY_MAX: usize = 8 << 10;
@@ -59,6 +59,8 @@ pub(crate) struct TailCache<L> {
     budget: usize,
     /// Decides how much of the budget is used.
     pub(crate) demand: Demand,
+    /// Readers may hold as many bytes as the cache.
+    pub(crate) loans: Loans,
     pinned: Arc<AtomicUsize>,
     chunk: Mutex<BytesMut>,
     queue: Mutex<Queue<L>>,
@@ -84,6 +86,7 @@ impl<L> TailCache<L> {
         Self {
             budget,
             demand: Demand::new(budget),
+            loans: Loans::new(budget),
             pinned: Arc::default(),
             chunk: Mutex::default(),
             queue: Mutex::new(Queue { entries: VecDeque::new(), own_bytes: 0 }),
@@ -161,7 +164,7 @@ impl<L> TailCache<L> {
         }
     }
 
-    #[cfg(test)]
+    /// Returns the bytes that the cache keeps in memory.
     pub(crate) fn used(&self) -> usize {
         self.queue.lock().own_bytes + self.pinned.load(Ordering::Relaxed)
     }
@@ -185,6 +188,29 @@ mod tests {
         let mut builder = BatchBuilder::new(0);
         builder.append(1, None, Some(&vec![1; size]), &[]);
         Batch::parse(&builder.build(), 0).expect("parses")
+    }
+
+    #[test]
+    fn reads_thousands_of_small_batches_in_few_parts() {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: None };
+        meta.format(temporary.path()).expect("formats");
+        let clock = Arc::new(SystemClock::new());
+        let dir = LogDir::open(temporary.path(), DirOptions::default(), clock).expect("opens");
+        let partition = TopicPartition::new("t", 0);
+        let mut log = dir.create_log(&partition, TopicId::METADATA, Arc::default()).expect("creates");
+        let size = |offset| if offset == 1000 { 20_000 } else { 100 };
+        let batches: Vec<_> = (0..3000).map(|offset| batch(size(offset)).stamp(offset, 0)).collect();
+        log.append(&batches).expect("appends");
+        let slice = log.reader().read_cached(1, 1 << 20, 2999, true).expect("cached");
+        let in_memory = |part: &Part| match part {
+            Part::Memory(bytes) => bytes.to_vec(),
+            Part::File { .. } => panic!("a part in a file"),
+        };
+        let written: Vec<u8> = batches[1..2999].iter().flat_map(Stamped::to_bytes).collect();
+        assert!(slice.parts.iter().flat_map(in_memory).eq(written.iter().copied()));
+        assert_eq!((slice.first_batch_offset, slice.end, slice.bytes), (1, 2999, written.len()));
+        assert_eq!(slice.parts.len(), 4, "two runs, and the header and the records of the large batch");
     }
 
     #[test]
