@@ -50,6 +50,18 @@ def test_fires_when_clients_read_no_responses(new_broker, page, watch):
         prometheus.until_firing("SlowReadersClosed")
 
 
+def test_fires_when_requests_fill_their_memory(new_broker, page, watch):
+    """Two frames fill three quarters of the 8 MiB. They are too fast to be closed for 45 s."""
+    broker = new_broker(page | {"ottla.memory.bytes": 64 << 20}).start()
+    prometheus, size = watch(broker), 3_100_000
+    prometheus.until_silent("MemoryRunsOut")
+    with Connection(broker) as first, Connection(broker) as second:
+        for client in (first, second):
+            client.write(size.to_bytes(4) + bytes(size - 1))
+        prometheus.until_firing("MemoryRunsOut")
+    prometheus.until_silent("MemoryRunsOut")
+
+
 def test_fires_when_connections_use_up_their_descriptors(new_broker, page, watch):
     """The broker keeps a quarter of its descriptors for files. So new clients wait long before all are in use."""
     limit, broker = 4096, new_broker(page)

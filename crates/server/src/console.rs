@@ -52,6 +52,7 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
         tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
         log_in: Box::new(move |user, password| logins.log_in(user, password)),
         counts,
+        metrics: exporter.metrics().clone(),
         clock: clock.clone(),
         random: Box::new(move || random.lock()()),
     })

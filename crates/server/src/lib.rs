@@ -1,9 +1,10 @@
 //! Puts the node together: command line, logging, start and stop.
 //!
 //! - [`cli`], [`storage_tool`], [`logging`]: input and output for people;
-//! - [`open_files`], [`scheduling`]: the operating system's limits and scheduling;
+//! - [`memory`], [`open_files`], [`scheduling`]: the operating system's limits and scheduling;
 //! - [`Server`]: starts, serves and stops a node.
 
+mod allocator;
 mod applier;
 mod broker_role;
 pub mod cli;
@@ -15,6 +16,8 @@ mod health;
 pub mod listeners;
 mod log_dirs;
 pub mod logging;
+pub mod memory;
+mod memory_limit;
 mod metadata_view;
 mod node;
 pub mod open_files;

@@ -7,7 +7,8 @@ use std::{collections::HashMap, net::IpAddr, str::FromStr, sync::Arc, time::Dura
 use anyhow::{Result, ensure};
 pub(crate) use changes::{Links, OpenListeners, check};
 use ottla_config::{
-    BrokerConfig, ConnectionLimits as ConfiguredLimits, Layers, Listener as Configured, SecurityProtocol,
+    BrokerConfig, ConnectionLimits as ConfiguredLimits, Layers, Listener as Configured, MemoryPart,
+    SecurityProtocol,
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::{AcceptRates, Admission, Bound, ConnectionLimits, Limits, Listener};
@@ -16,7 +17,7 @@ use ottla_service::Task;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::{open_files, security::Security};
+use crate::{memory, open_files, security::Security};
 
 /// The bound listeners of this process.
 pub(crate) struct AllBound {
@@ -81,20 +82,30 @@ async fn bind_one(configured: &Configured, security: &Security, limits: &Limits)
 pub(crate) fn limits(config: &BrokerConfig) -> Limits {
     let defaults = Limits::default();
     let sockets = &config.sockets;
+    let send_buffer = buffer_size(sockets.send_buffer_bytes);
+    let receive_buffer = buffer_size(sockets.receive_buffer_bytes);
+    // The end of a crowd frees the sizes of both buffers, so it would undo the operator's choice.
+    let is_free = send_buffer.is_none() && receive_buffer.is_none();
     let idle = u64::try_from(config.connections.connections_max_idle_ms);
     Limits {
         request_max_bytes: usize::try_from(sockets.request_max_bytes).unwrap_or(defaults.request_max_bytes),
-        queued_max_bytes: sockets
-            .queued_max_request_bytes
-            .and_then(|bytes| usize::try_from(bytes).ok())
-            .unwrap_or(defaults.queued_max_bytes),
+        queued_max_bytes: config.memory.of(MemoryPart::Requests),
+        unsent_max_bytes: config.memory.of(MemoryPart::Responses) / 2,
         // A negative value means no limit. A hundred years have the same effect.
         idle: idle.map_or(Duration::from_secs(100 * 365 * 86_400), Duration::from_millis),
-        send_buffer: buffer_size(sockets.send_buffer_bytes),
-        receive_buffer: buffer_size(sockets.receive_buffer_bytes),
+        send_buffer,
+        receive_buffer,
+        crowding: if is_free { memory::crowding(&config.memory) } else { None },
         backlog: backlog(sockets.listen_backlog_size),
         ..defaults
     }
+}
+
+/// Returns the limits of the controller's listeners. A small budget must not refuse raft's batches.
+pub(crate) fn controller_limits(config: &BrokerConfig) -> Limits {
+    let limits = limits(config);
+    let needed = config.sockets.wanted_request_max_bytes.min(2 * ottla_raft::MAX_BATCH_BYTES);
+    Limits { request_max_bytes: limits.request_max_bytes.max(needed), ..limits }
 }
 
 /// Returns the size of a socket's buffer, or `None` if the kernel chooses it for each connection. This is
@@ -135,6 +146,7 @@ impl Connections {
             let total = Some(config.connections.max_connection_creation_rate);
             Configurable {
                 limits: config.connections.clone(),
+                by_memory: memory::max_connections(&config.memory),
                 by_listener: of_listeners(&config.layers, &names, "max.connections"),
                 rates: AcceptRates {
                     total: total.filter(|rate| *rate != i32::MAX).map(f64::from),
@@ -149,7 +161,7 @@ impl Connections {
             exempt: configured.exempt.clone(),
             per_listener: configured.by_listener.clone(),
             rates: configured.rates.clone(),
-            ..connection_limits(&configured.limits).await
+            ..connection_limits(&configured.limits, configured.by_memory).await
         };
         let first = images.get();
         let mut configured = read(&config, &first);
@@ -186,6 +198,8 @@ impl Connections {
 #[derive(Debug, PartialEq)]
 struct Configurable {
     limits: ConfiguredLimits,
+    /// Number of connections that the memory budget allows.
+    by_memory: usize,
     by_listener: HashMap<Arc<str>, usize>,
     rates: AcceptRates,
     /// See [`ConnectionLimits::exempt`].
@@ -219,11 +233,12 @@ fn of_addresses(image: &Image) -> AcceptRates {
     rates
 }
 
-/// Converts the configured limits. `process_max` always leaves enough file descriptors for the logs.
-async fn connection_limits(configured: &ConfiguredLimits) -> ConnectionLimits {
+/// Converts the configured limits. `process_max` always leaves enough file descriptors for the logs,
+/// and is at most `by_memory`.
+async fn connection_limits(configured: &ConfiguredLimits, by_memory: usize) -> ConnectionLimits {
     let limit = |n: i32| if n == i32::MAX { None } else { usize::try_from(n).ok() };
     let mut limits = ConnectionLimits {
-        process_max: open_files::for_connections(),
+        process_max: open_files::for_connections().into_iter().chain([by_memory]).min(),
         total: limit(configured.max_connections),
         per_ip: limit(configured.max_connections_per_ip),
         ..ConnectionLimits::default()

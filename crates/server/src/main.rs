@@ -5,7 +5,7 @@ use std::{process::ExitCode, sync::Arc};
 use ottla_server::{
     Server,
     cli::{self, Command, Storage},
-    logging, open_files, remote_tool, scheduling, storage_tool,
+    logging, memory, open_files, remote_tool, scheduling, storage_tool,
 };
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
@@ -66,6 +66,9 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     if args.print_config {
         return show(&cli::print_config(&loaded));
     }
+    if let Err(problem) = loaded.broker.memory.check() {
+        return refuse(problem);
+    }
     // Checked before anything is formatted, so that a refused start changes nothing on disk.
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     if let Err(problem) = cli::check_security(&loaded, environment, &clock, !args.check_config) {
@@ -103,7 +106,8 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.enable_all().thread_name("ottla-worker");
         scheduling::by_load(&mut runtime, &clock);
-        let runtime = ottla_net::blocking::runtime(&mut runtime)?;
+        memory::limit_process(&config.memory, &mut runtime);
+        let runtime = ottla_net::blocking::runtime(&mut runtime, memory::max_threads(&config.memory))?;
         let result = runtime.block_on(async {
             let stop = cli::stop()?;
             Server::run(&loaded, clock, std::pin::pin!(stop)).await

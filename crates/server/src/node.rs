@@ -8,13 +8,19 @@ use ottla_exporter::Exporter;
 use ottla_membership::{controller::ActiveController, network::NetworkWatch};
 use ottla_metadata::ImageCell;
 use ottla_net::{
-    Admission, BufferPool, Server,
+    Admission, BufferPool, Limits, Server,
     peer::{Network, PeerOptions},
 };
 use ottla_router::{Authenticator, ConfirmBackup, Router};
 use ottla_types::Clock;
 
-use crate::{applier::Applier, listeners, random::random, security::Security, settings};
+use crate::{
+    applier::Applier,
+    memory::{self, Pool},
+    random::random,
+    security::Security,
+    settings,
+};
 
 /// The parts that exist before the node has any metadata.
 #[derive(Clone)]
@@ -57,10 +63,18 @@ impl NodeParts {
         Authenticator::new(self.applier.config(), image.clone(), keys, self.clock.clone(), random())
     }
 
-    /// Returns a server without listeners, which keeps at most `kept_bytes` of frame buffers for reuse.
-    pub(crate) fn server(&self, router: Router, admission: Arc<Admission>, kept_bytes: usize) -> Server {
-        let limits = listeners::limits(&self.config);
-        let counts = self.exporter.metrics().responses.clone();
-        Server::new(Arc::new(router), limits, admission, BufferPool::new(kept_bytes), counts)
+    /// Returns a server without listeners, with its pool of frame buffers.
+    pub(crate) fn server(
+        &self,
+        router: Router,
+        admission: Arc<Admission>,
+        limits: Limits,
+        pool: Pool,
+    ) -> Server {
+        let metrics = self.exporter.metrics();
+        let pool = BufferPool::new(memory::kept_bytes(&self.config.memory, pool));
+        let server = Server::new(Arc::new(router), limits, admission, pool, metrics.responses.clone());
+        server.report_to(&metrics.memory);
+        server
     }
 }

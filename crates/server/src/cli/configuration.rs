@@ -36,8 +36,9 @@ pub fn load_config(
     };
     let logins = logins.as_ref().map(|(path, text)| FileText { path, text });
     let files = ReadFile(read);
+    let memory = crate::memory_limit::find();
     let Some(path) = file else {
-        return load(&Inputs { file: None, environment, overrides, logins, files })
+        return load(&Inputs { file: None, environment, overrides, logins, files, memory })
             .map_err(|errors: ConfigErrors| errors.to_string());
     };
     let shown = path.to_string_lossy();
@@ -46,7 +47,7 @@ pub fn load_config(
     })?;
     let text = properties::decode(&bytes);
     let file = Some(FileText { path: &shown, text: &text });
-    load(&Inputs { file, environment, overrides, logins, files }).map_err(|errors| errors.to_string())
+    load(&Inputs { file, environment, overrides, logins, files, memory }).map_err(|errors| errors.to_string())
 }
 
 /// Reads a file for a config provider. Unlike `server.properties`, Kafka reads such files as UTF-8.
@@ -107,8 +108,9 @@ pub fn check_store(loaded: &Loaded) -> Result<(), String> {
 pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
     let store = loaded.broker.remote.store.as_ref();
     let store = store.ok_or("There is no bucket to try. Set ottla.remote.storage.url")?;
-    let runtime = ottla_net::blocking::runtime(tokio::runtime::Builder::new_multi_thread().enable_all())
-        .map_err(|fault| format!("cannot start threads to try the bucket: {fault}"))?;
+    let runtime =
+        ottla_net::blocking::runtime(tokio::runtime::Builder::new_multi_thread().enable_all(), usize::MAX)
+            .map_err(|fault| format!("cannot start threads to try the bucket: {fault}"))?;
     let unique = format!("ottla-probe-{random:016x}");
     let tried = runtime.block_on(async { Bucket::open(store)?.probe(&unique).await });
     // A directory that hangs must not delay the exit.

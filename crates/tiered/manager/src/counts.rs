@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 pub struct Counts {
     /// Bytes of remote records in the cache.
     pub cache_bytes: Gauge,
+    /// Bytes of remote indexes in their cache.
+    pub index_bytes: Gauge,
     /// Reads that have found their records in the cache.
     pub cache_hits: Counter,
     /// Reads that have needed a download.

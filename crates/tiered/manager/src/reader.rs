@@ -58,8 +58,8 @@ const IDLE_MS: i64 = 30_000;
 /// long between two polls.
 const UNREAD_IDLE_MS: i64 = 300_000;
 
-/// Maximum number of bytes in free buffers for chunks. More are freed.
-const FREE_BUFFER_BYTES: usize = 16 << 20;
+/// Maximum number of bytes in free buffers for chunks, or an eighth of the cache. More are freed.
+const FREE_BUFFER_BYTES: u64 = 16 << 20;
 
 /// The broker's reader of remote records.
 pub(crate) struct Reader {
@@ -120,6 +120,7 @@ impl Reader {
         counts: Arc<Counts>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
+        let free_bytes = FREE_BUFFER_BYTES.min(replicas.config().remote.cache_bytes / 8);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             runtime: Handle::current(),
@@ -131,7 +132,7 @@ impl Reader {
             counts,
             clock,
             caches: Mutex::default(),
-            buffers: Buffers::new(FREE_BUFFER_BYTES),
+            buffers: Buffers::new(free_bytes as usize),
             quota: Quota::default(),
             throttled: Mutex::default(),
             problems: Mutex::default(),
@@ -162,6 +163,7 @@ impl Reader {
         self.counts.pending_reads.set((of_layouts.0 + of_chunks.0) as i64);
         self.counts.running_reads.set((of_layouts.1 + of_chunks.1) as i64);
         self.counts.cache_bytes.set(caches.chunks.bytes().cast_signed());
+        self.counts.index_bytes.set(caches.layouts.bytes().cast_signed());
         let layouts = mem::take(&mut caches.layouts.effects);
         let chunks = mem::take(&mut caches.chunks.effects);
         drop(caches);
