@@ -340,6 +340,8 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
 /// Updates `leader-epoch-checkpoint`. Recovery finds local epochs in the batches, so the file is synced only
 /// for remote records. Without the store, nothing else shows that there are any.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
+    // A truncation and a checkpoint may both write the file. The older text must not replace the newer one.
+    let _one_at_a_time = reader.writing_epochs.lock();
     let (epochs, has_remote) = {
         let mut state = reader.state.write();
         if !state.epochs_changed {

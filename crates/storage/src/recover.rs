@@ -6,14 +6,14 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     thread,
 };
 
 use ottla_replica_core::recovery::{Expected, Gaps};
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
-use parking_lot::Mutex;
+use rustix::fs::{Advice, fadvise};
 
 use crate::{
     checkpoint::{self, Checkpoint},
@@ -23,14 +23,21 @@ use crate::{
     load::{LoadReport, Loader, PartitionLoader},
     log::Log,
     log_start::{LogStart, Remote, read_kafka_snapshot},
-    names, producers,
+    names,
+    parallel::in_parallel,
+    producers,
     reader::SharedDir,
     rebuild::Rebuild,
     start::Start,
     state::{Snapshots, State},
     store::Family,
     text,
+    write::PAGE,
 };
+
+/// Number of logs for which a start uses another thread. On a newly attached disk, each log waits for several
+/// reads.
+const LOGS_PER_THREAD: usize = 4;
 
 /// The directory of a log, as parsed from its name.
 #[derive(Clone, Debug)]
@@ -54,7 +61,7 @@ impl Place {
     }
 }
 
-/// Opens all logs on `threads` threads.
+/// Opens all logs on `threads` threads. With 0, the number of threads follows the number of logs.
 pub(crate) fn load_all(
     shared: &Arc<SharedDir>,
     places: &[Place],
@@ -62,32 +69,24 @@ pub(crate) fn load_all(
     threads: usize,
 ) -> Result<LoadReport, Fault> {
     let threads = match threads {
-        0 => thread::available_parallelism().map_or(1, NonZero::get),
+        0 => {
+            let processors = thread::available_parallelism().map_or(1, NonZero::get);
+            (places.len() / LOGS_PER_THREAD).max(processors).min(shared.files.max_threads().max(2))
+        }
         n => n,
     };
-    let next = AtomicUsize::new(0);
-    let done: Mutex<Result<LoadReport, Fault>> = Mutex::new(Ok(LoadReport::default()));
-    let work = || {
-        while let Some(place) = places.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let result = load_found(shared, place, loader);
-            let mut done = done.lock();
-            match (&mut *done, result) {
-                (Ok(report), Ok(one)) => report.add(one),
-                (Ok(_), Err(fault)) => *done = Err(fault),
-                (Err(_), _) => {}
-            }
-            if done.is_err() {
-                return;
-            }
+    let has_failed = AtomicBool::new(false);
+    let load = |place| {
+        if has_failed.load(Ordering::Relaxed) {
+            return Ok(LoadReport::default());
         }
+        load_found(shared, place, loader).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
     };
-    thread::scope(|scope| {
-        for _ in 1..threads.min(places.len()) {
-            scope.spawn(work);
-        }
-        work();
-    });
-    done.into_inner()
+    let mut report = LoadReport::default();
+    for one in in_parallel(places.iter().collect(), threads, load) {
+        report.add(one?);
+    }
+    Ok(report)
 }
 
 /// Opens the log of one directory. If that fails, the loader decides whether loading continues.
@@ -244,9 +243,27 @@ pub(crate) fn load_one(
     if changed || checkpoint.is_none() || stale.is_some() {
         log.reader().mark_dirty();
     }
+    if !changed {
+        prefetch_last_page(&log);
+    }
     report.logs = 1;
     loader.done(log);
     Ok(report)
+}
+
+/// Begins to read the page that the next append continues. Otherwise, on a newly attached disk, the first
+/// appends to many logs would each wait for that read.
+fn prefetch_last_page(log: &Log) {
+    let (base, size) = {
+        let state = log.reader.state.read();
+        (state.active().base, state.active().size)
+    };
+    if size % PAGE != 0
+        && let Ok(file) = fs::File::open(log.reader.segment_path(base))
+    {
+        // This is only a hint.
+        let _ = fadvise(&file, size - 1, NonZero::new(1), Advice::WillNeed);
+    }
 }
 
 /// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir

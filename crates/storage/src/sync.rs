@@ -114,6 +114,6 @@ impl LogReader {
         let room = &self.shared.files;
         room.with_room(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
         room.with_room(|| text::sync_path(&path))?;
-        room.with_room(|| text::sync_path(&self.shared.path))
+        self.shared.log_names.sync(|| room.with_room(|| text::sync_path(&self.shared.path)))
     }
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ottla_types::Offset;
+use parking_lot::MutexGuard;
 
 use crate::{
     checkpoint, epochs,
@@ -47,11 +48,12 @@ impl Log {
             return Ok(());
         }
         let shared = Arc::clone(&self.reader.shared);
-        let locks = (shared.checkpointing.lock(), self.reader.syncing.lock());
+        let checkpointing = shared.checkpointing.lock();
+        let syncing = self.reader.syncing.lock();
         // Find the cut under the locks, because retention and compaction change the segments, too.
         let keeps_remote = self.remote_start().is_some() && offset == self.log_start();
         if offset <= self.reader.state.read().segments[0].base && !keeps_remote {
-            drop(locks);
+            drop((checkpointing, syncing));
             return self.truncate_fully_and_start_at(offset);
         }
         let cut = self.reader.cut_at(offset, self.config.index_interval_bytes)?;
@@ -61,7 +63,7 @@ impl Log {
         self.lower_cleaned(offset)?;
         let kept = cut.segment + 1;
         let position = cut.position;
-        let old = self.change_state(false, |old| state_after(old, cut, offset))?;
+        let old = self.change_state(checkpointing, false, |old| state_after(old, cut, offset))?;
         self.change_files(|| {
             self.remove_segments(&old.segments[kept..], false)?;
             if let Some(file) = &file {
@@ -104,7 +106,7 @@ impl Log {
         self.check_not_broken()?;
         let offset = start.offset;
         let shared = Arc::clone(&self.reader.shared);
-        let _checkpoint = shared.checkpointing.lock();
+        let checkpointing = shared.checkpointing.lock();
         let _sync = self.reader.syncing.lock();
         let leftovers = self.leftovers(Some(Offset::MIN), offset)?;
         self.lower_cleaned(offset)?;
@@ -112,7 +114,7 @@ impl Log {
         let mut new = State { epochs_changed: true, ..State::empty(offset, shared.clock.wall().0) };
         new.snapshots.latest = Some((offset, start.producers.clone()));
         start.apply_remote(&mut new);
-        let old = self.change_state(true, |_| new)?;
+        let old = self.change_state(checkpointing, true, |_| new)?;
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
             leftovers::remove_all(leftovers)?;
@@ -141,17 +143,18 @@ impl Log {
     }
 
     /// Replaces the state by a truncated one, and writes it to the store. Returns the old state.
-    /// `starts_over` is true if all batches go. The caller holds the dir's checkpoint lock and the lock
-    /// `syncing`.
+    /// `starts_over` is true if all batches go. The caller holds the lock `syncing`. The dir's checkpoint
+    /// lock is released before the first sync, so that the truncations of many logs share their waits.
     ///
     /// Restores the old state if the disk is full. A truncation without the store's knowledge would be
     /// unsafe: the next start could mistake new batches for the truncated ones.
     fn change_state(
         &self,
+        checkpointing: MutexGuard<'_, ()>,
         starts_over: bool,
         truncate: impl FnOnce(&mut State) -> State,
     ) -> Result<State, Fault> {
-        let (mut old, log_start, synced) = {
+        let (old, log_start, synced) = {
             let mut state = self.reader.state.write();
             let mut new = truncate(&mut state);
             new.truncations = state.truncations.wrapping_add(1);
@@ -162,7 +165,24 @@ impl Log {
             let synced = log_start || state.recovery_point > new.log_end;
             (std::mem::replace(&mut *state, new), log_start, synced)
         };
-        let Err(fault) = checkpoint::write_one(&self.reader, log_start, synced) else { return Ok(old) };
+        if let Err(fault) = checkpoint::store_one(&self.reader, log_start, false) {
+            self.restore_state(old, &fault);
+            return Err(fault);
+        }
+        drop(checkpointing);
+        if synced {
+            self.change_files(|| self.reader.shared.store.sync())?;
+        }
+        // The store has the epochs, too. So the next checkpoint may write the file instead.
+        if checkpoint::write_epochs(&self.reader).is_err() {
+            self.reader.mark_dirty();
+        }
+        Ok(old)
+    }
+
+    /// Goes back to the `old` state if the store had no room for the new one. Other faults break the log.
+    fn restore_state(&self, mut old: State, fault: &Fault) {
+        self.reader.mark_dirty();
         let mut state = self.reader.state.write();
         if fault.is_disk_full() {
             old.truncations = state.truncations.wrapping_add(1);
@@ -175,7 +195,6 @@ impl Log {
         } else {
             state.broken = true;
         }
-        Err(fault)
     }
 
     /// Changes the files after the state has changed. A failure stops all further writes. The files then

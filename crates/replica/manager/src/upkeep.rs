@@ -2,7 +2,9 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use ottla_types::{Millis, millis};
+use ottla_replica_core::EarlyExpiry;
+use ottla_storage::in_parallel;
+use ottla_types::{FirstFew, Millis, millis};
 use parking_lot::Mutex;
 
 use crate::{
@@ -11,6 +13,9 @@ use crate::{
 
 /// Longest time between two runs, in ms. Jobs without a timer run this often.
 const TICK_MS: i64 = 1_000;
+
+/// Number of checks within `ottla.producer.id.expiration.min.ms`, while the memory for producers is short.
+const EARLY_CHECKS: i64 = 8;
 
 /// Time of a job that runs at intervals.
 struct Timer {
@@ -32,6 +37,7 @@ struct Timers {
     checkpoint: Timer,
     high_watermarks: Timer,
     producers: Timer,
+    early_producers: Timer,
 }
 
 /// Runs the jobs.
@@ -59,6 +65,7 @@ impl Upkeep {
             checkpoint: timer(options.config.dirs.log_flush_offset_checkpoint_interval_ms.into()),
             high_watermarks: timer(options.config.dirs.high_watermark_checkpoint_interval_ms),
             producers: timer(options.config.producer_id_expiration_check_interval_ms.into()),
+            early_producers: timer(options.config.producer_id_expiration_min_ms / EARLY_CHECKS),
         };
         let retention = Arc::new(Retention::new(Arc::clone(&parts.registry), Arc::clone(&dir)));
         Self { parts, dir, hosting, timers: Mutex::new(timers), retention }
@@ -84,7 +91,7 @@ impl Upkeep {
         if dir.is_offline() || dir.hangs() {
             return millis(TICK_MS);
         }
-        agenda.take_due(now).iter().for_each(|replica| replica.sync());
+        in_parallel(agenda.take_due(now), dir.storage.max_threads(), |replica| replica.sync());
         self.check_disk_space();
         if let Some(mut hosting) = self.hosting.try_lock() {
             hosting.create_refused();
@@ -96,11 +103,12 @@ impl Upkeep {
             if agenda.needs_checkpoint() {
                 timers.checkpoint.next = now;
             }
-            let Timers { checkpoint, high_watermarks, producers } = &mut *timers;
-            (checkpoint.is_due(now), high_watermarks.is_due(now), producers.is_due(now))
+            let Timers { checkpoint, high_watermarks, producers, early_producers } = &mut *timers;
+            let is_early = dir.producer_memory.is_filling() && early_producers.is_due(now);
+            (checkpoint.is_due(now), high_watermarks.is_due(now), producers.is_due(now) || is_early)
         };
         if producers {
-            self.expire_producers();
+            self.expire_producers(now);
         }
         if checkpoint {
             self.checkpoint_logs();
@@ -112,13 +120,31 @@ impl Upkeep {
         millis(next.clamp(1, TICK_MS))
     }
 
-    fn expire_producers(&self) {
+    fn expire_producers(&self, now: Millis) {
         let registry = &self.parts.registry;
-        let now = registry.clock.earliest();
         let after_ms = registry.config().producer_id_expiration_ms.into();
+        let early = EarlyExpiry {
+            now,
+            earliest: registry.clock.earliest(),
+            retry_ms: registry.config().producer_id_expiration_min_ms,
+            lacks_memory: self.dir.producer_memory.is_filling(),
+        };
+        let mut forgetful = FirstFew::default();
         registry.each_in(&self.dir, |replica| {
-            replica.with(|owned| owned.partition.expire_producers(now, after_ms));
+            replica.with(|owned| {
+                owned.expire_producers(after_ms, early);
+                if owned.partition.producers().has_forgotten() {
+                    forgetful.push(replica.name());
+                }
+            });
         });
+        if forgetful.count() > 0 {
+            tracing::warn!(
+                "The replicas of {forgetful} have forgotten producers for lack of memory. As leaders, they \
+                 refuse unknown producers with older ids for some time. Give the node more memory \
+                 (ottla.memory.bytes)"
+            );
+        }
     }
 
     /// Accepts no appends on a full disk, and deletes old segments there.

@@ -5,11 +5,14 @@ use std::sync::{Arc, Weak};
 use ottla_types::Offset;
 
 use super::LogDir;
-use crate::{checkpoint, fault::Fault, names, reader::LogReader, shared::Line};
+use crate::{checkpoint, fault::Fault, names, parallel::in_parallel, reader::LogReader, shared::Line};
 
 /// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the
 /// reserve.
 const STEP: usize = 1 << 20;
+
+/// Returns a log's offset for one of Kafka's checkpoint files. `None` leaves the log out.
+type Column = fn(&Line) -> Option<Offset>;
 
 /// Amount of data that a checkpoint wrote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,14 +71,24 @@ impl LogDir {
                 }
                 return Err(fault);
             }
+            let mut with_new_epochs = Vec::new();
             for (reader, written) in described {
                 checkpoint::written(reader, written);
-                // Continue after a failure: the other logs are no longer marked as dirty, so their files must
-                // be written now.
-                done = done.and(checkpoint::write_epochs(reader).inspect_err(|_| reader.mark_dirty()));
+                with_new_epochs.extend(reader.state.read().epochs_changed.then_some(reader));
             }
+            // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
+            // written now.
+            done = done.and(self.write_epochs(with_new_epochs));
         }
         done.map(|()| report)
+    }
+
+    /// Writes `leader-epoch-checkpoint` of each log. Only logs with remote records wait for a sync, so only
+    /// they get threads.
+    fn write_epochs(&self, logs: Vec<&Arc<LogReader>>) -> Result<(), Fault> {
+        let tiered = logs.iter().filter(|log| log.state.read().remote_start.is_some()).count();
+        let write = |log: &Arc<LogReader>| checkpoint::write_epochs(log).inspect_err(|_| log.mark_dirty());
+        in_parallel(logs, tiered.min(self.max_threads()), write).into_iter().collect()
     }
 
     /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start) and
@@ -97,10 +110,13 @@ impl LogDir {
     /// [`Fault`] if the disk fails.
     pub fn write_kafka_checkpoints(&self) -> Result<(), Fault> {
         let lines = self.shared.lines();
-        let write = |name, keep: &dyn Fn(&Line) -> Option<Offset>| self.shared.write_text(name, &lines, keep);
-        write(names::RECOVERY_POINTS, &|line| Some(line.recovery_point))?;
-        write(names::LOG_STARTS, &|line| line.log_start)?;
-        write(names::HIGH_WATERMARKS, &|line| (line.high_watermark >= 0).then_some(line.high_watermark))?;
+        let files: Vec<(&str, Column)> = vec![
+            (names::RECOVERY_POINTS, |line| Some(line.recovery_point)),
+            (names::LOG_STARTS, |line| line.log_start),
+            (names::HIGH_WATERMARKS, |line| (line.high_watermark >= 0).then_some(line.high_watermark)),
+        ];
+        let write = |(name, column): (&str, Column)| self.shared.write_text(name, &lines, &column);
+        in_parallel(files, self.max_threads(), write).into_iter().collect::<Result<(), Fault>>()?;
         self.write_cleaned_offsets()
     }
 

@@ -25,6 +25,11 @@ impl Turn {
         if self.0.swap(ELSEWHERE, Ordering::AcqRel) == REPLACED { Err(Replaced) } else { Ok(result) }
     }
 
+    /// True if the run was replaced during the present call of [`with`](Self::with).
+    pub(super) fn is_replaced(&self) -> bool {
+        self.0.load(Ordering::Acquire) == REPLACED
+    }
+
     /// Marks the run as replaced if it uses this dir now. Returns true then.
     pub(super) fn replace_if_in(&self, dir: usize) -> bool {
         self.0.compare_exchange(dir, REPLACED, Ordering::AcqRel, Ordering::Acquire).is_ok()

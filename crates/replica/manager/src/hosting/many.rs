@@ -5,7 +5,7 @@ use std::{num::NonZero, sync::Arc, thread};
 
 use ottla_config::TopicConfig;
 use ottla_metadata::{Partition as Assigned, Topic};
-use ottla_storage::Log;
+use ottla_storage::in_parallel;
 use ottla_types::TopicPartition;
 
 use super::Hosting;
@@ -41,7 +41,9 @@ impl Hosting {
             }
             dir.create(name, topic.id, log_config(settings, name.partition)).ok()
         };
-        for (Planned { name, dir }, log) in planned.iter().zip(on_threads(&planned, &create)) {
+        let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS);
+        let logs = in_parallel(planned.iter().collect(), threads, create);
+        for (Planned { name, dir }, log) in planned.iter().zip(logs) {
             let Some(log) = log else {
                 self.forget_choice(dir);
                 continue;
@@ -72,26 +74,4 @@ impl Hosting {
         }
         planned
     }
-}
-
-/// Calls `create` for all logs, on several threads. The results have the order of `planned`. They are `None`
-/// where the creation failed, or where no thread could be started.
-fn on_threads(planned: &[Planned], create: &(dyn Fn(&Planned) -> Option<Log> + Sync)) -> Vec<Option<Log>> {
-    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS);
-    let mut logs: Vec<Option<Log>> = planned.iter().map(|_| None).collect();
-    let share = planned.len().div_ceil(threads);
-    let work = |planned: &[Planned], logs: &mut [Option<Log>]| {
-        planned.iter().zip(logs).for_each(|(planned, log)| *log = create(planned));
-    };
-    let mut shares = planned.chunks(share).zip(logs.chunks_mut(share));
-    let own = shares.next();
-    thread::scope(|scope| {
-        for (planned, logs) in shares {
-            let _ = thread::Builder::new().spawn_scoped(scope, move || work(planned, logs));
-        }
-        if let Some((planned, logs)) = own {
-            work(planned, logs);
-        }
-    });
-    logs
 }

@@ -1,15 +1,16 @@
 //! Brings replicas whose next records the leader lacks into the range of the leader's log.
 
-use std::task::Poll;
+use std::{sync::Arc, task::Poll};
 
 use ottla_codec::messages::ListOffsetsResponse;
 use ottla_replica_core::{Event, RemoteHead, fetcher::Position};
-use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, TopicPartitionId};
 
 use super::FetcherDriver;
 use crate::{
     Replica,
     fetcher::{
+        corrections::{self, Correction},
         link::{LeaderLink, LinkError},
         message,
         turn::{Replaced, Turn},
@@ -55,15 +56,37 @@ impl FetcherDriver {
                 return Ok(());
             }
         };
+        let mut known = Vec::new();
         for (Lost { name, leader_epoch: epoch, .. }, range) in lost.into_iter().zip(ranges) {
             let Some(replica) = registry.by_name(&name) else { continue };
+            match range {
+                Some(range) => known.push((replica, LeaderRef { node: self.leader, epoch }, range)),
+                None => self.core.lock().pause(&replica.id(), true, now),
+            }
+        }
+        self.enter_ranges(turn, &known, now)
+    }
+
+    /// Brings the logs into their leader's ranges, and reports the results to the core.
+    fn enter_ranges(
+        &self,
+        turn: &Turn,
+        known: &[(Arc<Replica>, LeaderRef, Range)],
+        now: Millis,
+    ) -> Result<(), Replaced> {
+        let wanted = known.iter().map(|(replica, leader, range)| Correction {
+            replica,
+            leader: *leader,
+            event: Event::OutOfRange { leader_start: range.start, leader_end: range.end },
+        });
+        let results = corrections::apply(turn, wanted.collect())?;
+        for ((replica, leader, range), result) in known.iter().zip(results) {
             let key = replica.id();
-            let leader = LeaderRef { node: self.leader, epoch };
-            match turn.with(&replica, || range.map(|range| replica.enter(leader, &range)))? {
-                Some(Ok(Some(position))) => self.core.lock().located(&key, epoch, position, now),
-                None | Some(Ok(None)) => self.core.lock().pause(&key, true, now),
-                Some(Err(FollowError::Offline)) => self.core.lock().failed(&key),
-                Some(Err(_)) => self.core.lock().pause(&key, false, now),
+            match turn.with(replica, || replica.skip_remote(turn, *leader, range, result?))? {
+                Ok(Some(position)) => self.core.lock().located(&key, leader.epoch, position, now),
+                Ok(None) => self.core.lock().pause(&key, true, now),
+                Err(FollowError::Offline) => self.core.lock().failed(&key),
+                Err(_) => self.core.lock().pause(&key, false, now),
             }
         }
         Ok(())
@@ -144,10 +167,15 @@ async fn epoch_before(
 }
 
 impl Replica {
-    /// Brings the log into the leader's range. Returns `None` while it waits for remote storage.
-    fn enter(&self, leader: LeaderRef, range: &Range) -> Result<Option<Position>, FollowError> {
-        let position =
-            self.correct(leader, Event::OutOfRange { leader_start: range.start, leader_end: range.end })?;
+    /// Lets the log continue after the leader's remote records, if it ends at a `position` among them. Returns
+    /// `None` while it waits for remote storage.
+    fn skip_remote(
+        &self,
+        turn: &Turn,
+        leader: LeaderRef,
+        range: &Range,
+        position: Position,
+    ) -> Result<Option<Position>, FollowError> {
         let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
             return Ok(Some(position));
         };
@@ -155,6 +183,6 @@ impl Replica {
             return Ok(None);
         };
         let head = RemoteHead { log_start: range.start, local_start: end, ..head };
-        self.correct(leader, Event::MovedToRemote(Box::new(head))).map(Some)
+        self.correct(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced()).map(Some)
     }
 }
