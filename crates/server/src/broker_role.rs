@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use ottla_backup::{BackupParts, CompactedParts};
 use ottla_balancer_manager::BalancerParts;
 use ottla_client_metrics::Telemetry;
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, MemoryPart};
 use ottla_exporter::{Broker, Leaders};
 use ottla_membership::{
     Losses,
@@ -24,6 +24,7 @@ use ottla_net::{Bound, peer::PeerOptions};
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Controllers, Router, Services, table};
 use ottla_service::Task;
+use ottla_share_manager::Deliveries;
 use ottla_tiered_manager::{Tiering, TieringParts};
 use ottla_types::{Clock, millis};
 
@@ -187,6 +188,11 @@ impl BrokerRole {
         drop(services);
         let connections = Connections::follow(applier.config(), &image, false).await;
         let admission = connections.admission.clone();
+        metrics.memory.add(
+            MemoryPart::ShareSessions.name(),
+            &coordinators.deliveries,
+            Deliveries::session_bytes,
+        );
         exporter.show_broker(Broker {
             replicas: replicas.clone(),
             groups: coordinators.all.groups.clone(),

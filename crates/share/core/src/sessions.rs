@@ -17,8 +17,8 @@ pub const CLOSE: i32 = -1;
 
 /// Maximum number of partitions of one session. Each small request looks at all of them.
 const SESSION_PARTITIONS: usize = 16_384;
-/// Maximum number of partitions of all sessions.
-const ALL_PARTITIONS: usize = 1 << 19;
+/// Estimated memory for one partition of a session, in bytes.
+pub const PARTITION_BYTES: usize = 128;
 
 /// The owner of a session.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,12 +86,13 @@ impl Sessions {
     ///
     /// # Errors
     /// Those of [`acknowledge`](Self::acknowledge). `SHARE_SESSION_LIMIT_REACHED` if there would be more than
-    /// `max_sessions`, or too many partitions.
+    /// `max_sessions`, or if the partitions of all sessions would need more than `max_bytes`.
     pub fn fetch(
         &mut self,
         member: &Member,
         fetch: SessionFetch<'_>,
         max_sessions: usize,
+        max_bytes: usize,
     ) -> Result<Selection, ErrorCode> {
         if fetch.epoch == CLOSE {
             return self.acknowledge(member, CLOSE).map(|()| Selection::default());
@@ -105,7 +106,7 @@ impl Sessions {
         let all = self.partitions - old.len() + size;
         let is_full =
             fetch.epoch == OPEN && !self.sessions.contains_key(member) && self.sessions.len() >= max_sessions;
-        if is_full || size > SESSION_PARTITIONS || all > ALL_PARTITIONS {
+        if is_full || size > SESSION_PARTITIONS || all * PARTITION_BYTES > max_bytes {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
         if fetch.epoch == OPEN {
@@ -219,7 +220,8 @@ mod tests {
     ) -> Result<Vec<i32>, ErrorCode> {
         let listed = listed.map(|partition| TopicPartitionId { topic: TopicId::ZERO, partition }).collect();
         let fetch = SessionFetch { connection: 7, epoch, listed: &listed, forgotten: &BTreeSet::new() };
-        Ok(sessions.fetch(&member(id), fetch, 2)?.partitions.iter().map(|id| id.partition).collect())
+        let selection = sessions.fetch(&member(id), fetch, 2, 30_000 * PARTITION_BYTES)?;
+        Ok(selection.partitions.iter().map(|id| id.partition).collect())
     }
 
     #[test]
@@ -238,6 +240,14 @@ mod tests {
         assert_eq!(fetch(&mut sessions, "a", 0, 0..20_000), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
         assert_eq!(fetch(&mut sessions, "a", 5, 1..2), Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
         assert_eq!(fetch(&mut sessions, "a", 1, 0..0), Ok(vec![0]));
+    }
+
+    #[test]
+    fn refuses_partitions_beyond_the_memory_of_all_sessions() {
+        let mut sessions = Sessions::default();
+        assert!(fetch(&mut sessions, "a", 0, 0..15_000).is_ok());
+        assert_eq!(fetch(&mut sessions, "b", 0, 0..15_001), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
+        assert!(fetch(&mut sessions, "b", 0, 0..15_000).is_ok());
     }
 
     #[test]

@@ -2,13 +2,14 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use ottla_config::MemoryPart;
 use ottla_coordinator_manager::{Coordinators, StateStore};
 use ottla_net::blocking::{TimeSlice, block_in_place_if, lock};
 use ottla_replica_manager::{Replica, ReplicaManager};
 use ottla_share_core::{
     DeliverySettings,
     delivery::Acknowledgement,
-    sessions::{Member, Selection, SessionCounts, SessionFetch, Sessions},
+    sessions::{Member, PARTITION_BYTES, Selection, SessionCounts, SessionFetch, Sessions},
 };
 use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, Clock, ErrorCode, TopicPartitionId, WarnEachMinute};
@@ -87,7 +88,8 @@ impl Deliveries {
     /// Those of [`Sessions::fetch`].
     pub fn begin_fetch(&self, member: &Member, fetch: SessionFetch<'_>) -> Result<Selection, ErrorCode> {
         let max_sessions = self.parts.replicas.config().share.max_sessions;
-        let selection = lock(&self.sessions).fetch(member, fetch, max_sessions)?;
+        let max_bytes = self.parts.replicas.config().memory.of(MemoryPart::ShareSessions);
+        let selection = lock(&self.sessions).fetch(member, fetch, max_sessions, max_bytes)?;
         // An administrator may have changed the offsets while the group was empty.
         if selection.is_first {
             each(&self.queues(&member.group), Queue::check_state);
@@ -153,6 +155,12 @@ impl Deliveries {
     #[must_use]
     pub fn counts(&self) -> &DeliveryCounts {
         &self.counts
+    }
+
+    /// Returns the estimated memory of all sessions in bytes.
+    #[must_use]
+    pub fn session_bytes(&self) -> usize {
+        self.session_counts().partitions * PARTITION_BYTES
     }
 
     /// Returns the numbers of sessions.
