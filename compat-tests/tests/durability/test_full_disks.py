@@ -172,9 +172,9 @@ def test_frees_active_segment_when_all_records_are_deleted(new_watched, file_sys
 
 @pytest.mark.timeout(900)
 @pytest.mark.long
-@pytest.mark.parametrize("file_system, megabytes", [("ext4", 400), ("xfs", 500)])
+@pytest.mark.parametrize("file_system, megabytes", [("ext4", 500), ("xfs", 600)])
 def test_all_remedies_work_when_producers_are_many(new_watched, file_system, megabytes):
-    """The state of 600 producers on 200 partitions has 20 MB, which is more than the reserve."""
+    """The state of 2000 producers on 200 partitions has 20 MB, which is more than the reserve."""
     machines = new_watched("1", file_system=file_system, megabytes=megabytes)
     operator = Operator(machines, {"segment.bytes": "10000000"})
     node, client = operator.node, operator.client
@@ -184,11 +184,13 @@ def test_all_remedies_work_when_producers_are_many(new_watched, file_system, meg
     # The restart and the other file let the disk fill before the first checkpoint with the producers' state.
     machines.terminate(node)
     machines.boot()
-    ids = [client.insist((), "InitProducerId", 1, {"TransactionalId": None})["ProducerId"] for _ in range(600)]
+    ids = [client.insist((), "InitProducerId", 1, {"TransactionalId": None})["ProducerId"] for _ in range(2000)]
 
     def send(producer: int, sequence: int) -> set[int]:
         """Writes a batch to all partitions, and returns the offsets."""
-        batch = build_batch([b"v"], producer_id=producer, epoch=0, sequence=sequence)
+        # Timestamps that are far apart cannot be packed.
+        timestamp = 1 if sequence % 2 else None
+        batch = build_batch([b"v"], producer_id=producer, epoch=0, sequence=sequence, timestamp=timestamp)
         [topic] = client.insist((), "Produce", 8, produce_body(dict.fromkeys(EVENTS, batch), acks=1))["Responses"]
         return {partition["BaseOffset"] for partition in topic["PartitionResponses"]}
 

@@ -34,6 +34,8 @@ pub struct ClientFacts {
     /// Monotonic time in milliseconds until which the connection stays open, even if it is idle.
     open_until: AtomicI64,
     has_verified_node: AtomicBool,
+    /// True if a batch was refused for lack of memory, and the broker does not remember which one.
+    pub(crate) has_unknown_refusals: AtomicBool,
 }
 
 impl ClientFacts {
@@ -50,6 +52,7 @@ impl ClientFacts {
             paused_until: AtomicI64::new(0),
             open_until: AtomicI64::new(0),
             has_verified_node: AtomicBool::new(false),
+            has_unknown_refusals: AtomicBool::new(false),
         })
     }
 

@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use ottla_codec::StrBytes;
+use ottla_config::Creator;
 use ottla_metrics::SoftwareCounts;
 use ottla_net::{ConnectionInfo, SecurityProtocol};
 use ottla_security_core::{
@@ -114,6 +115,11 @@ impl RequestContext {
     #[must_use]
     pub fn client_id(&self) -> &str {
         self.client_id.as_ref().map_or("", StrBytes::as_str)
+    }
+
+    /// Returns the client as the cause of new state, such as a producer id or a group.
+    pub(crate) fn creator(&self) -> Creator<'_> {
+        Creator::Client { principal: self.principal.as_str(), id: self.client_id(), address: self.peer }
     }
 
     /// Returns the client's host as Kafka shows it in descriptions of groups.

@@ -26,8 +26,8 @@ pub use epochs::{EpochEnd, LeaderEpochs};
 pub use machine::{Admitted, AppendRefusal, Doubt, Effects, Event, Partition, Role, Rules};
 pub use perform::ReplicaLog;
 pub use producers::{
-    AbortedTransaction, BatchInfo, Marker, Origin, ProducerRefusal, ProducerState, ProducerTable,
-    SnapshotError, TransactionEnd, Verdict, next_sequence,
+    AbortedTransaction, BatchInfo, EarlyExpiry, Marker, Origin, PRODUCER_BYTES, ProducerRefusal,
+    ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, next_sequence,
 };
 pub use replication::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,

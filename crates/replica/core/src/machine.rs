@@ -9,9 +9,8 @@ pub use self::{
     messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
 };
 use crate::{
-    BatchInfo, EpochEnd, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerState, ProducerTable,
-    TransactionEnd, Verdict, Verifications, fetcher::Position, on_demand::OnDemand, recovery::Loss,
-    replication::Leader,
+    BatchInfo, EpochEnd, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd,
+    Verdict, Verifications, fetcher::Position, on_demand::OnDemand, recovery::Loss, replication::Leader,
 };
 
 mod held;
@@ -148,7 +147,7 @@ impl Partition {
     /// partition.
     pub fn epoch_if_no_appends(&self, producer: ProducerId) -> Option<LeaderEpoch> {
         let leader = self.leader()?;
-        let last = self.producers.get().get(producer).and_then(ProducerState::last_offset);
+        let last = self.producers.get().get(producer).and_then(|known| known.last_offset());
         let (epoch, start) = self.epochs.latest()?;
         let led_by_others = epoch == leader.leader_epoch && epoch > 0 && !leader.remotes.is_empty();
         (led_by_others && last.is_none_or(|last| last < start)).then_some(epoch)

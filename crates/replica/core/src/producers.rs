@@ -6,16 +6,22 @@
 
 mod entry;
 mod kafka;
+mod map;
+mod memory;
+mod packed;
 mod refusal;
 mod snapshot;
 mod transactions;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use ottla_records::BatchHeader;
 use ottla_types::{Millis, NO_PRODUCER_ID, Offset, ProducerEpoch, ProducerId, Sequence};
 
 pub use entry::{ProducerState, next_sequence};
+use map::ProducerMap;
+use memory::Forgotten;
+pub use memory::{EarlyExpiry, PRODUCER_BYTES};
 pub use refusal::ProducerRefusal;
 pub use snapshot::SnapshotError;
 use transactions::Transactions;
@@ -109,8 +115,11 @@ pub enum Verdict {
 /// All known producers of a partition, and their transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerTable {
-    producers: HashMap<ProducerId, ProducerState>,
+    producers: ProducerMap,
     transactions: Transactions,
+    forgotten: Option<Forgotten>,
+    /// Monotonic time of the first [`expire_early`](Self::expire_early).
+    watched_since: Option<Millis>,
 }
 
 impl ProducerTable {
@@ -121,12 +130,12 @@ impl ProducerTable {
 
     /// True if no producer is known.
     pub fn is_empty(&self) -> bool {
-        self.producers.is_empty()
+        self.len() == 0
     }
 
     /// True if neither producers nor transactions are known.
     pub fn is_blank(&self) -> bool {
-        self.producers.is_empty() && self.transactions == Transactions::default()
+        self.is_empty() && self.transactions == Transactions::default() && self.forgotten.is_none()
     }
 
     /// True if the log has aborted transactions, whose records consumers must skip.
@@ -136,25 +145,29 @@ impl ProducerTable {
 
     /// True if a known producer has written in a transaction.
     pub fn has_transactions(&self) -> bool {
-        self.producers
-            .values()
-            .any(|known| known.coordinator_epoch() >= 0 || known.transaction_start().is_some())
+        self.iter().any(|(_, known)| known.coordinator_epoch() >= 0 || known.transaction_start().is_some())
     }
 
     /// Returns the state of one producer (DescribeProducers, KIP-664).
-    pub fn get(&self, producer: ProducerId) -> Option<&ProducerState> {
-        self.producers.get(&producer)
+    pub fn get(&self, producer: ProducerId) -> Option<ProducerState> {
+        self.producers.get(producer)
     }
 
-    /// Returns all producers, in no particular order.
-    pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
-        self.producers.iter().map(|(id, state)| (*id, state))
+    /// True if the producer is known.
+    pub fn contains(&self, producer: ProducerId) -> bool {
+        self.producers.contains(producer)
+    }
+
+    /// Returns all producers, sorted by id.
+    pub fn iter(&self) -> impl Iterator<Item = (ProducerId, ProducerState)> {
+        self.producers.iter()
     }
 
     /// Decides about a batch that `origin` wants to append at `batch.base_offset`.
     ///
     /// # Errors
     /// [`ProducerRefusal`] with one of Kafka's error codes:
+    /// - 19: the batch may be the retry of a producer that was forgotten for lack of memory.
     /// - 45: the sequence has a gap.
     /// - 47: the epoch is old.
     /// - 48: the data does not belong to the open transaction.
@@ -164,9 +177,13 @@ impl ProducerTable {
         if batch.producer_id == NO_PRODUCER_ID || origin == Origin::Replication {
             return Ok(Verdict::Append);
         }
-        let Some(known) = self.producers.get(&batch.producer_id) else {
+        let producer_id = batch.producer_id;
+        let is_in_doubt = origin.is_client() && self.may_have_forgotten(producer_id);
+        let Some(known) = self.get(producer_id) else {
+            if is_in_doubt {
+                return Err(ProducerRefusal::Forgotten { producer_id });
+            }
             if origin == Origin::ClientFromZero && batch.first_sequence > 0 {
-                let producer_id = batch.producer_id;
                 let sequence = batch.first_sequence;
                 return Err(ProducerRefusal::Unknown { producer_id, sequence, offset: batch.base_offset });
             }
@@ -188,10 +205,16 @@ impl ProducerTable {
             known.check_marker(batch, coordinator_epoch, transaction_version)?;
         } else if !batch.control {
             if origin.is_client() {
-                known.check_sequence(batch)?;
+                // A forgotten producer that has come back lacks its earlier batches.
+                let forgotten = ProducerRefusal::Forgotten { producer_id };
+                let is_earlier =
+                    batch.epoch == known.epoch() && batch.first_sequence <= known.last_sequence();
+                known
+                    .check_sequence(batch)
+                    .map_err(|gap| if is_in_doubt && is_earlier { forgotten } else { gap })?;
             }
             if !batch.transactional && known.transaction_start().is_some() {
-                return Err(ProducerRefusal::OutsideTransaction { producer_id: batch.producer_id });
+                return Err(ProducerRefusal::OutsideTransaction { producer_id });
             }
         }
         Ok(Verdict::Append)
@@ -203,11 +226,11 @@ impl ProducerTable {
         if batch.producer_id == NO_PRODUCER_ID || batch.control {
             return;
         }
-        let known =
-            self.producers.entry(batch.producer_id).or_insert_with(|| ProducerState::new(batch.epoch));
+        let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
         if known.push(batch, appended) {
             self.transactions.begin(batch.producer_id, batch.base_offset);
         }
+        self.producers.insert(batch.producer_id, &known);
     }
 
     /// Records an appended marker, which ends a transaction. Returns the offsets of the transaction if this
@@ -218,24 +241,19 @@ impl ProducerTable {
         end: TransactionEnd,
         appended: Millis,
     ) -> Option<AbortedTransaction> {
-        let known =
-            self.producers.entry(batch.producer_id).or_insert_with(|| ProducerState::new(batch.epoch));
-        let first_offset = known.end_transaction(batch.epoch, end.coordinator_epoch, appended)?;
-        Some(self.transactions.end(batch.producer_id, first_offset, batch.last_offset, end.marker))
+        let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
+        let first_offset = known.end_transaction(batch.epoch, end.coordinator_epoch, appended);
+        self.producers.insert(batch.producer_id, &known);
+        Some(self.transactions.end(batch.producer_id, first_offset?, batch.last_offset, end.marker))
     }
 
     /// Removes producers that have appended nothing for `expiration_ms` milliseconds and have no open
     /// transaction (`producer.id.expiration.ms`). Returns their number.
     pub fn expire(&mut self, now: Millis, expiration_ms: i64) -> usize {
-        let before = self.producers.len();
-        self.producers.retain(|_, known| {
-            known.transaction_start().is_some() || now.since(known.last_append()) < expiration_ms
-        });
-        let expired = before - self.producers.len();
-        if self.producers.len() * 4 < self.producers.capacity() {
-            self.producers.shrink_to_fit();
-        }
-        expired
+        self.expire_forgotten(now, expiration_ms);
+        self.producers.remove_if(&|known| {
+            known.transaction_start().is_none() && now.since(known.last_append()) >= expiration_ms
+        })
     }
 
     /// Returns the lowest first offset of the transactions that are open, or whose marker is not yet below
@@ -278,8 +296,11 @@ impl ProducerTable {
     /// Returns the producers as they were before the batch at `offset`, without transactions. A log whose
     /// start moves to `offset` stores them, because its remaining batches do not contain these producers.
     pub fn before(&self, offset: Offset) -> Self {
-        let producers = self.producers.iter().filter_map(|(id, known)| Some((*id, known.before(offset)?)));
-        Self { producers: producers.collect(), ..Self::default() }
+        let mut table = Self { forgotten: self.forgotten, ..Self::default() };
+        for (id, known) in self.iter().filter_map(|(id, known)| Some((id, known.before(offset)?))) {
+            table.producers.insert(id, &known);
+        }
+        table
     }
 
     /// Returns the producers [`before`](Self::before) a local log that begins at `offset`, with some open
@@ -293,8 +314,9 @@ impl ProducerTable {
         let ends_later = aborted.iter().filter(|one| one.last_offset >= offset);
         let spanning = open.chain(ends_later.map(|one| (one.first_offset, one.producer_id)));
         for (first, producer) in spanning.filter(|(first, _)| *first < offset) {
-            let known = table.producers.entry(producer).or_insert_with(|| ProducerState::new(-1));
+            let mut known = table.get(producer).unwrap_or_else(|| ProducerState::new(-1));
             known.transaction_start = Some(first);
+            table.producers.insert(producer, &known);
             table.transactions.begin(producer, first);
         }
         table

@@ -30,7 +30,7 @@ type Proposals = HashMap<TopicPartitionId, IsrProposal>;
 /// Leaders with followers, and their proposals.
 pub(crate) struct InSync {
     registry: Arc<Registry>,
-    metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     leaders: Followed<Replica>,
     proposals: Arc<Mutex<HashSet<TopicPartitionId>>>,
     /// Wakes the task when there is something to send.

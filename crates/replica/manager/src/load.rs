@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_config::{Holding, MemoryPart, StateMemory};
 use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
 use ottla_service::Alarm;
@@ -57,6 +58,9 @@ pub(crate) fn load(
     let count = storages.len();
     let mut failed = 0;
     let mut missing = Vec::new();
+    // Each replica counts its producers anew when it is created.
+    let memory = StateMemory::new(MemoryPart::Producers, options.producer_memory.limit());
+    let holdings = Arc::default();
     for (number, storage) in storages.into_iter().enumerate() {
         let dir = Arc::new(Dir::open(number, storage, options, alarm)?);
         dirs.push(Arc::clone(&dir));
@@ -66,6 +70,8 @@ pub(crate) fn load(
             futures: Arc::default(),
             damaged: Mutex::default(),
             missing: Mutex::default(),
+            memory: Arc::clone(&memory),
+            holdings: Arc::clone(&holdings),
         };
         if let Err(fault) = dir.storage.load(&finder) {
             failed += 1;
@@ -116,6 +122,9 @@ struct Finder {
     futures: Arc<Mutex<Vec<Found>>>,
     damaged: Mutex<Vec<TopicPartition>>,
     missing: Mutex<Vec<MissingLog>>,
+    memory: Arc<StateMemory>,
+    /// The memory of the producers in all loaded logs.
+    holdings: Arc<Mutex<Vec<Holding>>>,
 }
 
 impl Finder {
@@ -123,6 +132,8 @@ impl Finder {
         Box::new(OneLog {
             config: Arc::clone(&self.config),
             producers: ProducerTable::default(),
+            holding: self.memory.holding(),
+            holdings: Arc::clone(&self.holdings),
             found: Arc::clone(found),
         })
     }
@@ -156,6 +167,8 @@ impl Loader for Finder {
 struct OneLog {
     config: Arc<LogConfig>,
     producers: ProducerTable,
+    holding: Holding,
+    holdings: Arc<Mutex<Vec<Holding>>>,
     found: Arc<Mutex<Vec<Found>>>,
 }
 
@@ -171,10 +184,23 @@ impl PartitionLoader for OneLog {
 
     fn batch(&mut self, header: &BatchHeader, control: Option<&Batch>) {
         replay_batch(&mut self.producers, header, control);
+        count_memory(&mut self.producers, &mut self.holding);
     }
 
-    fn done(self: Box<Self>, log: Log) {
+    fn done(mut self: Box<Self>, log: Log) {
+        count_memory(&mut self.producers, &mut self.holding);
+        if self.holding.bytes() > 0 {
+            self.holdings.lock().push(self.holding);
+        }
         self.found.lock().push(Found { log, producers: self.producers });
+    }
+}
+
+/// Counts the memory of a table. Forgets producers while the node is far above its limit.
+pub(crate) fn count_memory(producers: &mut ProducerTable, holding: &mut Holding) {
+    holding.set(producers.memory());
+    while holding.is_excessive() && producers.forget_older_half() {
+        holding.set(producers.memory());
     }
 }
 
@@ -215,8 +241,9 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
 }
 
 /// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and
-/// returns the first error beside the producers.
-pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
+/// returns the first error beside the producers. `limit` is the node's memory for producers in bytes.
+pub(crate) fn replay(log: &Log, limit: usize) -> (ProducerTable, Option<Fault>) {
+    let mut holding = StateMemory::new(MemoryPart::Producers, limit).holding();
     let reader = log.reader();
     let mut error = None;
     let mut at_start = || reader.producers_at_start().map_err(|fault| error = Some(fault)).ok()?;
@@ -230,6 +257,7 @@ pub(crate) fn replay(log: &Log) -> (ProducerTable, Option<Fault>) {
             Ok(batch) => {
                 next = batch.header.next_offset();
                 replay_batch(&mut producers, &batch.header, Some(&batch));
+                count_memory(&mut producers, &mut holding);
             }
             Err(ReadError::Fault(fault)) => {
                 error = error.or(Some(fault));

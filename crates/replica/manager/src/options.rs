@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, MemoryPart, StateMemory};
 use ottla_metrics::Metrics;
 use ottla_types::NodeId;
 
@@ -18,13 +18,23 @@ pub struct ReplicaOptions {
     /// Number of appended bytes after which a checkpoint is written early. This limits the work of a restart
     /// after a kill.
     pub checkpoint_bytes: u64,
+    /// The memory for the producers of all partitions.
+    pub producer_memory: Arc<StateMemory>,
 }
 
 impl ReplicaOptions {
     /// Returns the options of a broker with this configuration.
     #[must_use]
     pub fn of(config: Arc<BrokerConfig>) -> Self {
-        Self { config, metrics: Arc::default(), offline_dirs: Vec::new(), checkpoint_bytes: 64 << 20 }
+        let producer_memory =
+            StateMemory::new(MemoryPart::Producers, config.memory.of(MemoryPart::Producers));
+        Self {
+            config,
+            producer_memory,
+            metrics: Arc::default(),
+            offline_dirs: Vec::new(),
+            checkpoint_bytes: 64 << 20,
+        }
     }
 
     /// Returns the options of a broker with Kafka's defaults.

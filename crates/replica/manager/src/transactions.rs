@@ -76,7 +76,7 @@ impl Replica {
     ) -> Result<Ticket, ErrorCode> {
         let batch = marker(BatchBuilder::new(0), (id, epoch), end, self.clock.wall().0);
         let origin = Origin::Marker { coordinator_epoch: end.coordinator_epoch, transaction_version };
-        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None));
+        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None);
         Ok(appended.map_err(|refusal| refusal.code)?.ticket)
     }
 }
@@ -107,7 +107,7 @@ pub fn abort_markers(log: &Log, offsets: Range<Offset>) -> Result<Vec<Batch>, Fa
     let epochs = LeaderEpochs::new(log.epochs());
     let stored_end = reader.aborted_end();
     let mut aborted = reader.aborted(offsets.clone(), stored_end)?;
-    aborted.extend(load::replay(log).0.aborted(offsets.start.max(stored_end), offsets.end));
+    aborted.extend(load::replay(log, usize::MAX).0.aborted(offsets.start.max(stored_end), offsets.end));
     aborted.retain(|one| offsets.contains(&one.last_offset));
     let build = |one: &AbortedTransaction| {
         let first =

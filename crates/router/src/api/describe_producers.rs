@@ -42,7 +42,7 @@ impl DescribeProducers {
         if replica.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR.into());
         }
-        Ok(replica.producers().iter().map(|(id, state)| wire_state(*id, state)).collect())
+        Ok(replica.producers().iter().map(|(id, state)| wire_state(id, &state)).collect())
     }
 }
 

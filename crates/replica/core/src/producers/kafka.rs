@@ -22,13 +22,11 @@ const ENTRY: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 impl ProducerTable {
     /// Encodes the producers for Kafka. Each keeps only its last batch. Ended transactions are left out.
     pub fn kafka_snapshot(&self) -> Bytes {
-        let mut producers: Vec<_> = self.iter().collect();
-        producers.sort_unstable_by_key(|(id, _)| *id);
-        let mut out = Vec::with_capacity(CRC_FROM + 4 + producers.len() * ENTRY);
+        let mut out = Vec::with_capacity(CRC_FROM + 4 + self.len() * ENTRY);
         out.put_i16(VERSION);
         out.put_u32(0);
-        out.put_u32(u32::try_from(producers.len()).expect("four billion producers do not fit into memory"));
-        for (id, producer) in producers {
+        out.put_u32(u32::try_from(self.len()).expect("four billion producers do not fit into memory"));
+        for (id, producer) in self.iter() {
             out.put_i64(id);
             out.put_i16(producer.epoch);
             out.put_i32(producer.last_sequence());
@@ -71,7 +69,7 @@ impl ProducerTable {
                 table.transactions.begin(id, first);
             }
             // A second entry would leave a transaction open that no marker ends.
-            if table.producers.insert(id, producer).is_some() {
+            if !table.producers.insert(id, &producer) {
                 return Err(SnapshotError::Damaged);
             }
         }

@@ -1,12 +1,15 @@
 //! Encodes the producer table, so that a start does not have to read the whole log.
 //!
-//! The format is version 1, with big-endian numbers:
+//! The format is version 2, with big-endian numbers:
 //! - `u8` version
-//! - `u32` number of producers. Each has `i64` id, `i16` epoch, `i32` coordinator epoch, `i64` last append
-//!   (ms), `i64` first offset of the open transaction or -1, and `u8` number of batches. Each batch has `i32`
-//!   first and last sequence, `i64` last offset, `i32` offset delta and `i64` timestamp (ms).
+//! - `u32` number of producers. They are sorted, and each is [packed] with the previous one as its base.
+//! - `u32` 1 if producers were forgotten, else 0. Their highest id and last append (ms) follow as `i64`.
 //! - `u32` number of ended transactions whose marker is not replicated. Each has `i64` first and last offset.
 //! - `u32` number of aborted transactions. Each has `i64` producer id, first, last and last stable offset.
+//!
+//! Version 1 lacks the forgotten producers. Each producer has `i64` id, `i16` epoch, `i32` coordinator epoch,
+//! `i64` last append (ms), `i64` first offset of the open transaction or -1, and `u8` number of batches. Each
+//! batch has `i32` first and last sequence, `i64` last offset, `i32` offset delta and `i64` timestamp (ms).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_types::Millis;
@@ -14,9 +17,15 @@ use ottla_types::Millis;
 use super::{
     AbortedTransaction, ProducerTable,
     entry::{ProducerState, SentBatch},
+    memory::Forgotten,
+    packed::{self, Base, Packed},
 };
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+/// Old version whose producers are not packed.
+const VERSION_UNPACKED: u8 = 1;
+const PACKED_MIN: usize = 4;
+const FORGOTTEN: usize = 16;
 const PRODUCER_MIN: usize = 8 + 2 + 4 + 8 + 8 + 1;
 const BATCH: usize = 4 + 4 + 8 + 4 + 8;
 const UNREPLICATED: usize = 16;
@@ -34,21 +43,25 @@ pub enum SnapshotError {
 }
 
 impl ProducerTable {
-    /// Returns the largest possible size of [`snapshot`](Self::snapshot), roughly, in bytes.
+    /// Returns the size of [`snapshot`](Self::snapshot), roughly, in bytes.
     pub fn snapshot_size(&self) -> usize {
-        self.producers.len() * (PRODUCER_MIN + 5 * BATCH) + self.transactions.aborted.len() * ABORTED
+        self.producers.size() + self.transactions.aborted.len() * ABORTED
     }
 
     /// Encodes the whole table. Equal tables have equal bytes.
     pub fn snapshot(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(16 + self.producers.len() * (PRODUCER_MIN + BATCH));
+        let mut out = BytesMut::with_capacity(64 + self.snapshot_size());
         out.put_u8(VERSION);
-        let mut ids: Vec<_> = self.producers.keys().copied().collect();
-        ids.sort_unstable();
-        put_count(&mut out, ids.len());
-        for id in ids {
-            out.put_i64(id);
-            put_producer(&mut out, &self.producers[&id]);
+        put_count(&mut out, self.len());
+        let mut base = Base::default();
+        for (id, producer) in self.iter() {
+            out.put_slice(Packed::new(base, id, &producer).as_slice());
+            base = Base::of(id, &producer);
+        }
+        put_count(&mut out, self.forgotten.iter().len());
+        if let Some(Forgotten { max_id, last_append }) = self.forgotten {
+            out.put_i64(max_id);
+            out.put_i64(last_append.0);
         }
         put_count(&mut out, self.transactions.unreplicated.len());
         for (first, last) in &self.transactions.unreplicated {
@@ -70,19 +83,25 @@ impl ProducerTable {
     /// # Errors
     /// [`SnapshotError`] if the bytes are no snapshot of a known version. Damaged counts reserve no memory.
     pub fn from_snapshot(mut bytes: &[u8]) -> Result<Self, SnapshotError> {
-        match bytes.try_get_u8() {
-            Ok(VERSION) => {}
+        let is_packed = match bytes.try_get_u8() {
+            Ok(VERSION) => true,
+            Ok(VERSION_UNPACKED) => false,
             Ok(other) => return Err(SnapshotError::Version(other)),
             Err(_) => return Err(SnapshotError::Damaged),
-        }
+        };
         let from = &mut bytes;
         let mut table = Self::default();
-        for _ in 0..count(from, PRODUCER_MIN)? {
-            let (id, producer) = producer(from)?;
+        let mut base = Base::default();
+        for _ in 0..count(from, PACKED_MIN)? {
+            let (id, producer) = if is_packed { packed_producer(from, base)? } else { producer(from)? };
+            base = Base::of(id, &producer);
             if let Some(first) = producer.transaction_start {
                 table.transactions.begin(id, first);
             }
-            table.producers.insert(id, producer);
+            table.producers.insert(id, &producer);
+        }
+        if is_packed && count(from, FORGOTTEN)? > 0 {
+            table.forgotten = Some(Forgotten { max_id: from.get_i64(), last_append: Millis(from.get_i64()) });
         }
         for _ in 0..count(from, UNREPLICATED)? {
             let first = from.get_i64();
@@ -104,21 +123,6 @@ fn put_count(out: &mut BytesMut, count: usize) {
     out.put_u32(u32::try_from(count).expect("a table of four billion producers does not fit into memory"));
 }
 
-fn put_producer(out: &mut BytesMut, producer: &ProducerState) {
-    out.put_i16(producer.epoch);
-    out.put_i32(producer.coordinator_epoch);
-    out.put_i64(producer.last_append.0);
-    out.put_i64(producer.transaction_start.unwrap_or(-1));
-    out.put_u8(u8::try_from(producer.batches().len()).expect("five at most"));
-    for batch in producer.batches() {
-        out.put_i32(batch.first_sequence);
-        out.put_i32(batch.last_sequence);
-        out.put_i64(batch.last_offset);
-        out.put_i32(batch.offset_delta);
-        out.put_i64(batch.timestamp.0);
-    }
-}
-
 /// Reads a count of items that have at least `size` bytes each, and checks that enough bytes follow.
 fn count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
     let count = from.try_get_u32().map_err(|_| SnapshotError::Damaged)? as usize;
@@ -129,6 +133,12 @@ fn count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
     }
 }
 
+fn packed_producer(from: &mut &[u8], base: Base) -> Result<(i64, ProducerState), SnapshotError> {
+    let (id, body) = packed::next(from, base).ok_or(SnapshotError::Damaged)?;
+    Ok((id, packed::unpack(body, base).ok_or(SnapshotError::Damaged)?))
+}
+
+/// Reads a producer of version 1.
 fn producer(from: &mut &[u8]) -> Result<(i64, ProducerState), SnapshotError> {
     if from.len() < PRODUCER_MIN {
         return Err(SnapshotError::Damaged);

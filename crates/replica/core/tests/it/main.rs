@@ -1,6 +1,7 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
 mod compaction;
+mod memory;
 mod partition;
 mod producers;
 mod properties;

@@ -93,8 +93,8 @@ proptest! {
     }
 
     #[test]
-    fn reserves_no_memory_for_damaged_snapshots(mut bytes in prop::collection::vec(any::<u8>(), 0..300), version in any::<bool>()) {
-        if version && !bytes.is_empty() { bytes[0] = 1; }
+    fn reserves_no_memory_for_damaged_snapshots(mut bytes in prop::collection::vec(any::<u8>(), 0..300), version in 0..3_u8) {
+        if version > 0 && bytes.len() > 4 { bytes[..4].copy_from_slice(&[version, 0, 0, 0]); }
         if let Ok(table) = ProducerTable::from_snapshot(&bytes) {
             prop_assert!(table.len() <= bytes.len());
         }

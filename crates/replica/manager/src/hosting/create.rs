@@ -173,7 +173,7 @@ impl Hosting {
             dir.path().display()
         );
         dir.check(dir.storage.promote(&log))?;
-        let (producers, error) = load::replay(&log);
+        let (producers, error) = load::replay(&log, dir.producer_memory.limit());
         if let Some(fault) = error {
             dir.fail(&fault);
         }

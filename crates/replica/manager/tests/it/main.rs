@@ -1,9 +1,11 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
+mod backlog;
 mod cluster;
 mod compaction;
 mod dirs;
 mod manager;
+mod producers;
 mod proposals;
 mod replication;
 mod retention;

@@ -93,7 +93,11 @@ async fn follower_rejoins_in_sync_set_after_restart() {
     assert_eq!(cluster.partition(0).isr, [1, 2]);
     cluster.boot(3);
     cluster.in_step(0).await;
-    assert_eq!(cluster.replica(3, 0).producers()[0].1.last_sequence(), 19, "producers are replicated");
+    assert_eq!(
+        cluster.replica(3, 0).producers().iter().next().expect("a producer").1.last_sequence(),
+        19,
+        "producers are replicated"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,7 +179,7 @@ async fn truncates_records_that_only_the_old_leader_has() {
     cluster.cut(3, 1, false);
     cluster.in_step(0).await;
     assert_eq!(cluster.replica(1, 0).view().log_end, 6);
-    assert_eq!(cluster.replica(1, 0).producers()[0].1.last_sequence(), 5);
+    assert_eq!(cluster.replica(1, 0).producers().iter().next().expect("a producer").1.last_sequence(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

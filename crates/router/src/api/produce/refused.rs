@@ -109,9 +109,7 @@ impl Refused {
             _ => return code,
         };
         if last.len() >= MAX_REFUSALS && !last.contains_key(&key) {
-            if self.searched.fetch_max(now.0, Ordering::Relaxed) < now.0 {
-                last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
-            }
+            self.forget_old(&mut last, now);
             if last.len() >= MAX_REFUSALS {
                 // A gap that cannot be remembered must not be excused, or it would be excused forever.
                 return code;
@@ -119,6 +117,21 @@ impl Refused {
         }
         last.insert(key, Last { epoch, next, code: answer, excused, at: now });
         answer
+    }
+
+    /// True if recent refusals take half of the room.
+    pub(super) fn is_half_full(&self, now: Millis) -> bool {
+        let mut last = self.last.lock();
+        if last.len() >= MAX_REFUSALS / 2 {
+            self.forget_old(&mut last, now);
+        }
+        last.len() >= MAX_REFUSALS / 2
+    }
+
+    fn forget_old(&self, last: &mut HashMap<(Stream, ProducerId), Last>, now: Millis) {
+        if self.searched.fetch_max(now.0, Ordering::Relaxed) < now.0 {
+            last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
+        }
     }
 }
 

@@ -77,6 +77,19 @@ pub struct Cluster {
     short_polls: watch::Sender<bool>,
     /// Opened connections, from one broker to another.
     pub links: Mutex<Vec<(NodeId, NodeId)>>,
+    /// `replica.fetch.max.bytes` of brokers that start later. A response then has room for ten partitions.
+    pub fetch_max_bytes: Mutex<Option<i32>>,
+    pub fetches: FetchCounts,
+}
+
+/// Numbers of the followers' fetches.
+#[derive(Default)]
+pub struct FetchCounts {
+    pub with_records: AtomicU32,
+    /// Requests without a wait.
+    pub ahead: AtomicU32,
+    /// Partitions whose fetch offset was beyond the follower's log end, when the request was sent.
+    pub early: AtomicU32,
 }
 
 /// Applies an image, with the configuration that it gives to the broker.
@@ -116,6 +129,8 @@ impl Cluster {
             wait_max_ms,
             short_polls: watch::Sender::new(false),
             links: Mutex::default(),
+            fetch_max_bytes: Mutex::default(),
+            fetches: FetchCounts::default(),
         });
         cluster.change(TopicRecord::default().with_name("a".to_owned().into()).with_topic_id(TOPIC.0));
         let replicas: Vec<BrokerId> = (1..=nodes).map(BrokerId).collect();
@@ -191,9 +206,14 @@ impl Cluster {
         let path = self.dirs[&node].path();
         let dir = LogDir::open(path, DirOptions::default(), self.clock.clone()).expect("opens");
         let mut options = ReplicaOptions::new(node);
+        options.producer_memory = crate::producers::small_memory();
         let config = Arc::make_mut(&mut options.config);
         config.replica_lag_time_max_ms = self.lag_ms;
         config.replica_fetch.wait_max_ms = self.wait_max_ms;
+        if let Some(bytes) = *self.fetch_max_bytes.lock() {
+            config.replica_fetch.max_bytes = bytes;
+            config.replica_fetch.response_max_bytes = 10 * bytes;
+        }
         // Records in tests have old timestamps, so the retention thread would delete them in a slow run.
         config.cleaner.enable = false;
         config.dirs.log_initial_task_delay_ms = 86_400_000;
@@ -460,7 +480,21 @@ impl Link {
         Ok((cluster, broker))
     }
 
-    async fn answer(&self, request: FetchRequest) -> Result<FetchResponse, LinkError> {
+    fn count(&self, request: &FetchRequest) {
+        let Some(cluster) = self.cluster.upgrade() else { return };
+        let Some(follower) = cluster.broker(self.from) else { return };
+        cluster.fetches.ahead.fetch_add((request.max_wait_ms == 0).into(), Ordering::Relaxed);
+        for wanted in request.topics.iter().flat_map(|topic| &topic.partitions) {
+            let replica = follower.by_id(TopicPartitionId { topic: TOPIC, partition: wanted.partition });
+            let is_early = replica.is_some_and(|replica| replica.view().log_end < wanted.fetch_offset);
+            cluster.fetches.early.fetch_add(is_early.into(), Ordering::Relaxed);
+        }
+    }
+
+    async fn answer(&self, mut request: FetchRequest) -> Result<FetchResponse, LinkError> {
+        self.count(&request);
+        // Takes the place of a session's order: partitions that have got the fewest records come first.
+        request.topics.iter_mut().for_each(|topic| topic.partitions.sort_by_key(|one| one.fetch_offset));
         let mut deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         let mut arrived = true;
         loop {
@@ -478,6 +512,10 @@ impl Link {
                 if cluster.chance(1000) < cluster.loss.load(Ordering::Relaxed) {
                     return Err(lost("the response was lost"));
                 }
+                let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+                let has_records =
+                    partitions.any(|one| one.records.as_ref().is_some_and(|all| !all.is_empty()));
+                cluster.fetches.with_records.fetch_add(has_records.into(), Ordering::Relaxed);
                 // Sometimes the previous response arrives again.
                 let again = cluster.chance(1000) < cluster.loss.load(Ordering::Relaxed);
                 let before = self.last.lock().replace(response.clone());
@@ -507,6 +545,7 @@ fn serve(
     let state = &request.replica_state;
     let mut enough = false;
     let mut still = true;
+    let mut sent = 0;
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
@@ -525,10 +564,12 @@ fn serve(
                     last_fetched_epoch: wanted.last_fetched_epoch,
                     leader_only: true,
                 },
-                max_bytes: 1 << 20,
-                at_least_one_batch: true,
+                max_bytes: (wanted.partition_max_bytes as usize)
+                    .min((request.max_bytes as usize).saturating_sub(sent)),
+                at_least_one_batch: sent == 0,
                 reader: ReadAs::Follower(state.replica_id.0),
             });
+            sent += fetched.bytes;
             let checked = replica.check_follower(state.replica_id.0, state.replica_epoch, true);
             if let (ErrorCode::NONE, Err(code)) = (fetched.error, checked) {
                 enough = true;

@@ -1,0 +1,147 @@
+//! Packs the state of one producer into a few bytes, for memory and snapshots.
+//!
+//! An entry has the producer id, the length of the rest (`u8`), and flags (`u8`). The low bits of the flags
+//! count the batches. Then come the last append, the optional fields, and the batches. Each number is a
+//! zigzag varint of its difference from a similar number. A producer with one batch needs about 12 bytes.
+
+use ottla_types::{Millis, Offset, ProducerId};
+
+use super::entry::{ProducerState, SentBatch};
+
+/// Maximum size of an entry in bytes, with the largest differences.
+const MAX_ENTRY: usize = 224;
+/// Bits of the flags that count the batches.
+const BATCHES: u8 = 0b111;
+/// Flag: the producer epoch and the coordinator epoch follow. Otherwise they are 0 and -1.
+const EPOCHS: u8 = 1 << 3;
+/// Flag: the first offset of the open transaction follows.
+const TRANSACTION: u8 = 1 << 4;
+
+/// The numbers from which those of an entry are counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Base {
+    id: ProducerId,
+    time: i64,
+    offset: Offset,
+}
+
+impl Base {
+    /// Returns a base for producers that are similar to this one.
+    pub(super) fn of(id: ProducerId, state: &ProducerState) -> Self {
+        Self { id, time: state.last_append.0, offset: state.last_offset().unwrap_or(0) }
+    }
+}
+
+/// An encoded entry.
+pub(super) struct Packed {
+    bytes: [u8; MAX_ENTRY],
+    len: usize,
+}
+
+impl Packed {
+    pub(super) fn new(base: Base, id: ProducerId, state: &ProducerState) -> Self {
+        let mut out = Self { bytes: [0; MAX_ENTRY], len: 0 };
+        out.put(id, base.id);
+        let head = out.len;
+        out.len += 2;
+        let mut flags = state.batches().len() as u8;
+        out.put(state.last_append.0, base.time);
+        if (state.epoch, state.coordinator_epoch) != (0, -1) {
+            flags |= EPOCHS;
+            out.put(state.epoch.into(), 0);
+            out.put(state.coordinator_epoch.into(), 0);
+        }
+        if let Some(first) = state.transaction_start {
+            flags |= TRANSACTION;
+            out.put(first, base.offset);
+        }
+        let mut previous = before_first(base, state.last_append);
+        for batch in state.batches() {
+            out.put(batch.first_sequence.into(), previous.last_sequence.into());
+            out.put(batch.last_sequence.into(), batch.first_sequence.into());
+            out.put(batch.offset_delta.into(), batch.last_sequence.wrapping_sub(batch.first_sequence).into());
+            out.put(batch.last_offset, previous.last_offset);
+            out.put(batch.timestamp.0, previous.timestamp.0);
+            previous = *batch;
+        }
+        out.bytes[head] = (out.len - head - 1) as u8;
+        out.bytes[head + 1] = flags;
+        out
+    }
+
+    pub(super) fn as_slice(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
+
+    fn put(&mut self, number: i64, similar: i64) {
+        let difference = number.wrapping_sub(similar);
+        let mut rest = ((difference << 1) ^ (difference >> 63)) as u64;
+        while rest >= 0x80 {
+            self.bytes[self.len] = rest as u8 | 0x80;
+            self.len += 1;
+            rest >>= 7;
+        }
+        self.bytes[self.len] = rest as u8;
+        self.len += 1;
+    }
+}
+
+/// Returns the numbers from which those of the first batch are counted.
+fn before_first(base: Base, last_append: Millis) -> SentBatch {
+    SentBatch { last_offset: base.offset, timestamp: last_append, ..SentBatch::default() }
+}
+
+fn take(from: &mut &[u8], similar: i64) -> Option<i64> {
+    let mut zigzag = 0_u64;
+    let mut shift = 0;
+    while let [byte, rest @ ..] = *from
+        && shift < u64::BITS
+    {
+        *from = rest;
+        zigzag |= u64::from(byte & 0x7f) << shift;
+        if *byte < 0x80 {
+            return Some(similar.wrapping_add((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)));
+        }
+        shift += 7;
+    }
+    None
+}
+
+fn take_i32(from: &mut &[u8], similar: i32) -> Option<i32> {
+    take(from, similar.into())?.try_into().ok()
+}
+
+/// Removes the first entry. Returns its id, and the bytes for [`unpack`]. `None` at the end, or after damage.
+pub(super) fn next<'a>(from: &mut &'a [u8], base: Base) -> Option<(ProducerId, &'a [u8])> {
+    let id = take(from, base.id)?;
+    let (len, rest) = from.split_first()?;
+    let (body, rest) = rest.split_at_checked(usize::from(*len))?;
+    *from = rest;
+    Some((id, body))
+}
+
+/// Decodes an entry. `None` if it is damaged.
+pub(super) fn unpack(body: &[u8], base: Base) -> Option<ProducerState> {
+    let (flags, mut rest) = body.split_first()?;
+    let from = &mut rest;
+    let mut state = ProducerState::new(0);
+    state.last_append = Millis(take(from, base.time)?);
+    if flags & EPOCHS != 0 {
+        state.epoch = take(from, 0)?.try_into().ok()?;
+        state.coordinator_epoch = take_i32(from, 0)?;
+    }
+    if flags & TRANSACTION != 0 {
+        state.transaction_start = Some(take(from, base.offset)?);
+    }
+    let mut previous = before_first(base, state.last_append);
+    for _ in 0..flags & BATCHES {
+        let first_sequence = take_i32(from, previous.last_sequence)?;
+        let last_sequence = take_i32(from, first_sequence)?;
+        let offset_delta = take_i32(from, last_sequence.wrapping_sub(first_sequence))?;
+        let last_offset = take(from, previous.last_offset)?;
+        let timestamp = Millis(take(from, previous.timestamp.0)?);
+        previous = SentBatch { first_sequence, last_sequence, last_offset, offset_delta, timestamp };
+        state.remember(previous);
+    }
+    from.is_empty().then_some(state)
+}
