@@ -41,6 +41,21 @@ pub trait Coordinator: Core {
         false
     }
 
+    /// Estimates the memory of the state in bytes. May look at each group or id, so callers ask seldom.
+    fn memory(&self) -> usize;
+
+    /// Estimates the bytes of the new keys that a command adds. Commands with 0 work without free memory.
+    fn growth(&self, command: &Self::Command) -> usize;
+
+    /// Returns the part of a growing command that changes only existing keys, if there is one.
+    fn without_growth(&self, _: Self::Command) -> Option<Self::Command> {
+        None
+    }
+
+    /// Adds the effect of a later event to an earlier one of its kind, and returns true. So a shard that
+    /// cannot load keeps only one event of each kind.
+    fn merge(earlier: &mut Self::Command, later: &Self::Command) -> bool;
+
     /// True if a deposed leader must not answer this read. The answer then waits until a later record is
     /// durable. A coordinator with such reads also implements [`barrier`](Self::barrier).
     fn needs_confirmation(_: &Self::Command) -> bool {
@@ -232,6 +247,11 @@ impl<C: Coordinator> Shard<C> {
         matches!(self.stage, Stage::Closed(_))
     }
 
+    /// Returns the coordinator while it leads.
+    pub fn core(&self) -> Option<&C> {
+        if let Stage::Leading(leader) = &self.stage { Some(&leader.core) } else { None }
+    }
+
     /// Calls [`Coordinator::is_long`].
     pub fn is_long(&self, command: &C::Command) -> bool {
         matches!(&self.stage, Stage::Leading(leader) if leader.core.is_long(command))
@@ -265,7 +285,9 @@ impl<C: Coordinator> Shard<C> {
     /// Decides on an event that no client waits for. While loading, the event is kept for later.
     pub fn notify(&mut self, ctx: &mut Ctx<'_>, from: Token, command: C::Command) -> Option<DecisionOf<C>> {
         if let Stage::Loading { kept, .. } = &mut self.stage {
-            kept.push(command);
+            if !kept.iter_mut().any(|earlier| C::merge(earlier, &command)) {
+                kept.push(command);
+            }
             return None;
         }
         self.decide(ctx, from, command).ok()

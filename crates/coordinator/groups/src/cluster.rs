@@ -9,6 +9,7 @@ use twox_hash::XxHash3_64;
 /// A change of the metadata that matters to groups. It is computed once for all shards.
 #[derive(Clone, Debug)]
 pub struct MetadataChange {
+    before: Image,
     image: Arc<Image>,
     /// Topics that were created or deleted, or that have other partitions or replicas.
     reshaped: Vec<Arc<str>>,
@@ -34,7 +35,20 @@ impl MetadataChange {
             && Arc::ptr_eq(&before.configs, &image.configs)
             && Arc::ptr_eq(&before.brokers, &image.brokers);
         let deleted = deleted.iter().map(|it| DeletedTopic { name: it.name.clone(), id: it.id }).collect();
-        (!is_same).then(|| Self { image: image.clone(), reshaped, affects_regexes, deleted })
+        (!is_same).then(|| Self {
+            before: before.clone(),
+            image: image.clone(),
+            reshaped,
+            affects_regexes,
+            deleted,
+        })
+    }
+
+    /// Returns one change with the effect of this one and a later one.
+    pub(crate) fn followed_by(&self, later: &Self) -> Self {
+        // If the later change has undone this one, it only repeats what the first image says.
+        let undone = || Self { before: self.before.clone(), deleted: Vec::new(), ..later.clone() };
+        Self::between(&self.before, &later.image).unwrap_or_else(undone)
     }
 }
 

@@ -18,7 +18,7 @@ use ottla_metadata::{Image, Topic};
 use ottla_types::{CollectTree, TopicId, TopicPartitionId};
 
 use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record, memory,
     modern::{self, Assigned, Keys, MemberView, ModernGroup, ModernRecord, Profile, Rules},
     turn::Turn,
 };
@@ -101,6 +101,16 @@ impl Rules for Consumer {
 
     fn config(config: &GroupsConfig) -> &ModernConfig {
         &config.consumer.modern
+    }
+
+    fn details_memory(details: &Subscription) -> usize {
+        let classic = details.classic.as_ref().map_or(0, |classic| memory::protocols(&classic.protocols));
+        memory::texts(details.topics.iter()) + memory::text(&details.regex) + classic
+    }
+
+    fn state_memory(state: &Subscriptions) -> usize {
+        let resolved: usize = state.resolved.values().map(|regex| regex.topics.len()).sum();
+        memory::ENTRY * (state.topics.len() + resolved) + state.old_topics.as_ref().map_or(0, Bytes::len)
     }
 
     fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {

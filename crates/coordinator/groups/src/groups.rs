@@ -2,6 +2,7 @@
 
 mod classic;
 mod consumer;
+mod growth;
 mod offsets;
 mod refusal;
 mod replay;
@@ -315,6 +316,27 @@ impl Coordinator for Groups {
             Some(Members::Share(group)) => group.is_large_member(member_id, instance_id),
             _ => false,
         }
+    }
+
+    fn memory(&self) -> usize {
+        self.count_memory()
+    }
+
+    fn growth(&self, command: &Command) -> usize {
+        self.growth_of(command)
+    }
+
+    fn without_growth(&self, command: Command) -> Option<Command> {
+        self.known_part(command)
+    }
+
+    fn merge(earlier: &mut Command, later: &Command) -> bool {
+        match (earlier, later) {
+            (Command::Metadata(old), Command::Metadata(new)) => *old = Arc::new(old.followed_by(new)),
+            (Command::Reconfigure(old), Command::Reconfigure(new)) => old.clone_from(new),
+            _ => return false,
+        }
+        true
     }
 
     /// A transactional producer goes on from a stable offset. Its commits are accepted even if that offset

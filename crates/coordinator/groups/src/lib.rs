@@ -23,6 +23,7 @@ mod config;
 pub mod consumer;
 mod group;
 mod groups;
+mod memory;
 pub mod modern;
 mod offsets;
 mod record;

@@ -11,6 +11,7 @@
 //! records at once, and undoes those that the log refuses (ADR 0030).
 
 mod commits;
+mod memory;
 mod presence;
 mod reconcile;
 mod target;
@@ -55,6 +56,12 @@ pub(crate) trait Rules: GroupKind {
     const KEYS: Keys;
 
     fn config(config: &GroupsConfig) -> &ModernConfig;
+
+    /// Estimates the bytes of a member's details.
+    fn details_memory(details: &Self::Details) -> usize;
+
+    /// Estimates the bytes of the group's own state.
+    fn state_memory(state: &Self::State) -> usize;
 
     fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record;
 

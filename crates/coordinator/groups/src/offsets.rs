@@ -8,7 +8,7 @@ use std::{
 use ottla_types::{CollectTree, ErrorCode, TopicId};
 
 use crate::{
-    CommitTopic, CommittedOffset, FetchTopic, FetchedPartition, FetchedTopic, OffsetCommit, Record,
+    CommitTopic, CommittedOffset, FetchTopic, FetchedPartition, FetchedTopic, OffsetCommit, Record, memory,
     turn::Turn,
 };
 
@@ -23,6 +23,8 @@ pub(crate) struct OffsetTable {
     topics: BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>>,
     /// Number of open transactions by partition (KIP-447).
     unstable: BTreeMap<(Arc<str>, i32), usize>,
+    /// Memory of `topics` in bytes, without the map's first node.
+    bytes: usize,
 }
 
 impl OffsetTable {
@@ -30,17 +32,42 @@ impl OffsetTable {
         self.topics.is_empty() && self.unstable.is_empty()
     }
 
-    pub(crate) fn set(&mut self, topic: &Arc<str>, partition: i32, value: CommittedOffset) {
-        self.topics.entry(topic.clone()).or_default().insert(partition, value);
+    pub(crate) fn set(&mut self, topic: &Arc<str>, partition: i32, mut value: CommittedOffset) {
+        if value.metadata.is_empty() {
+            // The default needs no allocation.
+            value.metadata = Arc::default();
+        }
+        let partitions = self.topics.entry(topic.clone()).or_insert_with(|| {
+            self.bytes += topic_memory(topic);
+            BTreeMap::new()
+        });
+        self.bytes += offset_memory(&value.metadata);
+        self.bytes -= partitions.insert(partition, value).map_or(0, |old| offset_memory(&old.metadata));
     }
 
     pub(crate) fn remove(&mut self, topic: &str, partition: i32) {
         if let Some(partitions) = self.topics.get_mut(topic) {
-            partitions.remove(&partition);
+            self.bytes -= partitions.remove(&partition).map_or(0, |old| offset_memory(&old.metadata));
             if partitions.is_empty() {
                 self.topics.remove(topic);
+                self.bytes -= topic_memory(topic);
             }
         }
+    }
+
+    /// Estimates the bytes of the committed offsets.
+    pub(crate) fn memory(&self) -> usize {
+        if self.topics.is_empty() { 0 } else { memory::TOPIC_MAP + self.bytes }
+    }
+
+    /// Estimates the bytes of a commit's partitions that have no offset yet.
+    pub(crate) fn growth(&self, commit: &OffsetCommit) -> usize {
+        let of_topic = |topic: &CommitTopic| {
+            let new = topic.partitions.iter().filter(|it| !self.has(&topic.name, it.partition));
+            let bytes: usize = new.map(|it| offset_memory(&it.metadata)).sum();
+            if bytes == 0 || self.has_topic(&topic.name) { bytes } else { bytes + topic_memory(&topic.name) }
+        };
+        commit.topics.iter().map(of_topic).sum()
     }
 
     /// Notes that an open transaction has an offset for this partition. If `open` is false, notes that the
@@ -161,6 +188,14 @@ impl OffsetTable {
     }
 }
 
+fn topic_memory(name: &str) -> usize {
+    memory::TOPIC + memory::text(name)
+}
+
+fn offset_memory(metadata: &str) -> usize {
+    memory::OFFSET + memory::text(metadata)
+}
+
 /// True if the ids can belong to the same topic. An id is zero if the request had only the name. An offset of
 /// a deleted topic with the same name does not count (KIP-516).
 fn is_of_topic(committed: TopicId, asked: TopicId) -> bool {
@@ -178,13 +213,18 @@ pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
     if fits { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
 }
 
-/// Adds the records of a commit. Returns an error code for each partition.
-pub(crate) fn commit(turn: &mut Turn<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
+/// Adds the records of a commit. Returns an error code for each partition. With `only`, partitions that
+/// are not in that table are refused.
+pub(crate) fn commit(
+    turn: &mut Turn<'_, '_>,
+    commit: &OffsetCommit,
+    only: Option<&OffsetTable>,
+) -> Vec<Vec<ErrorCode>> {
     let now = turn.wall_ms();
     let expire_timestamp_ms = commit.retention_time_ms.map(|retention| now.saturating_add(retention));
     let mut errors = Vec::with_capacity(commit.topics.len());
     for topic in &commit.topics {
-        errors.push(commit_topic(turn, &commit.group_id, topic, expire_timestamp_ms));
+        errors.push(commit_topic(turn, &commit.group_id, topic, expire_timestamp_ms, only));
     }
     errors
 }
@@ -194,11 +234,16 @@ fn commit_topic(
     group: &Arc<str>,
     topic: &CommitTopic,
     expire_timestamp_ms: Option<i64>,
+    only: Option<&OffsetTable>,
 ) -> Vec<ErrorCode> {
     let mut errors = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
         if partition.metadata.encode_utf16().count() > turn.config.offset_metadata_max_bytes {
             errors.push(ErrorCode::OFFSET_METADATA_TOO_LARGE);
+            continue;
+        }
+        if only.is_some_and(|known| !known.has(&topic.name, partition.partition)) {
+            errors.push(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
             continue;
         }
         let value = CommittedOffset {

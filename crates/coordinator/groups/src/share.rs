@@ -21,6 +21,7 @@ use ottla_types::{SharedSort, TopicId, TopicPartitionId};
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
     consumer::{count, existing},
+    memory,
     modern::{self, Assigned, GroupState, Keys, ModernGroup, ModernRecord, Profile, Rules},
     turn::Turn,
 };
@@ -79,6 +80,17 @@ impl Rules for Share {
 
     fn config(config: &GroupsConfig) -> &ModernConfig {
         &config.share.modern
+    }
+
+    fn details_memory(topics: &TopicNames) -> usize {
+        memory::texts(topics.iter())
+    }
+
+    fn state_memory(state: &Sharing) -> usize {
+        let topics =
+            state.partitions.iter().flat_map(|it| it.initializing.values().chain(it.initialized.values()));
+        let partitions = topics.map(|topic| memory::TOPIC + 2 * size_of::<i32>() * topic.partitions.len());
+        memory::ENTRY * state.topics.len() + partitions.sum::<usize>()
     }
 
     fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {

@@ -15,7 +15,7 @@ pub use crate::types::streams::*;
 use descriptions::Description;
 
 use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record, memory,
     modern::{self, Assigned, Keys, ModernGroup, ModernRecord, ModernTimer, Rules},
     turn::Turn,
 };
@@ -62,6 +62,21 @@ impl StreamsGroup {
     }
 }
 
+/// Estimates the bytes of a topology.
+pub(crate) fn topology_memory(topology: &Topology) -> usize {
+    let internal = |topic: &TopicInfo| {
+        memory::texts(topic.configs.iter().flat_map(|(key, value)| [key, value]).chain([&topic.name]))
+    };
+    let subtopology = |(id, it): (&Arc<str>, &Subtopology)| {
+        let topics: usize =
+            it.changelog_topics.iter().chain(&it.repartition_source_topics).map(internal).sum();
+        let names = it.source_topics.iter().chain(&it.repartition_sink_topics).chain([id]);
+        2 * size_of::<Subtopology>() + topics + memory::texts(names)
+    };
+    // The configured topology repeats most of it.
+    2 * (memory::MEMBER_MAPS + topology.subtopologies.iter().map(subtopology).sum::<usize>())
+}
+
 impl Rules for Streams {
     type State = Application;
     const TYPE: GroupType = GroupType::Streams;
@@ -74,6 +89,18 @@ impl Rules for Streams {
 
     fn config(config: &GroupsConfig) -> &ModernConfig {
         &config.streams.modern
+    }
+
+    fn details_memory(process: &Process) -> usize {
+        let tags = process.tags.iter().flat_map(|(key, value)| [key, value]);
+        memory::texts(tags.chain([&process.process_id]).chain(process.endpoint.iter().map(|it| &it.host)))
+    }
+
+    fn state_memory(state: &Application) -> usize {
+        let offsets: usize =
+            state.task_offsets.values().map(|it| it.offsets.len() + it.end_offsets.len()).sum();
+        let description = if let Description::Stored(bytes) = &state.description { bytes.len() } else { 0 };
+        state.topology.as_deref().map_or(0, topology_memory) + 2 * memory::ENTRY * offsets + description
     }
 
     fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {

@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use ottla_config::{Creator, StateMemory};
 use ottla_groups::Groups;
 use ottla_metadata::{Image, ImageCell};
 use ottla_metrics::RecentTimes;
@@ -79,6 +80,7 @@ impl<C: Hosted> Coordinators<C> {
             alarm: alarm.clone(),
             load_times: RecentTimes::default(),
             counts: C::Counts::default(),
+            memory: OnceLock::new(),
         });
         let coordinators = Arc::new(Self {
             node_id,
@@ -94,16 +96,33 @@ impl<C: Hosted> Coordinators<C> {
         coordinators
     }
 
+    /// Counts the state in `memory`, and limits it. Call this before the first image.
+    pub(crate) fn limit_to(&self, memory: Arc<StateMemory>) {
+        self.world.memory.get_or_init(|| memory);
+    }
+
     /// Submits a question to the shard of its key: the group id or transactional id. Questions take effect in
     /// the order of the calls.
     #[must_use]
     pub fn submit<Q: Ask<C>>(&self, key: &str, question: Q) -> Pending<Q::Answer> {
+        self.submit_for(None, key, question)
+    }
+
+    /// Same as [`submit`](Self::submit). If there is no memory for the new keys of `client`, the outcome is
+    /// `COORDINATOR_LOAD_IN_PROGRESS`.
+    #[must_use]
+    pub fn submit_for<Q: Ask<C>>(
+        &self,
+        client: Option<&Creator<'_>>,
+        key: &str,
+        question: Q,
+    ) -> Pending<Q::Answer> {
         let shard = {
             let shards = self.shards.read();
             shards.led.get(&partition_for_key(key, shards.partitions)).cloned()
         };
         let Some(shard) = shard else { return Pending::Now(Err(ErrorCode::NOT_COORDINATOR)) };
-        shard.submit(question)
+        shard.submit_for(client, question)
     }
 
     /// Submits a question to the shard of a partition.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use ottla_config::Creator;
 use ottla_metadata::Image;
 use ottla_metrics::{Counter, RecentTimes};
 use ottla_service::spawn_job_on;
@@ -90,7 +91,8 @@ impl Coordinators<ShareStates> {
     pub fn ask<Q: Question>(&self, question: Q) -> Pending<Result<Q::Value, ApiError>> {
         let key = question.key().to_string();
         if !Q::IS_WRITE {
-            return self.submit(&key, question);
+            let group = question.key().group.clone();
+            return self.submit_for(Some(&Creator::ShareGroup(&group)), &key, question);
         }
         let world = self.world.clone();
         let started = self.world.clock.monotonic();

@@ -192,6 +192,7 @@ fn world(log: &Arc<MemoryLog>) -> Arc<World<Groups>> {
         alarm: Arc::default(),
         load_times: ottla_metrics::RecentTimes::default(),
         counts: crate::GroupCounts::default(),
+        memory: Default::default(),
     })
 }
 

@@ -17,6 +17,11 @@ type Decided = DecisionOf<Transactions>;
 /// Pause in milliseconds before a timer repeats a change that the log has refused.
 pub(crate) const RETRY_MS: i64 = 1_000;
 
+/// Memory of a transactional id in bytes, with its timers and without its name.
+const ID_BYTES: usize = 400;
+/// Memory of a partition in a transaction in bytes, without its topic's name.
+const PARTITION_BYTES: usize = 100;
+
 /// Limits and times of the transaction coordinator. Each field is named after its configuration key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionsConfig {
@@ -174,6 +179,27 @@ impl Coordinator for Transactions {
 
     fn encode(record: &Record) -> Result<(Bytes, Option<Bytes>), RecordError> {
         record.encode()
+    }
+
+    fn memory(&self) -> usize {
+        let ids = self.by_id.keys().map(|id| ID_BYTES + id.len());
+        let partitions = self.by_id.values().flat_map(|transaction| &transaction.partitions);
+        ids.chain(partitions.map(|partition| PARTITION_BYTES + partition.topic.len())).sum()
+    }
+
+    fn growth(&self, command: &Command) -> usize {
+        match command {
+            Command::InitProducerId(init) if !self.by_id.contains_key(&init.transactional_id) => {
+                ID_BYTES + init.transactional_id.len()
+            }
+            _ => 0,
+        }
+    }
+
+    fn merge(earlier: &mut Command, later: &Command) -> bool {
+        let (Command::SetVersion(old), Command::SetVersion(new)) = (earlier, later) else { return false };
+        *old = *new;
+        true
     }
 
     fn load(&mut self, key: &[u8], value: Option<&[u8]>, _: Option<ProducerId>) -> Result<(), RecordError> {

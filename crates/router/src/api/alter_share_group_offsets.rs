@@ -20,7 +20,7 @@ use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::ask,
+        groups::ask_for,
         modern::{LARGE_ANSWERS, ModernGroups, flatten},
     },
     text::{explanation, shared},
@@ -46,9 +46,11 @@ impl Handler for AlterShareGroupOffsets {
         }
         let Plan { results, offsets } = Plan::new(ctx, &self.0.image.get(), request.topics);
         let question = AlterShareOffsets { group_id: shared(&request.group_id), topics: offsets };
-        ask(&self.0.coordinators, &request.group_id, question).map(move |outcome| match flatten(outcome) {
-            Ok(failed) => LARGE_ANSWERS.run(|| response(results, &failed)),
-            Err(error) => refusal(&error),
+        ask_for(ctx, &self.0.coordinators, &request.group_id, question).map(move |outcome| {
+            match flatten(outcome) {
+                Ok(failed) => LARGE_ANSWERS.run(|| response(results, &failed)),
+                Err(error) => refusal(&error),
+            }
         })
     }
 }

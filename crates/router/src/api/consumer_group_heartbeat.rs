@@ -20,7 +20,7 @@ use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::ask,
+        groups::ask_for,
         modern::{FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, grouped, may_describe, member_heartbeat},
     },
     text::{message, shared, wire},
@@ -48,7 +48,7 @@ impl Handler for ConsumerGroupHeartbeat {
         if !may_describe(ctx, request.subscribed_topic_names.iter().flatten().map(|name| name.as_str())) {
             return Reply::Now(refusal(&ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()));
         }
-        let answer = ask(&self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        let answer = ask_for(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
         // The coordinator has copies, so the request's frame can be freed.
         answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }

@@ -73,16 +73,19 @@ impl Handler for InitProducerId {
         let timeout_ms = request.transaction_timeout_ms;
         let init = transactions::InitProducerId { transactional_id: shared(&id), timeout_ms, expected };
         let coordinators = self.coordinators.clone();
-        let submit = move || coordinators.submit(&init.transactional_id.clone(), init);
+        let submit = move |ctx: &RequestContext| {
+            coordinators.submit_for(Some(&ctx.creator()), &init.transactional_id.clone(), init)
+        };
         let version = ctx.api_version;
         let outcome = if self.ids.is_empty() {
             // The coordinator may need a producer id. Without one, it tells the client to retry.
+            let ctx = ctx.clone();
             Reply::later(async move {
                 let _ = blocks.refill().await;
-                submit().outcome().await
+                submit(&ctx).outcome().await
             })
         } else {
-            submit().into()
+            submit(ctx).into()
         };
         outcome.map(move |outcome| response(version, outcome))
     }

@@ -20,7 +20,7 @@ use ottla_security_core::acl::{Operation, Resource};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::groups::ask,
+    coordinators::groups::ask_for,
     text::{owned, shared, wire, wire_option},
 };
 
@@ -43,7 +43,7 @@ impl Handler for JoinGroup {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let member_id = shared(&request.member_id);
-        let answer = ask(&self.coordinators, &request.group_id, join(ctx, &request));
+        let answer = ask_for(ctx, &self.coordinators, &request.group_id, join(ctx, &request));
         // The coordinator has copies, so the request's frame can be freed.
         answer.map(move |outcome| response(version, &member_id, outcome)).holding(0)
     }

@@ -71,12 +71,11 @@ impl Handler for OffsetCommit {
             knows_member_epochs: knows_member_epochs(version),
             topics,
         };
-        committed(&self.coordinators, self.coordinators.submit(&request.group_id, commit)).map(
-            move |outcome| {
-                fill_in(&mut response, outcome);
-                response
-            },
-        )
+        let pending = self.coordinators.submit_for(Some(&ctx.creator()), &request.group_id, commit);
+        committed(&self.coordinators, pending).map(move |outcome| {
+            fill_in(&mut response, outcome);
+            response
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::ask,
+        groups::ask_for,
         modern::{
             FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, grouped, is_share_member_id, may_describe,
         },
@@ -42,7 +42,7 @@ impl Handler for ShareGroupHeartbeat {
         if let Err(code) = allowed.and_then(|()| check(ctx, &request)) {
             return Reply::Now(refusal(&code.into()));
         }
-        let answer = ask(&self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        let answer = ask_for(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
         // The coordinator has copies, so the request's frame can be freed.
         answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }

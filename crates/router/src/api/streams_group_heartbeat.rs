@@ -22,7 +22,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     controllers::StreamsTopics,
     coordinators::{
-        groups::ask,
+        groups::ask_for,
         modern::{FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, tasks_with},
     },
     text::{message, wire, wire_cut},
@@ -55,7 +55,7 @@ impl Handler for StreamsGroupHeartbeat {
             image: self.groups.image.clone(),
             topics: self.topics.clone(),
         };
-        let answer = ask(&self.groups.coordinators, &request.group_id, heartbeat);
+        let answer = ask_for(ctx, &self.groups.coordinators, &request.group_id, heartbeat);
         let answer = answer.map(move |outcome| match flatten(outcome) {
             Ok(answer) if may_be_large(&answer) => LARGE_ANSWERS.run(|| responder.respond(&answer)),
             Ok(answer) => responder.respond(&answer),

@@ -131,21 +131,22 @@ impl Handler for TxnOffsetCommit {
         };
         let producer = producer(&request.transactional_id, request.producer_id, request.producer_epoch);
         let groups = self.groups.clone();
-        let submit = move |producer: &Producer| {
+        let submit = move |ctx: &RequestContext, producer: &Producer| {
             let group = commit.group_id.clone();
             let producer = (producer.producer_id, producer.producer_epoch);
-            groups.submit(&group, Commit { producer, commit })
+            groups.submit_for(Some(&ctx.creator()), &group, Commit { producer, commit })
         };
         let respond = move |outcome: Outcome<OffsetCommitAnswer>| {
             fill_in(&mut response, outcome);
             to_wire(version, response)
         };
         let Some(verification) = self.verify(&request.group_id, &producer) else {
-            return committed(&self.groups, submit(&producer)).map(respond);
+            return committed(&self.groups, submit(ctx, &producer)).map(respond);
         };
         let groups = self.groups.clone();
         let transactions = self.transactions.clone();
         let asks = adds_partition(version) || self.replicas.config().transactions.partition_verification;
+        let ctx = ctx.clone();
         Reply::later(async move {
             let verified = if asks {
                 join(&transactions, producer.clone(), vec![verification], adds_partition(version)).await.pop()
@@ -155,7 +156,7 @@ impl Handler for TxnOffsetCommit {
             let outcome = match verified {
                 Some(Ok(verification)) => {
                     // The records are in the log when this call returns.
-                    let pending = submit(&producer);
+                    let pending = submit(&ctx, &producer);
                     drop(verification);
                     wait_for_commit(groups, pending).await
                 }

@@ -8,7 +8,7 @@ use ottla_coordinator_manager::{
     groups::{Groups, OffsetCommitAnswer},
 };
 
-use crate::{Reply, coordinators::pending::all};
+use crate::{Reply, RequestContext, coordinators::pending::all};
 
 /// Sends a question to the coordinator of a group.
 pub(crate) fn ask<Q: Ask<Groups>>(
@@ -17,6 +17,16 @@ pub(crate) fn ask<Q: Ask<Groups>>(
     question: Q,
 ) -> Reply<Outcome<Q::Answer>> {
     Reply::from(coordinators.submit(group_id, question))
+}
+
+/// Same as [`ask`], for a question that may add a group or a member.
+pub(crate) fn ask_for<Q: Ask<Groups>>(
+    ctx: &RequestContext,
+    coordinators: &Coordinators,
+    group_id: &str,
+    question: Q,
+) -> Reply<Outcome<Q::Answer>> {
+    Reply::from(coordinators.submit_for(Some(&ctx.creator()), group_id, question))
 }
 
 /// Returns the outcome of a commit. A group's first commit in a topic also waits for the backup.

@@ -32,6 +32,11 @@ use upkeep::Timers;
 /// Number of share partitions and batches from which a decision counts as long.
 const MANY: usize = 10_000;
 
+/// Memory of a share partition in bytes, without its group's id and its batches.
+const STATE_BYTES: usize = 320;
+/// Memory of a batch in bytes.
+const BATCH_BYTES: usize = 64;
+
 /// Settings of the share coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateConfig {
@@ -154,6 +159,26 @@ impl Coordinator for ShareStates {
             Command::SnapshotCold { .. } | Command::SetImage { has_deletions: true, .. } => self.is_large(),
             _ => false,
         }
+    }
+
+    fn memory(&self) -> usize {
+        let states = self.states.iter();
+        states.map(|(key, state)| STATE_BYTES + key.group.len() + BATCH_BYTES * state.batches.len()).sum()
+    }
+
+    fn growth(&self, command: &Command) -> usize {
+        match command {
+            Command::Initialize(it) if !self.states.contains_key(&it.key) => STATE_BYTES + it.key.group.len(),
+            _ => 0,
+        }
+    }
+
+    fn merge(earlier: &mut Command, later: &Command) -> bool {
+        let Command::SetImage { image, has_deletions } = earlier else { return false };
+        let Command::SetImage { image: newer, has_deletions: has_more } = later else { return false };
+        image.clone_from(newer);
+        *has_deletions |= has_more;
+        true
     }
 
     fn load(&mut self, key: &[u8], value: Option<&[u8]>, _: Option<ProducerId>) -> Result<(), RecordError> {

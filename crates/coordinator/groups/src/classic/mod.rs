@@ -17,6 +17,7 @@ mod change;
 mod check;
 mod join;
 mod member;
+mod memory;
 mod presence;
 mod rebalance;
 mod statics;

@@ -8,6 +8,7 @@ use super::Groups;
 use crate::{
     CommittedOffset, GroupType, Record,
     group::{Group, Members},
+    memory,
 };
 
 /// Offsets in open transactions, by producer (KIP-98). They take effect when the transaction commits, unless
@@ -35,6 +36,15 @@ impl OpenTransactions {
     /// Returns the groups for which a transaction has offsets. A group may be repeated.
     pub(crate) fn groups(&self, producer: ProducerId) -> impl Iterator<Item = &Arc<str>> {
         self.by_producer.get(&producer).into_iter().flat_map(|written| written.keys().map(|key| &key.0))
+    }
+
+    /// Estimates the bytes of all offsets in open transactions.
+    pub(super) fn memory(&self) -> usize {
+        let bytes = |((_, topic, _), pending): (&OffsetKey, &Pending)| {
+            let metadata = pending.value.as_ref().map_or(0, |value| memory::text(&value.metadata));
+            memory::PENDING_OFFSET + memory::text(topic) + metadata
+        };
+        self.by_producer.values().flatten().map(bytes).sum()
     }
 
     fn write(&mut self, producer: ProducerId, key: OffsetKey, value: CommittedOffset) -> Option<Pending> {

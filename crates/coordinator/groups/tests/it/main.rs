@@ -4,4 +4,5 @@ mod cluster;
 mod deposed;
 mod golden;
 mod loaded;
+mod loading;
 mod runner;

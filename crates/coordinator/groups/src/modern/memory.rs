@@ -1,0 +1,27 @@
+//! The memory of a modern group's members.
+
+use std::sync::Arc;
+
+use super::{ModernGroup, Profile, Rules};
+use crate::memory::{ENTRY, MEMBER, MEMBER_MAPS, text, texts};
+
+impl<K: Rules> ModernGroup<K> {
+    /// True if the group has a member with one of these ids.
+    pub(crate) fn knows_member(&self, member_id: &str, instance_id: Option<&Arc<str>>) -> bool {
+        self.profiles.contains_key(member_id) || instance_id.is_some_and(|id| self.statics.contains_key(id))
+    }
+
+    /// Estimates the bytes of the members and their assignments.
+    pub(crate) fn memory(&self) -> usize {
+        let member = |(id, profile): (&Arc<str>, &Arc<Profile<K>>)| {
+            let names =
+                text(id) + text(&profile.client_id) + texts(&profile.instance_id) + texts(&profile.rack_id);
+            MEMBER + names + K::details_memory(&profile.details)
+        };
+        let members: usize = self.profiles.iter().map(member).sum();
+        let targets: usize = self.targets.values().map(|target| target.len()).sum();
+        let currents: usize = self.currents.values().map(|it| it.assigned.len() + it.revoking.len()).sum();
+        let entries = targets + currents + self.holders.len();
+        MEMBER_MAPS + members + ENTRY * entries + K::state_memory(&self.own)
+    }
+}
