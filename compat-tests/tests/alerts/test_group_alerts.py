@@ -85,3 +85,19 @@ def test_fires_when_an_old_record_is_not_acknowledged(node, prometheus):
         assert session.take() == delivered(1, 1)
         [summary] = prometheus.until_firing("ShareRecordStaysOpen")
         assert group.name in summary and topic in summary
+
+
+def test_fires_when_a_group_without_details_lags(tmp_path):
+    with Rotting(tmp_path / "node", "1", {"ottla.metrics.groups.max.bytes": "0"}) as machines:
+        node = machines.nodes[1]
+        group = Group(Client(node), "omitted")
+        topic = group.client.create("unread", 1)
+        tiering.until_served(node, topic)
+        assert group.commit((topic, 0), 0) == 0
+        (tmp_path / "prometheus").mkdir()
+        with Prometheus(tmp_path / "prometheus", [node]) as prometheus:
+            prometheus.until_silent("ConsumerGroupLags")
+            for _ in range(11):
+                assert tiering.append(node, topic, build_batch([b"x"] * 10_000))["ErrorCode"] == 0
+            [summary] = prometheus.until_firing("ConsumerGroupLags")
+            assert summary == "Group omitted has not read 110000 records of its topics"

@@ -1,6 +1,8 @@
 //! Groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics` and
 //! `GroupMetadataManager`, and the metrics of kafka_exporter about groups.
 
+mod lags;
+
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
@@ -13,8 +15,9 @@ use ottla_coordinator_manager::{
     groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchAnswer},
 };
 use ottla_metrics::{Labels, Text};
+use ottla_net::blocking::block_in_place_if;
 use ottla_report::GroupLag;
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::{ErrorCode, Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -23,6 +26,9 @@ use crate::{Broker, Detail, ends::Ends};
 /// Timeout for a coordinator's list of groups, and again for their offsets. Both can wait for other replicas.
 /// Afterwards, the page shows the coordinator's last answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Number of offsets above which a look at all of them leaves the worker thread.
+const MANY_OFFSETS: usize = 10_000;
 
 /// States of classic groups, as in the names of Kafka's metrics.
 const CLASSIC_STATES: &[&str] = &["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty"];
@@ -48,8 +54,36 @@ pub(crate) struct Groups {
 /// A group with its committed offsets.
 struct Group {
     listed: ListedGroup,
-    topics: Vec<FetchedTopic>,
+    topics: Vec<Topic>,
 }
+
+/// The committed offsets of a group in one topic. They stay until the next page, so they are kept small.
+struct Topic {
+    name: Arc<str>,
+    offsets: Vec<(i32, Offset)>,
+}
+
+/// Returns the offsets of a coordinator's answer. `None` if the coordinator is not available.
+fn topics(answer: OffsetFetchAnswer) -> Option<Vec<Topic>> {
+    let topic = |topic: &FetchedTopic| Topic {
+        name: topic.name.clone(),
+        offsets: topic.partitions.iter().map(|one| (one.partition, one.offset)).collect(),
+    };
+    (answer.error != ErrorCode::COORDINATOR_NOT_AVAILABLE).then(|| answer.topics.iter().map(topic).collect())
+}
+
+impl Group {
+    fn offset_count(&self) -> usize {
+        self.topics.iter().map(|topic| topic.offsets.len()).sum()
+    }
+}
+
+fn offset_count(groups: &[Arc<Group>]) -> usize {
+    groups.iter().map(|group| group.offset_count()).sum()
+}
+
+/// The result of [`topics`], now or later.
+type PendingTopics = Pending<Option<Vec<Topic>>>;
 
 /// The groups of one coordinator.
 type Shard = Vec<Arc<Group>>;
@@ -70,7 +104,8 @@ impl KnownGroups {
         let is_complete = answers.iter().all(|(_, answer)| answer.is_some());
         let are_all = only.is_none() && is_complete;
         let (groups, stale) = self.update(answers);
-        let ends = broker.leaders.ends(&broker.replicas, partitions(&groups), are_all).await;
+        let partitions = block_in_place_if(offset_count(&groups) > MANY_OFFSETS, || partitions(&groups));
+        let ends = broker.leaders.ends(&broker.replicas, partitions, are_all).await;
         Groups { groups, stale, is_complete, ends }
     }
 
@@ -116,21 +151,23 @@ async fn describe_shard(
             topics: None,
             require_stable: false,
         };
-        let offsets = submit(&group.group_id, fetch);
+        // Whole answers are large, so each is dropped as soon as possible.
+        let offsets = match submit(&group.group_id, fetch) {
+            Pending::Now(outcome) => Pending::Now(outcome.map(topics)),
+            Pending::Later(outcome) => Pending::Later(Box::pin(async { outcome.await.map(topics) })),
+        };
         asked.push((group, offsets));
     }
     timeout(TIMEOUT, with_offsets(asked)).await.ok()?
 }
 
 /// Waits for the offsets of groups. `None` if their coordinator is not available.
-async fn with_offsets(asked: Vec<(ListedGroup, Pending<OffsetFetchAnswer>)>) -> Option<Shard> {
+async fn with_offsets(asked: Vec<(ListedGroup, PendingTopics)>) -> Option<Shard> {
     let mut groups = Vec::with_capacity(asked.len());
     for (listed, offsets) in asked {
-        match offsets.outcome().await {
-            Ok(answer) if answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE => return None,
-            Ok(answer) => groups.push(Arc::new(Group { listed, topics: answer.topics })),
-            // Another broker coordinates the group by now.
-            Err(_) => {}
+        // After an error, another broker coordinates the group.
+        if let Ok(topics) = offsets.outcome().await {
+            groups.push(Arc::new(Group { listed, topics: topics? }));
         }
     }
     Some(groups)
@@ -139,29 +176,18 @@ async fn with_offsets(asked: Vec<(ListedGroup, Pending<OffsetFetchAnswer>)>) -> 
 /// Returns the partitions with committed offsets.
 fn partitions(groups: &[Arc<Group>]) -> HashSet<TopicPartition> {
     let topics = groups.iter().flat_map(|group| &group.topics);
-    let partition = |topic: &FetchedTopic, partition| TopicPartition { topic: topic.name.clone(), partition };
-    topics.flat_map(|topic| topic.partitions.iter().map(move |one| partition(topic, one.partition))).collect()
+    let partition = |topic: &Topic, partition| TopicPartition { topic: topic.name.clone(), partition };
+    topics.flat_map(|topic| topic.offsets.iter().map(move |(index, _)| partition(topic, *index))).collect()
 }
 
 impl Groups {
-    pub(crate) fn write(&self, text: &mut Text, detail: Detail) {
+    pub(crate) fn write(&self, text: &mut Text, detail: Detail, max_bytes: usize) {
         self.write_counts(text);
         text.gauge("ottla_stale_groups", "Groups with old values, because their coordinator does not answer")
             .value(self.stale);
-        if detail < Detail::Topic {
-            return;
+        if detail >= Detail::Topic {
+            self.write_lags(text, detail, max_bytes);
         }
-        let labels = |group: &Group| Labels::new(&[("consumergroup", &group.listed.group_id)]);
-        let mut members = text.gauge("kafka_consumergroup_members", "Members of a consumer group");
-        for group in &self.groups {
-            members.sample(&labels(group), group.listed.members);
-        }
-        let mut rebalancing =
-            text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
-        for group in &self.groups {
-            rebalancing.sample(&labels(group), u8::from(!matches!(group.listed.state, "Stable" | "Empty")));
-        }
-        write_commits(text, &self.commits(), detail);
     }
 
     fn write_counts(&self, text: &mut Text) {
@@ -169,8 +195,7 @@ impl Groups {
             |kind: GroupType| self.groups.iter().filter(move |group| group.listed.group_type == kind);
         let in_state =
             |kind: GroupType, state: &str| of_type(kind).filter(|group| group.listed.state == state).count();
-        let topics = self.groups.iter().flat_map(|group| &group.topics);
-        let offsets: usize = topics.map(|topic| topic.partitions.len()).sum();
+        let offsets = offset_count(&self.groups);
         let prefix = "kafka_server_group_coordinator_metrics";
         let name = format!("{prefix}_group_count");
         let mut protocols = text.gauge(&name, "Groups by protocol");
@@ -198,12 +223,7 @@ impl Groups {
 
     /// Returns each group with its lag in each topic.
     pub(crate) fn lags(&self) -> Vec<GroupLag> {
-        let lag = |topic: &FetchedTopic| {
-            (
-                topic.name.to_string(),
-                self.offsets(topic).filter_map(|(.., lag)| lag).fold(0, i64::saturating_add),
-            )
-        };
+        let lag = |topic: &Topic| (topic.name.to_string(), self.lag(topic).unwrap_or(0));
         let groups = self.groups.iter().map(|group| GroupLag {
             id: group.listed.group_id.to_string(),
             kind: group.listed.group_type.name().to_owned(),
@@ -216,61 +236,17 @@ impl Groups {
     }
 
     /// Returns each partition with its committed offset, and its lag if that is known.
-    fn offsets(&self, topic: &FetchedTopic) -> impl Iterator<Item = (i32, i64, Option<i64>)> {
-        topic.partitions.iter().filter(|committed| committed.offset >= 0).map(|one| {
-            let end = self.ends.get(&TopicPartition { topic: topic.name.clone(), partition: one.partition });
-            (one.partition, one.offset, end.map(|end| (end - one.offset).max(0)))
+    fn offsets(&self, topic: &Topic) -> impl Iterator<Item = (i32, i64, Option<i64>)> {
+        let mut key = TopicPartition { topic: topic.name.clone(), partition: 0 };
+        topic.offsets.iter().filter(|(_, offset)| *offset >= 0).map(move |&(partition, offset)| {
+            key.partition = partition;
+            (partition, offset, self.ends.get(&key).map(|end| (end - offset).max(0)))
         })
     }
 
-    /// Returns the committed offsets of each group and topic, with the lag.
-    fn commits(&self) -> Vec<Commits> {
-        let of_topic = |group: &Group, topic: &FetchedTopic| Commits {
-            labels: Labels::new(&[("consumergroup", &group.listed.group_id), ("topic", &topic.name)]),
-            partitions: self.offsets(topic).collect(),
-        };
-        let groups = self.groups.iter();
-        groups.flat_map(|group| group.topics.iter().map(move |topic| of_topic(group, topic))).collect()
-    }
-}
-
-/// Offsets of a group in one topic.
-struct Commits {
-    labels: Labels,
-    /// Partition, committed offset, and lag if it is known.
-    partitions: Vec<(i32, i64, Option<i64>)>,
-}
-
-fn write_commits(text: &mut Text, commits: &[Commits], detail: Detail) {
-    let mut sums =
-        text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up");
-    for Commits { labels, partitions } in commits {
-        sums.sample(labels, partitions.iter().map(|(_, offset, _)| offset).sum::<i64>());
-    }
-    let mut sums =
-        text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets");
-    for Commits { labels, partitions } in commits {
-        // A partition whose end was never known must not hide the lag of the others.
-        if let Some(lag) = partitions.iter().filter_map(|(.., lag)| *lag).reduce(i64::saturating_add) {
-            sums.sample(labels, lag);
-        }
-    }
-    if detail < Detail::Partition {
-        return;
-    }
-    let mut offsets = text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition");
-    for Commits { labels, partitions } in commits {
-        for (partition, offset, _) in partitions {
-            offsets.sample(&labels.clone().with("partition", partition), offset);
-        }
-    }
-    let mut lags = text.gauge("kafka_consumergroup_lag", "Records after the committed offset of a partition");
-    for Commits { labels, partitions } in commits {
-        for (partition, _, lag) in partitions {
-            if let Some(lag) = lag {
-                lags.sample(&labels.clone().with("partition", partition), lag);
-            }
-        }
+    /// Returns the lag in a topic. A partition whose end was never known does not hide the lag of the others.
+    fn lag(&self, topic: &Topic) -> Option<i64> {
+        self.offsets(topic).filter_map(|(.., lag)| lag).reduce(i64::saturating_add)
     }
 }
 

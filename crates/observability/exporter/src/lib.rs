@@ -420,11 +420,13 @@ impl Exporter {
             if let Some(tiering) = &broker.tiering {
                 tiered::write(&mut text, tiering, detail);
             }
+            let max_bytes =
+                usize::try_from(broker.replicas.config().metrics_groups_max_bytes).unwrap_or(usize::MAX);
             if let Some(groups) = groups {
-                groups.write(&mut text, detail);
+                groups.write(&mut text, detail, max_bytes);
             }
             shares::write_counts(&mut text, &broker.deliveries);
-            shares::write_queues(&mut text, queues, detail);
+            shares::write_queues(&mut text, queues, detail, max_bytes);
             if let Some(telemetry) = &broker.telemetry {
                 clients::write_counts(&mut text, telemetry.counts(clock.ticks()));
             }

@@ -12,6 +12,9 @@ use crate::Detail;
 /// Timeout for the states of share partitions, which may need a disk. Afterwards, the page has none.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Maximum bytes of a line about a partition, without its group and topic.
+const LINE: usize = 120;
+
 /// Returns the loaded share partitions, sorted by group, topic and partition.
 pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Vec<QueueStatus> {
     let deliveries = deliveries.clone();
@@ -83,8 +86,9 @@ pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
     }
 }
 
-/// Writes the values of groups. `queues` come from [`describe`].
-pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Detail) {
+/// Writes the values of groups. `queues` come from [`describe`]. `max_bytes` limits the lines about
+/// partitions.
+pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Detail, max_bytes: usize) {
     let topics =
         || queues.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
     let mut sums = |name: &str, help: &str, value: fn(&QueueStatus) -> i64| {
@@ -105,7 +109,14 @@ pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Deta
         ages.sample(&labels(&topic[0]), oldest_ms as f64 / 1000.0);
     }
     if detail >= Detail::Partition {
-        write_partitions(text, queues);
+        let left = |room: &mut usize, queue| {
+            *room = room.checked_sub(2 * (LINE + labels(queue).text_len()))?;
+            Some(())
+        };
+        let shown = queues.iter().scan(max_bytes, left).count();
+        let help = "Share partitions without metrics of their own, because of ottla.metrics.groups.max.bytes";
+        text.gauge("ottla_metrics_omitted_share_partitions", help).value(queues.len() - shown);
+        write_partitions(text, &queues[..shown]);
     }
 }
 

@@ -1,0 +1,143 @@
+//! Writes the offsets and the lag of groups, with as much detail as a limit of bytes allows.
+
+use std::sync::Arc;
+
+use ottla_metrics::{Labels, Text};
+
+use super::{Group, Groups, Topic};
+use crate::Detail;
+
+/// Maximum bytes of a line, without its group label and its topic's name.
+const LINE: usize = 100;
+
+/// A group on the page.
+struct Shown<'a> {
+    group: &'a Group,
+    detail: Detail,
+}
+
+impl Group {
+    fn labels(&self) -> Labels {
+        Labels::new(&[("consumergroup", &self.listed.group_id)])
+    }
+
+    /// Returns the bytes that a level of detail adds. A group, a topic and a partition have two lines each.
+    fn bytes_of(&self, level: Detail) -> usize {
+        let line = LINE + self.labels().text_len();
+        let is_topic = level == Detail::Topic;
+        let of_topic =
+            |topic: &Topic| (line + topic.name.len()) * if is_topic { 1 } else { topic.offsets.len() };
+        2 * (usize::from(is_topic) * line + self.topics.iter().map(of_topic).sum::<usize>())
+    }
+}
+
+/// Chooses the detail of each group, up to `wanted`. Topics come before partitions, groups with members
+/// before others, and small groups before large ones. So the choice seldom changes between two pages.
+fn choose(groups: &[Arc<Group>], wanted: Detail, mut room: usize) -> Vec<Shown<'_>> {
+    let mut shown: Vec<_> = groups.iter().map(|group| Shown { group, detail: Detail::Broker }).collect();
+    let rank = |group: &Group| (group.listed.members == 0, group.offset_count());
+    let mut order: Vec<_> = groups.iter().map(|group| rank(group)).zip(0..groups.len()).collect();
+    order.sort_unstable();
+    for (from, to) in [(Detail::Broker, Detail::Topic), (Detail::Topic, Detail::Partition)] {
+        for &(_, at) in &order {
+            let one = &mut shown[at];
+            if to <= wanted
+                && one.detail == from
+                && let Some(rest) = room.checked_sub(one.group.bytes_of(to))
+            {
+                one.detail = to;
+                room = rest;
+            }
+        }
+    }
+    shown
+}
+
+/// Returns the groups that have at least this detail.
+fn with<'a>(shown: &'a [Shown<'_>], detail: Detail) -> impl Iterator<Item = &'a Group> {
+    shown.iter().filter(move |one| one.detail >= detail).map(|one| one.group)
+}
+
+/// Returns the topics of these groups, with their labels.
+fn topics<'a>(shown: &'a [Shown<'_>], detail: Detail) -> impl Iterator<Item = (Labels, &'a Topic)> {
+    let of_group =
+        |group: &'a Group| group.topics.iter().map(move |it| (group.labels().with("topic", &it.name), it));
+    with(shown, detail).flat_map(of_group)
+}
+
+impl Groups {
+    /// Writes the total lag of all groups, and up to `max_bytes` of further lines.
+    pub(super) fn write_lags(&self, text: &mut Text, wanted: Detail, max_bytes: usize) {
+        let shown = choose(&self.groups, wanted, max_bytes);
+        let help = "Groups without this detail, because of ottla.metrics.groups.max.bytes";
+        let mut omitted = text.gauge("ottla_metrics_omitted_groups", help);
+        for (name, level) in [("topic", Detail::Topic), ("partition", Detail::Partition)] {
+            if level <= wanted {
+                omitted.sample(&Labels::new(&[("detail", &name)]), shown.len() - with(&shown, level).count());
+            }
+        }
+        self.write_groups(text, &shown);
+        self.write_topics(text, &shown);
+        self.write_partitions(text, &shown);
+    }
+
+    fn write_groups(&self, text: &mut Text, shown: &[Shown<'_>]) {
+        let mut lags = text.gauge("ottla_group_lag", "Records of all topics after the committed offsets");
+        for group in &self.groups {
+            if let Some(lag) =
+                group.topics.iter().filter_map(|topic| self.lag(topic)).reduce(i64::saturating_add)
+            {
+                lags.sample(&group.labels(), lag);
+            }
+        }
+        let mut members = text.gauge("kafka_consumergroup_members", "Members of a consumer group");
+        for group in with(shown, Detail::Topic) {
+            members.sample(&group.labels(), group.listed.members);
+        }
+        let mut rebalancing =
+            text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
+        for Shown { group, detail } in shown {
+            let is_rebalancing = !matches!(group.listed.state, "Stable" | "Empty");
+            // An alert needs each 1.
+            if is_rebalancing || *detail >= Detail::Topic {
+                rebalancing.sample(&group.labels(), u8::from(is_rebalancing));
+            }
+        }
+    }
+
+    fn write_topics(&self, text: &mut Text, shown: &[Shown<'_>]) {
+        let mut sums =
+            text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up");
+        for (labels, topic) in topics(shown, Detail::Topic) {
+            sums.sample(
+                &labels,
+                self.offsets(topic).map(|(_, offset, _)| offset).fold(0, i64::saturating_add),
+            );
+        }
+        let mut sums =
+            text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets");
+        for (labels, topic) in topics(shown, Detail::Topic) {
+            if let Some(lag) = self.lag(topic) {
+                sums.sample(&labels, lag);
+            }
+        }
+    }
+
+    fn write_partitions(&self, text: &mut Text, shown: &[Shown<'_>]) {
+        let mut offsets = text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition");
+        for (labels, topic) in topics(shown, Detail::Partition) {
+            for (partition, offset, _) in self.offsets(topic) {
+                offsets.sample(&labels.clone().with("partition", partition), offset);
+            }
+        }
+        let mut lags =
+            text.gauge("kafka_consumergroup_lag", "Records after the committed offset of a partition");
+        for (labels, topic) in topics(shown, Detail::Partition) {
+            for (partition, _, lag) in self.offsets(topic) {
+                if let Some(lag) = lag {
+                    lags.sample(&labels.clone().with("partition", partition), lag);
+                }
+            }
+        }
+    }
+}
