@@ -529,8 +529,9 @@ fn fetch_options(s: &Services) -> FetchOptions {
     FetchOptions {
         max_bytes: usize::try_from(s.config.fetch_max_bytes).unwrap_or(0),
         session_slots: usize::try_from(slots).unwrap_or(0),
+        session_bytes: s.config.memory.of(ottla_config::MemoryPart::FetchSessions),
         seed: s.seed,
-        sessions: s.metrics.fetch_sessions.clone(),
+        metrics: s.metrics.clone(),
         by_rack: s.settings.text("replica.selector.class") == Some(fetch::RACK_AWARE),
     }
 }

@@ -46,13 +46,14 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Reports that `bytes` more are readable. The caller has published the new view before.
-    pub(crate) fn notify(&self, bytes: usize) {
+    /// Reports that `bytes` more are readable. The caller has published the new view before. Returns true if
+    /// a poll still waits for more.
+    pub(crate) fn notify(&self, bytes: usize) -> bool {
         // Pairs with the fence in `LongPoll::watch`: either this thread sees the waiter, or the waiter sees
         // the view.
         fence(Ordering::SeqCst);
         if self.count.load(Ordering::Relaxed) == 0 {
-            return;
+            return false;
         }
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX / 4);
         let mut list = self.list.lock();
@@ -61,6 +62,7 @@ impl Waiting {
             !waiter.is_done()
         });
         self.count.store(list.len(), Ordering::Relaxed);
+        !list.is_empty()
     }
 
     pub(crate) fn register(&self, waiter: &Arc<Waiter>) {

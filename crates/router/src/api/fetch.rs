@@ -5,9 +5,10 @@
 //! offsets -1.
 //!
 //! The response is sent at once if there are `min_bytes`, an error or a diverging epoch, or if no partition
-//! is requested. Otherwise the request waits for more records, at most `max_wait_ms`. The wait also ends when
-//! a requested topic is deleted, or when a requested partition moves to another broker. A new leader also
-//! ends the wait, if the request has a leader epoch or a version before 11.
+//! is requested. It is also sent if a partition has more records than were read, whatever limit has ended the
+//! read. Otherwise the request waits for more records, at most `max_wait_ms`. The wait also ends when a
+//! requested topic is deleted, or when a requested partition moves to another broker. A new leader also ends
+//! the wait, if the request has a leader epoch or a version before 11.
 //!
 //! Versions: 4 adds the isolation level; 5 the log start; 7 sessions (KIP-227); 9 leader epochs (KIP-320); 11
 //! the rack; 12 the last fetched epoch and diverging epochs (KIP-595), and is flexible; 13 topic ids
@@ -19,6 +20,9 @@
 //! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Outside
 //! the in-sync set, it sends consumers with a rack back with NOT_LEADER_OR_FOLLOWER. Brokers can fetch only
 //! from the leader, and only partitions of which they have a replica.
+//!
+//! A response with records of a backlog may be shorter than its limits allow. It also waits up to half a
+//! second, if its reads have delayed producers (docs/adr/0050).
 //!
 //! Records in remote storage come from a cache (KIP-405). Their downloads run side by side, and outlive the
 //! request. The request waits for them at least `remote.fetch.max.wait.ms`, unless other partitions have
@@ -32,6 +36,8 @@ mod read;
 mod reply;
 mod request;
 #[cfg(test)]
+mod session_tests;
+#[cfg(test)]
 mod tests;
 mod versions;
 #[cfg(test)]
@@ -40,27 +46,23 @@ mod waiting_tests;
 use std::{sync::Arc, time::Duration};
 
 use ottla_codec::{StrBytes, messages::FetchRequest};
-use ottla_metrics::FetchSessionCounts;
-use ottla_net::{
-    Work,
-    blocking::{block_in_place_if, lock},
-};
-use ottla_replica_manager::{LongPoll, REPAIR_TAG, ReadAs, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Millis, millis};
-use parking_lot::{Mutex, MutexGuard};
+use ottla_config::MemoryPart;
+use ottla_metrics::Metrics;
+use ottla_net::{Work, blocking::block_in_place_if};
+use ottla_replica_manager::{LongPoll, ReadAs, ReplicaManager};
+use ottla_types::{ErrorCode, millis};
 use tokio::time::Instant;
 
 pub(crate) use preferred::RACK_AWARE;
-use read::{Found, bytes, is_enough, is_loading};
+use read::{Found, bytes, is_enough, is_loading, longest_rest};
 pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
-use request::{allowed, partitions, reader, refuse_isolation};
-use versions::{knows_follower_fetching, names_leaders, uses_ids};
+use request::{allowed, partitions, refuse_isolation};
 
 use crate::{
     Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
-    fetch_session::{Begun, FetchSessions, Mode, Owner, PartitionKey, SessionRequest, Wanted, Watched},
-    text::wire,
+    fetch_session::{
+        Begun, FetchSessions, Mode, PartitionKey, SessionLimits, SessionRequest, Wanted, Watched,
+    },
     topics::topic_ref::TopicRef,
 };
 
@@ -77,12 +79,14 @@ pub(crate) struct FetchOptions {
     pub(crate) max_bytes: usize,
     /// `max.incremental.fetch.session.cache.slots`.
     pub(crate) session_slots: usize,
+    /// Maximum memory of all sessions in bytes.
+    pub(crate) session_bytes: usize,
     /// Random number, from which session ids are derived.
     pub(crate) seed: u64,
     /// True if `replica.selector.class` sends consumers to replicas in their rack.
     pub(crate) by_rack: bool,
-    /// Numbers of fetch sessions.
-    pub(crate) sessions: Arc<FetchSessionCounts>,
+    /// Gets the numbers and the memory of fetch sessions.
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 /// Serves Fetch.
@@ -92,7 +96,7 @@ pub(crate) struct Fetch {
 
 struct FetchContext {
     replicas: Arc<ReplicaManager>,
-    sessions: Mutex<FetchSessions>,
+    sessions: FetchSessions,
     max_bytes: usize,
     /// True if consumers are sent to replicas in their rack.
     by_rack: bool,
@@ -115,9 +119,10 @@ struct Terms {
     names_leaders: bool,
     listener: Arc<str>,
     session: SessionRequest,
-    client: Owner,
     mode: Mode,
-    now: Millis,
+    /// True for a broker that repairs its replica. It reads as a consumer, but with the permission of a
+    /// follower.
+    repairs: bool,
     /// False when the request arrives, true when it has waited.
     has_waited: bool,
     /// Counts the response for a consumer's quota. `None` without quotas, and for followers.
@@ -133,11 +138,13 @@ impl Terms {
 impl Fetch {
     #[must_use]
     pub(crate) fn new(replicas: Arc<ReplicaManager>, options: &FetchOptions) -> Self {
-        let FetchOptions { max_bytes, session_slots, seed, by_rack, ref sessions } = *options;
-        let sessions =
-            FetchSessions::new(session_slots, seed, replicas.full_check_interval_ms(), Arc::clone(sessions));
-        let sessions = Mutex::new(sessions);
-        Self { shared: Arc::new(FetchContext { replicas, sessions, max_bytes, by_rack }) }
+        let FetchOptions { max_bytes, session_slots, session_bytes, seed, by_rack, ref metrics } = *options;
+        let full_check_interval_ms = replicas.full_check_interval_ms();
+        let limits = SessionLimits { slots: session_slots, bytes: session_bytes, full_check_interval_ms };
+        let sessions = FetchSessions::new(limits, seed, Arc::clone(&metrics.fetch_sessions));
+        let shared = Arc::new(FetchContext { replicas, sessions, max_bytes, by_rack });
+        metrics.memory.add(MemoryPart::FetchSessions.name(), &shared, |shared| shared.sessions.bytes());
+        Self { shared }
     }
 }
 
@@ -155,70 +162,48 @@ impl Handler for Fetch {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        let terms = self.shared.terms(ctx, &request);
         // A small request can stand for a large session.
-        let id = request.session_id;
-        let is_large = id != 0 && self.shared.sessions().next_reads(id) > FEW_PARTITIONS as usize;
-        block_in_place_if(is_large, || self.serve(ctx, request))
+        let is_large = is_large(self.shared.sessions.work(&terms.session));
+        block_in_place_if(is_large, || self.serve(ctx, request, terms))
     }
 }
 
+/// True if the work for this many partitions must leave the worker.
+fn is_large(partitions: usize) -> bool {
+    partitions > FEW_PARTITIONS as usize
+}
+
+/// Returns a reply that leaves after `rest`.
+fn after(rest: Duration, reply: FetchReply) -> Reply<FetchReply> {
+    if rest.is_zero() {
+        return Reply::Now(reply);
+    }
+    let partitions: usize = reply.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let rested = Reply::later(async move {
+        tokio::time::sleep(rest).await;
+        reply
+    });
+    // The budget for requests does not count the records. So a connection may have only one such wait.
+    rested.holding(partitions * size_of::<PartitionReply>()).before_next_request()
+}
+
 impl Fetch {
-    fn serve(&self, ctx: &RequestContext, request: FetchRequest) -> Reply<FetchReply> {
+    fn serve(&self, ctx: &RequestContext, request: FetchRequest, mut terms: Terms) -> Reply<FetchReply> {
         let shared = &self.shared;
-        let uses_ids = uses_ids(ctx.api_version);
-        let reader = reader(&request);
         let unknown_isolation = !matches!(request.isolation_level, 0 | 1);
-        let is_follower = matches!(reader, ReadAs::Follower(_));
-        let session = SessionRequest {
-            id: request.session_id,
-            epoch: request.session_epoch,
-            uses_ids,
-            follower: is_follower && ctx.allows(Operation::ClusterAction, Resource::CLUSTER),
-            generation: shared.replicas.generation(),
-        };
-        if session.follower
-            && let Some(charge) = &ctx.charge
-        {
-            charge.exempt_follower();
-        }
-        let charge = if is_follower { None } else { ctx.charge.clone() };
-        let most =
-            charge.as_ref().map_or(shared.max_bytes, |charge| charge.fetch_max_bytes().min(shared.max_bytes));
-        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
-        let may_follow = !is_follower && knows_follower_fetching(ctx.api_version);
-        let rack = Some(&request.rack_id).filter(|rack| may_follow && shared.by_rack && !rack.is_empty());
-        let mut terms = Terms {
-            reader,
-            broker_epoch: request.replica_state.replica_epoch,
-            leader_only: !may_follow,
-            rack: rack.map(|rack| wire(rack)),
-            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
-            max_bytes,
-            max_wait: millis(request.max_wait_ms),
-            uses_ids,
-            names_leaders: names_leaders(ctx.api_version),
-            listener: Arc::clone(&ctx.listener),
-            session,
-            client: Owner { principal: ctx.principal.clone(), host: ctx.peer.ip() },
-            mode: Mode::Sessionless,
-            now: ctx.now,
-            has_waited: false,
-            charge,
-        };
-        // A broker that repairs its replica reads as a consumer, but with the permission of a follower.
-        let repairs = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
-            && ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         let (wanted, forgotten) = partitions(request);
         let image = shared.replicas.image();
-        let refusal = unknown_isolation.then(|| refuse_isolation(&wanted, session));
-        let begun = shared.sessions().begin(session, &terms.client, wanted, forgotten, ctx.now, &image);
-        let Begun { mode, wanted, watched } = match begun {
-            Ok(begun) => begun,
-            Err(code) => return Reply::Now(FetchReply::refused(code)),
-        };
+        let refusal = unknown_isolation.then(|| refuse_isolation(&wanted, &terms.session));
+        let Begun { mode, wanted, watched } =
+            match shared.sessions.begin(&terms.session, wanted, &forgotten, &image) {
+                Ok(begun) => begun,
+                Err(code) => return Reply::Now(FetchReply::refused(code)),
+            };
         terms.mode = mode;
-        let is_large = wanted.len() > FEW_PARTITIONS as usize;
-        let allowed = (ctx.authorizer.is_some() && !repairs).then(|| allowed(ctx, &wanted, &terms, &image));
+        // The session's other partitions have passed this check before, under the same ACLs.
+        let allowed =
+            (ctx.authorizer.is_some() && !terms.repairs).then(|| allowed(ctx, &wanted, &terms, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
         // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the
         // client may read it. The session continues.
@@ -230,22 +215,22 @@ impl Fetch {
         {
             return Reply::Now(refusal);
         }
-        let found = match allowed.filter(|allowed| allowed.iter().any(Result::is_err)) {
-            Some(allowed) => shared.read_allowed(&wanted, &allowed, &terms, watched.as_ref()),
-            None => shared.read(&wanted, &terms, watched.as_ref()),
-        };
+        let found = shared.read(&wanted, allowed.as_deref(), &terms, watched.as_ref());
         let nothing = wanted.is_empty() && watched.is_none();
         if shared.patience(&found, &terms).is_zero() || nothing || is_enough(&found, &terms) {
-            return Reply::Now(shared.reply(wanted, found, &terms));
+            let rest = longest_rest(&found);
+            return after(rest, shared.reply(wanted, found, &terms));
         }
         let began = Instant::now();
         let shared = Arc::clone(shared);
         let holds = wanted.capacity() * size_of::<Wanted>();
-        let exceeds_request = matches!(mode, Mode::Incremental { .. }) && wanted.len() > SMALL_SESSION;
+        let exceeds_request = terms.mode.session().is_some_and(|session| session.size() > SMALL_SESSION);
         let reply = Reply::later(async move {
             terms.has_waited = true;
             match shared.wait(wanted, found, watched, &terms, began).await {
-                Ok((wanted, found)) => block_in_place_if(is_large, || shared.reply(wanted, found, &terms)),
+                Ok((wanted, found)) => {
+                    block_in_place_if(is_large(wanted.len()), || shared.reply(wanted, found, &terms))
+                }
                 Err(code) => FetchReply::refused(code),
             }
         });
@@ -255,11 +240,6 @@ impl Fetch {
 }
 
 impl FetchContext {
-    /// Locks the sessions. A request of a large session holds the lock for long.
-    fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
-        lock(&self.sessions)
-    }
-
     /// Returns the longest wait of a request. One without any record also waits for downloads.
     fn patience(&self, found: &[Found], terms: &Terms) -> Duration {
         if !found.iter().any(is_loading) || found.iter().any(|one| bytes(one) > 0) {
@@ -294,10 +274,12 @@ impl FetchContext {
             }
             drop(found);
             let in_time = !is_unchanged || poll.until(deadline).await;
-            if let (Some(_), Mode::Incremental { id, epoch }) = (&watched, terms.mode) {
-                (wanted, watched) = self.sessions().again(id, epoch)?;
+            if let Some(session) = terms.mode.session() {
+                let (unread, now_watched) = session.again()?;
+                wanted = unread;
+                watched = Some(now_watched);
             }
-            found = self.read(&wanted, terms, watched.as_ref());
+            found = self.read(&wanted, None, terms, watched.as_ref());
             if !in_time || is_enough(&found, terms) || began.elapsed() >= self.patience(&found, terms) {
                 return Ok((wanted, found));
             }

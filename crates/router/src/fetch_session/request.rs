@@ -1,11 +1,15 @@
 //! Facts that the Fetch handler and the sessions exchange.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, Weak},
+};
 
-use ottla_replica_manager::{Changes, Mark};
-use ottla_security_core::Principal;
-use ottla_types::{LeaderEpoch, Offset, TopicId};
+use ottla_replica_manager::{Changes, Mark, ReadAs};
+use ottla_security_core::{Principal, acl::Authorizer};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicId};
 
+use super::SessionRef;
 use crate::topics::topic_key::TopicKey;
 
 /// Approximate memory in bytes of a partition in a session, without the name of its topic.
@@ -77,12 +81,12 @@ pub(crate) struct News {
     /// True for an error. Each response repeats the error. When the error is over, the partition is sent once
     /// more.
     pub(crate) error: bool,
-    /// True if reading the partition again returns nothing new until it changes. Only for followers.
+    /// True if reading the partition again returns nothing new until it changes.
     pub(crate) settled: bool,
 }
 
-/// The session fields of a request.
-#[derive(Clone, Copy, Debug)]
+/// The facts of a request that sessions need.
+#[derive(Clone, Debug)]
 pub(crate) struct SessionRequest {
     /// Session id; 0 for none.
     pub(crate) id: i32,
@@ -91,21 +95,63 @@ pub(crate) struct SessionRequest {
     /// True if the request names topics by id.
     pub(crate) uses_ids: bool,
     /// True for a follower with the permission `ClusterAction`. Sessions of consumers never replace its
-    /// sessions. Its request reads only partitions that may have news. Other clients need a check for each
-    /// partition.
+    /// sessions.
     pub(crate) follower: bool,
-    /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation). When the
-    /// generation changes, every partition is read.
-    pub(crate) generation: u64,
+    /// The sender.
+    pub(crate) client: Owner,
+    /// Start of the client id, for the log. Empty unless the request starts a session.
+    pub(crate) client_id: String,
+    /// Arrival of the request.
+    pub(crate) now: Millis,
+    /// When they differ from those of the previous request, every partition is read.
+    pub(crate) conditions: Conditions,
 }
 
-/// Changes of the partitions in a follower's session, for a request that waits.
+/// Everything that the result of a read depends on, beside the partition's [`Wanted`] and its replica's view.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Conditions {
+    /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation).
+    pub(crate) generation: u64,
+    /// The ACLs that decide about the request.
+    pub(crate) acls: Acls,
+    /// The kind of reader.
+    pub(crate) reader: ReadAs,
+    /// Hash of the request's other fields that apply to all partitions. The rack may have 32 kB.
+    pub(crate) fields: u64,
+}
+
+impl Conditions {
+    pub(super) fn is_follower(&self) -> bool {
+        matches!(self.reader, ReadAs::Follower(_))
+    }
+}
+
+/// Identifies a set of ACLs without keeping them in memory. Each change of ACLs makes a new authorizer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Acls(Weak<Authorizer>);
+
+impl Acls {
+    /// Returns the identity of an authorizer, or of none.
+    pub(crate) fn of(authorizer: Option<&Arc<Authorizer>>) -> Self {
+        Self(authorizer.map(Arc::downgrade).unwrap_or_default())
+    }
+}
+
+impl PartialEq for Acls {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
+/// Changes of the partitions in a session, for a request that reads and waits.
 #[derive(Clone, Debug)]
 pub(crate) struct Watched {
     /// The changes that replicas report.
     pub(crate) changes: Arc<Changes>,
-    /// Number of appends before the partitions were read. Later appends end the wait.
+    /// The moment before the partitions were read. Later appends end the wait.
     pub(crate) mark: Mark,
+    /// Slot of each partition to read.
+    pub(crate) slots: Vec<usize>,
 }
 
 /// The way to serve a request.
@@ -115,22 +161,27 @@ pub(crate) struct Begun {
     pub(crate) mode: Mode,
     /// Partitions to read, in order.
     pub(crate) wanted: Vec<Wanted>,
-    /// Changes that end the wait of the request. Only for a follower's session.
+    /// Changes that end the wait of the request. Only for an incremental request.
     pub(crate) watched: Option<Watched>,
 }
 
 /// Which partitions a response contains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Mode {
     /// All partitions, no session.
     Sessionless,
     /// All partitions, and a new session if there is room.
     Full,
     /// Only partitions with news.
-    Incremental {
-        /// The session.
-        id: i32,
-        /// The session's epoch after this request.
-        epoch: i32,
-    },
+    Incremental(SessionRef),
+}
+
+impl Mode {
+    /// Returns the session of an incremental request.
+    pub(crate) fn session(&self) -> Option<&SessionRef> {
+        match self {
+            Self::Incremental(session) => Some(session),
+            Self::Sessionless | Self::Full => None,
+        }
+    }
 }

@@ -1,170 +1,241 @@
 //! One session: its partitions, their order, and the offsets that its client knows.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
 use ottla_metadata::Image;
 use ottla_replica_manager::Changes;
-use ottla_types::{Millis, Offset};
+use ottla_types::{ErrorCode, Millis, Offset};
 
-use super::{INITIAL_EPOCH, News, Owner, PartitionKey, SessionRequest, Wanted, Watched, next_epoch};
-use crate::topics::topic_key::TopicKey;
+use super::{
+    Conditions, INITIAL_EPOCH, News, PartitionKey, SessionRequest, Wanted, Watched, request::PARTITION_BYTES,
+};
 
 /// A partition in a session, with the offsets that its client knows.
 #[derive(Debug)]
-pub(super) struct Cached {
+struct Cached {
     wanted: Wanted,
     /// Name of the topic when the session first found its id. Another topic may have that name by now.
-    pub(super) topic_name: Option<Arc<str>>,
+    topic_name: Option<Arc<str>>,
     high_watermark: Offset,
     log_start: Offset,
+    /// Place in the reading order. A partition with records moves to the end.
+    turn: u64,
 }
 
-/// Partitions of a follower's session that may have news.
-#[derive(Debug, Default)]
-pub(super) struct Hot {
-    pub(super) changes: Arc<Changes>,
-    /// Positions in [`Session::order`].
-    places: BTreeSet<u64>,
-    /// Generation and time of the last read of all partitions.
-    last_full_check: Option<(u64, Millis)>,
+impl Cached {
+    /// True if the response must contain the partition. Records that the partition was sent.
+    fn update(&mut self, news: &News) -> bool {
+        let is_sent = news.bytes > 0
+            || news.exceptional
+            || news.error
+            || news.high_watermark != self.high_watermark
+            || news.log_start != self.log_start;
+        // After an error, the next result is always sent.
+        self.high_watermark = if news.error { -1 } else { news.high_watermark };
+        self.log_start = news.log_start;
+        is_sent
+    }
 }
 
 /// The partitions that one client fetches.
 #[derive(Debug)]
 pub(super) struct Session {
-    pub(super) owner: Owner,
-    /// Approximate memory of the partitions.
-    pub(super) bytes: usize,
-    pub(super) uses_ids: bool,
-    pub(super) follower: bool,
-    pub(super) epoch: i32,
-    pub(super) created: Millis,
-    pub(super) last_used: Millis,
-    /// Partitions in reading order. A partition with records moves to the end.
-    pub(super) order: BTreeMap<u64, Cached>,
-    pub(super) places: HashMap<PartitionKey, u64>,
-    next_place: u64,
-    /// Only for followers that name topics by id.
-    pub(super) hot: Option<Hot>,
+    uses_ids: bool,
+    epoch: i32,
+    /// A partition keeps its slot, because its replica reports changes with that number.
+    slots: Vec<Option<Cached>>,
+    free_slots: Vec<usize>,
+    by_key: HashMap<PartitionKey, usize>,
+    /// Length of the topic names of all partitions.
+    name_bytes: usize,
+    /// Slots of the partitions that may have news, by their turn.
+    unread: BTreeMap<u64, usize>,
+    next_turn: u64,
+    changes: Arc<Changes>,
+    /// Conditions and time of the last request that read all partitions.
+    last_full_read: Option<(Conditions, Millis)>,
 }
 
 impl Session {
     /// Returns a session without partitions.
-    pub(super) fn new(request: SessionRequest, client: &Owner, now: Millis) -> Self {
+    pub(super) fn new(request: &SessionRequest) -> Self {
         Self {
-            owner: client.clone(),
-            bytes: 0,
             uses_ids: request.uses_ids,
-            follower: request.follower,
             epoch: next_epoch(INITIAL_EPOCH),
-            created: now,
-            last_used: now,
-            order: BTreeMap::new(),
-            places: HashMap::new(),
-            next_place: 0,
-            hot: (request.follower && request.uses_ids).then(Hot::default),
+            slots: Vec::new(),
+            free_slots: Vec::new(),
+            by_key: HashMap::new(),
+            name_bytes: 0,
+            unread: BTreeMap::new(),
+            next_turn: 0,
+            changes: Changes::new(request.conditions.is_follower()),
+            last_full_read: None,
         }
     }
 
-    pub(super) fn want(&mut self, mut wanted: Wanted, image: &Image) -> u64 {
-        let name = || image.topic_by_id(wanted.key.topic_id).map(|topic| Arc::clone(&topic.name));
-        if let Some(place) = self.places.get(&wanted.key) {
-            let cached = self.order.get_mut(place).expect("places and order agree");
-            cached.topic_name = cached.topic_name.take().or_else(name);
-            // The old key shares its name with the key in `places`.
-            std::mem::swap(&mut cached.wanted.key, &mut wanted.key);
-            cached.wanted = wanted;
-            if let Some(hot) = &mut self.hot {
-                hot.places.insert(*place);
+    /// Returns the epoch of the next request.
+    pub(super) fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Returns the number of partitions.
+    pub(super) fn size(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// Returns the approximate memory in bytes. Forgotten partitions leave their slots behind.
+    pub(super) fn bytes(&self) -> usize {
+        self.slots.len() * PARTITION_BYTES + self.name_bytes
+    }
+
+    /// Returns the memory in bytes that the session needs at most, if these partitions are added.
+    pub(super) fn bytes_with(&self, wanted: &[Wanted]) -> usize {
+        let new = wanted.iter().filter(|one| !self.by_key.contains_key(&one.key));
+        self.bytes() + new.map(|one| one.key.bytes()).sum::<usize>()
+    }
+
+    /// Checks that a request continues this session.
+    pub(super) fn check(&self, request: &SessionRequest) -> Result<(), ErrorCode> {
+        if self.epoch != request.epoch {
+            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        }
+        if self.uses_ids != request.uses_ids {
+            return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+        }
+        Ok(())
+    }
+
+    /// Adds the partitions of the first request, with their results.
+    pub(super) fn fill(&mut self, wanted: &[Wanted], results: impl Iterator<Item = News>, image: &Image) {
+        self.slots.reserve_exact(wanted.len());
+        self.by_key.reserve(wanted.len());
+        for (wanted, news) in wanted.iter().zip(results) {
+            self.want(wanted.clone(), image).update(&news);
+        }
+    }
+
+    /// Adds or changes a partition. The next read includes it.
+    fn want(&mut self, mut wanted: Wanted, image: &Image) -> &mut Cached {
+        let known = self.by_key.get(&wanted.key).copied();
+        let slot = known.unwrap_or_else(|| self.add(wanted.clone()));
+        let cached = self.slots[slot].as_mut().expect("a key has a partition");
+        if cached.topic_name.is_none() {
+            cached.topic_name = image.topic_by_id(wanted.key.topic_id).map(|topic| Arc::clone(&topic.name));
+        }
+        // The old key shares its name with the key in `by_key`.
+        std::mem::swap(&mut cached.wanted.key, &mut wanted.key);
+        cached.wanted = wanted;
+        self.unread.insert(cached.turn, slot);
+        cached
+    }
+
+    fn add(&mut self, wanted: Wanted) -> usize {
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.name_bytes += wanted.key.topic.len();
+        self.by_key.insert(wanted.key.clone(), slot);
+        let turn = self.next_turn;
+        self.next_turn += 1;
+        self.slots[slot] = Some(Cached { wanted, topic_name: None, high_watermark: -1, log_start: -1, turn });
+        slot
+    }
+
+    /// Applies the partitions that an incremental request names.
+    pub(super) fn change(&mut self, wanted: Vec<Wanted>, forgotten: &[PartitionKey], image: &Image) {
+        for one in wanted {
+            self.want(one, image);
+        }
+        for key in forgotten {
+            let Some(slot) = self.by_key.remove(key) else { continue };
+            let cached = self.slots[slot].take().expect("a key has a partition");
+            self.name_bytes -= cached.wanted.key.topic.len();
+            self.unread.remove(&cached.turn);
+            self.changes.forget(slot);
+            self.free_slots.push(slot);
+        }
+    }
+
+    /// True if the request must read all partitions. A leader takes each read as a follower's sign of life,
+    /// so the partitions of a follower are also read every `every_ms`.
+    fn must_read_all(&self, request: &SessionRequest, every_ms: i64) -> bool {
+        self.last_full_read.as_ref().is_none_or(|(conditions, at)| {
+            *conditions != request.conditions
+                || (conditions.is_follower() && !(0..every_ms).contains(&request.now.since(*at)))
+        })
+    }
+
+    /// Returns about how many partitions the request reads, beside those that it names.
+    pub(super) fn next_reads(&self, request: &SessionRequest, every_ms: i64) -> usize {
+        match self.must_read_all(request, every_ms) {
+            true => self.size(),
+            false => self.unread.len() + self.changes.count(),
+        }
+    }
+
+    /// Counts a request. Returns the epoch of the next one.
+    pub(super) fn advance(&mut self, request: &SessionRequest, every_ms: i64) -> i32 {
+        if self.must_read_all(request, every_ms) {
+            let is_follower = request.conditions.is_follower();
+            if self.changes.is_for_follower() != is_follower {
+                std::mem::replace(&mut self.changes, Changes::new(is_follower)).close();
             }
-            return *place;
+            let slots = self.slots.iter().enumerate();
+            self.unread = slots.filter_map(|(slot, cached)| Some((cached.as_ref()?.turn, slot))).collect();
+            self.last_full_read = Some((request.conditions.clone(), request.now));
         }
-        let place = self.next_place;
-        self.next_place += 1;
-        self.bytes += wanted.key.bytes();
-        self.places.insert(wanted.key.clone(), place);
-        let topic_name = name();
-        self.order.insert(place, Cached { wanted, topic_name, high_watermark: -1, log_start: -1 });
-        if let Some(hot) = &mut self.hot {
-            hot.places.insert(place);
-        }
-        place
-    }
-
-    pub(super) fn forget(&mut self, key: &PartitionKey) {
-        if let Some(place) = self.places.remove(key) {
-            self.bytes -= key.bytes();
-            self.order.remove(&place);
-            self.mark_read(place);
-        }
-    }
-
-    /// Marks all partitions for reading, if the interval is over or the generation has changed.
-    pub(super) fn check_all_if_due(&mut self, generation: u64, now: Millis, every_ms: i64) {
-        let Some(hot) = &mut self.hot else { return };
-        let in_time =
-            |(at, when): (u64, Millis)| at == generation && (0..every_ms).contains(&now.since(when));
-        if !hot.last_full_check.is_some_and(in_time) {
-            hot.last_full_check = Some((generation, now));
-            hot.places.extend(self.order.keys());
-        }
-    }
-
-    pub(super) fn next_reads(&self) -> usize {
-        self.hot.as_ref().map_or(self.order.len(), |hot| hot.places.len())
-    }
-
-    pub(super) fn all(&self) -> Vec<Wanted> {
-        self.order.values().map(|cached| cached.wanted.clone()).collect()
+        self.epoch = next_epoch(self.epoch);
+        self.epoch
     }
 
     /// Returns the partitions to read now, in order.
-    pub(super) fn wanted_now(&mut self) -> (Vec<Wanted>, Option<Watched>) {
-        let Some(hot) = &mut self.hot else { return (self.all(), None) };
-        let (changed, mark) = hot.changes.take();
-        let places = changed.into_iter().filter_map(|id| {
-            let key =
-                PartitionKey { topic_id: id.topic, topic: TopicKey::default(), partition: id.partition };
-            self.places.get(&key).copied()
-        });
-        hot.places.extend(places);
-        let wanted = hot.places.iter().map(|place| self.order[place].wanted.clone()).collect();
-        (wanted, Some(Watched { changes: Arc::clone(&hot.changes), mark }))
+    pub(super) fn wanted_now(&mut self) -> (Vec<Wanted>, Watched) {
+        let (changed, mark) = self.changes.take();
+        let cached = |slot: usize| self.slots[slot].as_ref();
+        self.unread.extend(changed.into_iter().filter_map(|slot| Some((cached(slot)?.turn, slot))));
+        let slots: Vec<usize> = self.unread.values().copied().collect();
+        let wanted = slots.iter().map(|slot| cached(*slot).expect("an unread slot is used").wanted.clone());
+        (wanted.collect(), Watched { changes: Arc::clone(&self.changes), mark, slots })
     }
 
-    /// Marks a partition as read. The partition is not read again before it changes.
-    pub(super) fn mark_read(&mut self, place: u64) {
-        if let Some(hot) = &mut self.hot {
-            hot.places.remove(&place);
+    /// True if the response must contain the partition. A settled partition is not read again before it
+    /// changes.
+    pub(super) fn answer(&mut self, key: &PartitionKey, news: &News) -> bool {
+        let Some(&slot) = self.by_key.get(key) else { return true };
+        let cached = self.slots[slot].as_mut().expect("a key has a partition");
+        if news.bytes > 0 {
+            self.unread.remove(&cached.turn);
+            cached.turn = self.next_turn;
+            self.next_turn += 1;
+            self.unread.insert(cached.turn, slot);
+        } else if news.settled {
+            self.unread.remove(&cached.turn);
         }
+        cached.update(news)
     }
 
-    pub(super) fn move_to_end(&mut self, place: u64) {
-        let cached = self.order.remove(&place).expect("places and order agree");
-        self.places.insert(cached.wanted.key.clone(), self.next_place);
-        self.order.insert(self.next_place, cached);
-        if let Some(hot) = &mut self.hot
-            && hot.places.remove(&place)
-        {
-            hot.places.insert(self.next_place);
-        }
-        self.next_place += 1;
+    /// Returns the name that a partition's topic had when the session first found the topic's id.
+    pub(super) fn topic_name(&self, key: &PartitionKey) -> Option<Arc<str>> {
+        self.slots[*self.by_key.get(key)?].as_ref()?.topic_name.clone()
     }
 
-    /// True if the response must contain the partition. Records that the partition was sent.
-    pub(super) fn update(&mut self, place: u64, news: &News) -> bool {
-        let cached = self.order.get_mut(&place).expect("places and order agree");
-        let is_sent = news.bytes > 0
-            || news.exceptional
-            || news.error
-            || news.high_watermark != cached.high_watermark
-            || news.log_start != cached.log_start;
-        // After an error, the next result is always sent.
-        cached.high_watermark = if news.error { -1 } else { news.high_watermark };
-        cached.log_start = news.log_start;
-        is_sent
+    /// Reports a change, as the partition's replica does.
+    #[cfg(test)]
+    pub(super) fn report(&self, key: &PartitionKey) {
+        self.by_key.get(key).into_iter().for_each(|slot| self.changes.add(*slot));
     }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.changes.close();
+    }
+}
+
+fn next_epoch(epoch: i32) -> i32 {
+    if epoch == i32::MAX { 1 } else { epoch + 1 }
 }

@@ -4,23 +4,43 @@ use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_codec::{StrBytes, messages::TopicName};
+use ottla_replica_manager::ReadAs;
 use ottla_security_core::Principal;
-use ottla_types::{Offset, TopicId, TopicPartitionId};
+use ottla_types::{Millis, Offset, TopicId};
 use test_each_file::test_each_path;
 
-use super::*;
+use super::{request::PARTITION_BYTES, *};
 
 test_each_path! { in "crates/router/tests/golden/fetch_session" => run }
 
 fn run(path: &Path) {
     let mut client = Client {
-        sessions: FetchSessions::new(2, 1, 1_000, Arc::default()),
+        sessions: FetchSessions::new(
+            SessionLimits { slots: 2, bytes: 1 << 20, full_check_interval_ms: 1_000 },
+            1,
+            Arc::default(),
+        ),
         now: Millis(0),
         last: 0,
         high: HashMap::new(),
         generation: 0,
     };
     goldenscript::run(&mut client, path).expect("golden script");
+}
+
+/// Returns a request of an anonymous client that names topics by name.
+pub(super) fn request(id: i32, epoch: i32, follower: bool, now: Millis) -> SessionRequest {
+    let reader = if follower { ReadAs::Follower(1) } else { ReadAs::Uncommitted };
+    SessionRequest {
+        id,
+        epoch,
+        uses_ids: false,
+        follower,
+        client: Owner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() },
+        client_id: String::new(),
+        now,
+        conditions: Conditions { generation: 0, acls: Acls::default(), reader, fields: 0 },
+    }
 }
 
 /// Sends requests and prints the responses. `last` is the newest session, written as `s`.
@@ -30,7 +50,7 @@ struct Client {
     last: i32,
     /// High watermark by partition of topic `t`. The flag is true for an error.
     high: HashMap<i32, (Offset, bool)>,
-    /// See `SessionRequest::generation`.
+    /// See `Conditions::generation`.
     generation: u64,
 }
 
@@ -50,19 +70,44 @@ impl Client {
         News { bytes, high_watermark, log_start: 0, exceptional: error, error, settled: !error && bytes == 0 }
     }
 
+    /// Changes a partition, and reports that to all sessions.
+    fn set(&mut self, partition: i32, high: (Offset, bool)) {
+        self.high.insert(partition, high);
+        self.report(partition);
+    }
+
+    fn report(&self, partition: i32) {
+        for session in self.entries().iter().map(|entry| entry.lock()) {
+            let session = session.as_ref().expect("the table has no ended session");
+            [false, true].into_iter().for_each(|ids| session.report(&key(partition, ids)));
+        }
+    }
+
+    fn entries(&self) -> Vec<Arc<Entry>> {
+        self.sessions.table.read().values().cloned().collect()
+    }
+
+    fn check_counts(&self) {
+        let entries = self.entries();
+        let sum = |of: fn(&session::Session) -> usize| -> usize {
+            entries.iter().map(|entry| entry.lock().as_ref().map_or(0, of)).sum()
+        };
+        let partitions = sum(session::Session::size);
+        let counts = (self.sessions.counts.sessions.get(), self.sessions.counts.partitions.get());
+        assert_eq!(counts, (entries.len() as i64, partitions as i64));
+        assert_eq!(self.sessions.bytes(), sum(session::Session::bytes));
+        assert!(self.sessions.bytes() >= partitions * PARTITION_BYTES);
+    }
+
     fn fetch(
         &mut self,
-        request: SessionRequest,
+        request: &SessionRequest,
         wanted: Vec<Wanted>,
-        forgotten: Vec<PartitionKey>,
+        forgotten: &[PartitionKey],
+        shows_reads: bool,
     ) -> String {
-        let client = Owner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() };
-        let begun = self.sessions.begin(request, &client, wanted, forgotten, self.now, &Image::default());
-        let partitions: usize = self.sessions.sessions.values().map(|session| session.order.len()).sum();
-        let counts = (self.sessions.counts.sessions.get(), self.sessions.counts.partitions.get());
-        assert_eq!(counts, (self.sessions.sessions.len() as i64, partitions as i64));
-        let keys = self.sessions.sessions.values().flat_map(|session| session.places.keys());
-        assert_eq!(self.sessions.bytes, keys.map(PartitionKey::bytes).sum::<usize>());
+        let begun = self.sessions.begin(request, wanted, forgotten, &Image::default());
+        self.check_counts();
         let (mode, wanted) = match begun {
             Ok(begun) => (begun.mode, begun.wanted),
             Err(code) => return code.to_string(),
@@ -73,14 +118,14 @@ impl Client {
             Mode::Full => {
                 let chosen = vec![true; results.len()];
                 let news = results.iter().map(|(_, news)| *news);
-                let id = self.sessions.create(request, &client, &wanted, news, self.now, &Image::default());
+                let id = self.sessions.create(request, &wanted, news, &Image::default());
                 self.last = id;
                 (id, chosen)
             }
-            Mode::Incremental { id, epoch } => {
+            Mode::Incremental(session) => {
                 let news = results.iter().map(|(wanted, news)| (&wanted.key, *news));
-                match self.sessions.select(id, epoch, news) {
-                    Ok(chosen) => (id, chosen),
+                match session.select(news) {
+                    Ok(chosen) => (session.id(), chosen),
                     Err(code) => return code.to_string(),
                 }
             }
@@ -90,7 +135,7 @@ impl Client {
             id if id == self.last => "session s",
             _ => "another session",
         });
-        if request.follower {
+        if request.follower || shows_reads {
             let read: Vec<_> = wanted.iter().map(|one| one.key.partition.to_string()).collect();
             write!(out, "; reads [{}]", read.join(" ")).expect("strings take everything");
         }
@@ -111,6 +156,7 @@ impl Runner for Client {
         let mut out = String::new();
         match command.name.as_str() {
             // fetch <session id> <epoch> [partition@offset ...] [forget=partition] [ids=true] [follower=true]
+            // [reads=true]
             "fetch" => {
                 let id = match args.next_pos().ok_or("session")? {
                     "s" => self.last,
@@ -119,6 +165,7 @@ impl Runner for Client {
                 let epoch = args.next_pos().ok_or("epoch")?.parse()?;
                 let uses_ids = args.take_key("ids").map_or(Ok(false), str::parse)?;
                 let follower = args.take_key("follower").map_or(Ok(false), str::parse)?;
+                let shows_reads = args.take_key("reads").map_or(Ok(false), str::parse)?;
                 let forget = args.take_key("forget").map(str::parse).transpose()?;
                 let mut wanted = Vec::new();
                 while let Some(one) = args.next_pos() {
@@ -132,31 +179,22 @@ impl Runner for Client {
                         log_start: -1,
                     });
                 }
-                let request = SessionRequest { id, epoch, uses_ids, follower, generation: self.generation };
-                out = self.fetch(
-                    request,
-                    wanted,
-                    forget.map(|partition| key(partition, uses_ids)).into_iter().collect(),
-                );
+                let mut request = SessionRequest { uses_ids, ..request(id, epoch, follower, self.now) };
+                request.conditions.generation = self.generation;
+                let forgotten = forget.map(|partition| key(partition, uses_ids));
+                out = self.fetch(&request, wanted, forgotten.as_slice(), shows_reads);
             }
             "log" => {
                 let partition = args.next_pos().ok_or("partition")?.parse()?;
                 let high_watermark = args.next_pos().ok_or("high watermark")?.parse()?;
-                self.high.insert(partition, (high_watermark, false));
+                self.set(partition, (high_watermark, false));
             }
-            "fail" => {
-                self.high.insert(args.next_pos().ok_or("partition")?.parse()?, (-1, true));
-            }
-            // A replica reports a change to the newest session.
-            "change" => {
-                let partition = args.next_pos().ok_or("partition")?.parse()?;
-                let hot =
-                    self.sessions.sessions[&self.last].hot.as_ref().ok_or("not a follower's session")?;
-                hot.changes.add(TopicPartitionId { topic: TopicId::METADATA, partition }, None);
-            }
+            "fail" => self.set(args.next_pos().ok_or("partition")?.parse()?, (-1, true)),
+            // A replica reports a change that the response does not show.
+            "change" => self.report(args.next_pos().ok_or("partition")?.parse()?),
             "generation" => self.generation = args.next_pos().ok_or("number")?.parse()?,
             "at" => self.now = Millis(args.next_pos().ok_or("time")?.parse()?),
-            "count" => write!(out, "{}", self.sessions.sessions.len())?,
+            "count" => write!(out, "{}", self.entries().len())?,
             other => return Err(format!("unknown command {other}").into()),
         }
         args.reject_next()?;

@@ -8,58 +8,113 @@ use std::sync::{
 use ottla_replica_core::View;
 
 use super::Replica;
-use crate::{Changes, LongPoll, changes::Watchers, poll::Waiting};
+use crate::{Changes, LongPoll, Mark, changes::Watchers, poll::Waiting};
 
 /// Everything that waits on one partition.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    /// Fetches of followers, which wait for appends.
-    followers: Waiting,
-    /// Fetches of consumers, which wait for the high watermark.
-    consumers: Waiting,
-    /// Fetch sessions of followers.
+    /// Followers wait for appends.
+    followers: Readers,
+    /// Consumers wait for the high watermark, or for the last stable offset.
+    consumers: Readers,
+}
+
+impl Waiters {
+    fn of(&self, followers: bool) -> &Readers {
+        if followers { &self.followers } else { &self.consumers }
+    }
+}
+
+/// The readers of one kind.
+#[derive(Debug, Default)]
+struct Readers {
+    /// Requests without a session.
+    polls: Waiting,
     sessions: Watchers,
+}
+
+impl Readers {
+    fn wake(&self, replica: &Replica, change: Change) {
+        match change {
+            Change::None => {}
+            Change::Offsets => self.sessions.changed(replica, None),
+            Change::Records(bytes) => {
+                self.sessions.changed(replica, Some(bytes));
+                self.polls.notify(bytes);
+            }
+        }
+    }
+}
+
+/// A change of a replica, as readers of one kind see it.
+#[derive(Clone, Copy, Debug, Default)]
+enum Change {
+    #[default]
+    None,
+    /// The next response may differ, but no wait ends.
+    Offsets,
+    /// This many more bytes are readable.
+    Records(usize),
+}
+
+impl Change {
+    /// Lets each waiting request look again, however many bytes it lacks.
+    const ANY: Self = Self::Records(usize::MAX);
+
+    /// Returns the change for new records. Records from before the start were never counted, so 0 stands for
+    /// an unknown size.
+    fn records(bytes: usize) -> Self {
+        if bytes == 0 { Self::ANY } else { Self::Records(bytes) }
+    }
 }
 
 /// The waiting requests that a change can complete.
 #[derive(Clone, Copy, Debug, Default)]
 #[must_use = "a request may wait for this change"]
 pub(crate) struct Wakeup {
-    /// Bytes that followers can fetch since this change.
-    pub(super) for_followers: Option<usize>,
-    /// Bytes that consumers can read since this change.
-    pub(super) for_consumers: Option<usize>,
-    /// True if every waiting request must look again.
-    pub(super) all: bool,
-    pub(super) view_changed: bool,
+    followers: Change,
+    consumers: Change,
 }
 
 impl Wakeup {
     /// For changes other than new records, such as a failed log dir.
-    const ALL: Self = Self { for_followers: None, for_consumers: None, all: true, view_changed: true };
+    const ALL: Self = Self { followers: Change::ANY, consumers: Change::ANY };
+
+    /// Returns the wakeup for a new view. `appended` is the number of bytes after the old log end, and
+    /// `uncommitted` the number after the old high watermark.
+    pub(super) fn between(before: &View, view: &View, appended: usize, uncommitted: usize) -> Self {
+        // Waiting requests may have the old leader epoch. They must fail at once, not at the next record.
+        if (view.leader, view.leader_epoch) != (before.leader, before.leader_epoch) {
+            return Self::ALL;
+        }
+        let followers = if view.log_end > before.log_end {
+            Change::records(appended)
+        } else if view != before {
+            Change::Offsets
+        } else {
+            Change::None
+        };
+        // The short marker of a transaction shows all records that the transaction has held back.
+        let ends_transaction = before.last_stable_offset < before.high_watermark
+            && view.last_stable_offset > before.last_stable_offset;
+        let without_appends = View { log_end: view.log_end.min(before.log_end), ..*view };
+        let consumers = if ends_transaction {
+            Change::ANY
+        } else if view.high_watermark > before.high_watermark {
+            Change::records(uncommitted)
+        } else if without_appends != *before {
+            Change::Offsets
+        } else {
+            Change::None
+        };
+        Self { followers, consumers }
+    }
 }
 
 impl Replica {
     pub(crate) fn wake(&self, wakeup: Wakeup) {
-        let Waiters { followers, consumers, sessions } = &self.waiters;
-        if wakeup.all {
-            sessions.changed(self.id(), Some(usize::MAX));
-            followers.notify(usize::MAX);
-            consumers.notify(usize::MAX);
-            return;
-        }
-        // Records from before the start were never counted, so the number of bytes may be 0.
-        let for_followers = wakeup.for_followers.map(|bytes| bytes.max(1));
-        let for_consumers = wakeup.for_consumers.map(|bytes| bytes.max(1));
-        if wakeup.view_changed {
-            sessions.changed(self.id(), for_followers);
-        }
-        if let Some(bytes) = for_followers {
-            followers.notify(bytes);
-        }
-        if let Some(bytes) = for_consumers {
-            consumers.notify(bytes);
-        }
+        self.waiters.followers.wake(self, wakeup.followers);
+        self.waiters.consumers.wake(self, wakeup.consumers);
     }
 
     /// Lets all waiting requests look again.
@@ -72,13 +127,18 @@ impl Replica {
         let mut view = self.view.lock();
         view.downloads = view.downloads.wrapping_add(1);
         drop(view);
-        self.waiters.consumers.notify(usize::MAX);
+        self.waiters.consumers.wake(self, Change::ANY);
     }
 
-    /// Adds this replica to `changes` at every later change. Read the replica after this call, or a change in
-    /// between is missed.
-    pub fn report_to(&self, changes: &Arc<Changes>) {
-        self.waiters.sessions.add(changes);
+    /// Reports later changes of this replica to a session's `slot`. `mark` is from the session's latest
+    /// [`Changes::take`]. Read the replica after this call, or a change in between is missed.
+    pub fn report_to(self: &Arc<Self>, changes: &Arc<Changes>, slot: usize, mark: Mark) {
+        self.sessions(changes.is_for_follower()).add(self, changes, slot, mark);
+    }
+
+    /// Returns the fetch sessions of followers, or those of consumers.
+    pub(crate) fn sessions(&self, followers: bool) -> &Watchers {
+        &self.waiters.of(followers).sessions
     }
 }
 
@@ -88,12 +148,12 @@ impl LongPoll {
     /// Then the caller must read again instead of waiting.
     #[must_use]
     pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
-        let waiters = &replica.waiters;
-        (if follower { &waiters.followers } else { &waiters.consumers }).register(self.waiter());
+        replica.waiters.of(follower).polls.register(self.waiter());
         fence(Ordering::SeqCst);
         let relevant = |view: &View| {
             let end = if follower { view.log_end } else { view.high_watermark };
-            (end, view.leader, view.leader_epoch, view.downloads)
+            let stable = (!follower).then_some(view.last_stable_offset);
+            (end, stable, view.leader, view.leader_epoch, view.downloads)
         };
         replica.is_in_service() && relevant(&replica.view()) == relevant(seen)
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
-use ottla_replica_manager::{AppendOptions, LongPoll, Origin, Replica, ReplicaManager};
+use ottla_replica_manager::{AppendOptions, Changes, LongPoll, Origin, Replica, ReplicaManager};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -130,4 +130,40 @@ async fn says_why_acks_all_failed_when_the_replica_goes() {
     let appended = manager.append(&replica, &batch(1), &ALL).expect("appended");
     node.apply(&manager, moved_to(&replica, 2));
     assert_eq!(appended.ticket.ready(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+}
+
+/// Reads `replica` in slot 0 of a new session of a consumer.
+fn session_of(replica: &Arc<Replica>) -> Arc<Changes> {
+    let changes = Changes::new(false);
+    replica.report_to(&changes, 0, changes.take().1);
+    changes
+}
+
+#[tokio::test]
+async fn reports_only_one_append_to_a_session_that_does_not_read() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 1);
+    let changes = session_of(&replica);
+    for reported in [vec![0], vec![], vec![]] {
+        manager.append(&replica, &batch(1), &AppendOptions { acks: 1, ..ALL }).expect("appended");
+        assert_eq!((changes.take().0, Arc::strong_count(&changes)), (reported, 1));
+    }
+}
+
+#[tokio::test]
+async fn drops_a_session_when_it_forgets_the_replica_or_ends() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 1);
+    let ends: [fn(&Changes); 2] = [|changes| changes.forget(0), Changes::close];
+    for end in ends {
+        let changes = session_of(&replica);
+        let (_, mark) = changes.take();
+        replica.report_to(&changes, 0, mark);
+        assert_eq!(Arc::strong_count(&changes), 2);
+        end(&changes);
+        replica.report_to(&changes, 0, mark);
+        assert_eq!(Arc::strong_count(&changes), 1, "a request that is still reading comes too late");
+    }
 }

@@ -38,10 +38,10 @@ impl FetchContext {
                 }
             }
         }
-        let chosen = match terms.mode {
-            Mode::Incremental { id, epoch } => {
+        let chosen = match &terms.mode {
+            Mode::Incremental(session) => {
                 let news = wanted.iter().zip(&found).map(|(wanted, found)| (&wanted.key, news(found)));
-                match self.sessions().select(id, epoch, news) {
+                match session.select(news) {
                     Ok(chosen) => Some(chosen),
                     Err(code) => return FetchReply::refused(code),
                 }
@@ -49,19 +49,19 @@ impl FetchContext {
             Mode::Full | Mode::Sessionless => None,
         };
         let has_many_absent = found.iter().filter(|one| one.replica.is_none()).nth(MAX_ABSENT).is_some();
-        let session_id = match terms.mode {
+        let session_id = match &terms.mode {
             Mode::Sessionless => 0,
             Mode::Full if has_many_absent => 0,
-            Mode::Incremental { id, .. } => {
+            Mode::Incremental(session) => {
                 if has_many_absent {
-                    self.sessions().remove(id);
+                    self.sessions.end(session);
                 }
-                id
+                session.id()
             }
             Mode::Full => {
                 let image = self.replicas.image();
                 let results = found.iter().map(news);
-                self.sessions().create(terms.session, &terms.client, &wanted, results, terms.now, &image)
+                self.sessions.create(&terms.session, &wanted, results, &image)
             }
         };
         let mut reply = FetchReply { throttle_time_ms, ..FetchReply::empty(session_id) };
@@ -76,9 +76,9 @@ impl FetchContext {
     /// Returns the response to a consumer above its quota. The consumer repeats the request after the
     /// throttle time. As in Kafka, a session continues, but does not begin.
     pub(super) fn throttled(&self, terms: &Terms) -> FetchReply {
-        match terms.mode {
-            Mode::Incremental { id, epoch } => match self.sessions().check(id, epoch) {
-                Ok(()) => FetchReply::empty(id),
+        match &terms.mode {
+            Mode::Incremental(session) => match session.check() {
+                Ok(()) => FetchReply::empty(session.id()),
                 Err(code) => FetchReply::refused(code),
             },
             Mode::Full | Mode::Sessionless => FetchReply::empty(0),
@@ -116,7 +116,7 @@ impl FetchContext {
 /// Returns the approximate size of the response, for the consumer's quota.
 fn response_bytes(found: &[Found], terms: &Terms) -> usize {
     // Incremental responses have few partitions without records.
-    let is_sent = |found: &&Found| bytes(found) > 0 || !matches!(terms.mode, Mode::Incremental { .. });
+    let is_sent = |found: &&Found| bytes(found) > 0 || terms.mode.session().is_none();
     HEAD_BYTES + found.iter().filter(is_sent).map(|found| PARTITION_BYTES + bytes(found)).sum::<usize>()
 }
 

@@ -45,7 +45,14 @@ use crate::{
 pub(super) const TOPIC: Uuid = Uuid::from_u128(0x3534_8db0_59d5_4d96_9e0e_d521_347a_ce0d);
 pub(super) const NONE: i32 = -1;
 fn options() -> FetchOptions {
-    FetchOptions { max_bytes: 1 << 20, session_slots: 10, seed: 7, by_rack: true, sessions: Arc::default() }
+    FetchOptions {
+        max_bytes: 1 << 20,
+        session_slots: 10,
+        session_bytes: 64 << 20,
+        seed: 7,
+        by_rack: true,
+        metrics: Arc::default(),
+    }
 }
 
 pub(super) struct Node {

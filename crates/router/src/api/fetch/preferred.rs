@@ -18,25 +18,51 @@ pub(crate) struct Follower {
     pub(crate) caught_up: Millis,
 }
 
-/// Returns the in-sync follower in the consumer's rack that has the most records, and the offset `from` among
+/// The replica that a consumer should read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Preference {
+    /// This replica.
+    Here,
+    /// This replica, until a follower in the consumer's rack reports that it has the consumer's offset.
+    HereForNow,
+    /// A follower.
+    Follower(NodeId),
+}
+
+impl Preference {
+    /// Returns the other replica, if there is one.
+    pub(crate) fn replica(self) -> Option<NodeId> {
+        match self {
+            Self::Follower(id) => Some(id),
+            Self::Here | Self::HereForNow => None,
+        }
+    }
+}
+
+/// Chooses the in-sync follower in the consumer's rack that has the most records, and the offset `from` among
 /// them.
 ///
-/// Returns `None` if the leader is in that rack, or if there is no such follower. `rack_of` returns the racks
-/// of brokers that the consumer can reach.
+/// Chooses the leader if it is in that rack, or if there is no such follower. `rack_of` returns the racks of
+/// brokers that the consumer can reach.
 pub(crate) fn choose<'a>(
     rack: &str,
     leader: NodeId,
     in_sync: impl Iterator<Item = Follower>,
     from: Offset,
     rack_of: impl Fn(NodeId) -> Option<&'a str>,
-) -> Option<NodeId> {
+) -> Preference {
     let is_in_rack = |id| rack_of(id) == Some(rack);
     if is_in_rack(leader) {
-        return None;
+        return Preference::Here;
     }
-    let matching = in_sync.filter(|follower| follower.log.contains(&from) && is_in_rack(follower.id));
-    let best = matching.max_by_key(|follower| (*follower.log.end(), follower.caught_up, follower.id));
-    best.map(|follower| follower.id)
+    let best = in_sync.filter(|follower| is_in_rack(follower.id)).max_by_key(|follower| {
+        (follower.log.contains(&from), *follower.log.end(), follower.caught_up, follower.id)
+    });
+    match best {
+        Some(follower) if follower.log.contains(&from) => Preference::Follower(follower.id),
+        Some(_) => Preference::HereForNow,
+        None => Preference::Here,
+    }
 }
 
 #[cfg(test)]
@@ -49,7 +75,7 @@ mod tests {
         let in_sync = [(1, 10, 5), (2, 12, 5), (3, 12, 5), (4, 12, 5)];
         let in_sync =
             in_sync.map(|(id, log_end, at)| Follower { id, log: 2..=log_end, caught_up: Millis(at) });
-        choose(rack, 0, in_sync.into_iter(), from, |id| RACKS[id as usize])
+        choose(rack, 0, in_sync.into_iter(), from, |id| RACKS[id as usize]).replica()
     }
 
     #[test]
@@ -77,7 +103,7 @@ mod tests {
         let rack = |_| Some("x");
         let follower = |id, at| Follower { id, log: 0..=7, caught_up: Millis(at) };
         let choose = |all: [Follower; 2]| {
-            choose("x", 9, all.into_iter(), 0, |id| if id == 9 { None } else { rack(id) })
+            choose("x", 9, all.into_iter(), 0, |id| if id == 9 { None } else { rack(id) }).replica()
         };
         assert_eq!(choose([follower(1, 50), follower(2, 40)]), Some(1));
         assert_eq!(choose([follower(1, 50), follower(2, 50)]), Some(2));

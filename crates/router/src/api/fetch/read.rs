@@ -1,6 +1,6 @@
 //! Reads the partitions of a request.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, NodeId, TopicId};
 
 use super::{
     FetchContext, Terms,
-    preferred::{self, Follower},
+    preferred::{self, Follower, Preference},
 };
 use crate::{
     fetch_session::{Mode, PartitionKey, Wanted, Watched},
@@ -25,48 +25,39 @@ pub(super) struct Found {
     pub(super) fetched: Result<Fetched, ErrorCode>,
     /// Replica that the consumer should read from instead.
     pub(super) preferred: Option<NodeId>,
-    /// True if reading the partition again returns nothing new until the partition changes. Only for
-    /// followers.
+    /// True if reading the partition again returns nothing new until the partition changes.
     pub(super) settled: bool,
+    /// True if the reader could have further records now, but a limit has ended the read.
+    has_more: bool,
 }
 
 impl Found {
     pub(super) fn new(replica: Option<Arc<Replica>>, fetched: Result<Fetched, ErrorCode>) -> Self {
-        Self { replica, fetched, preferred: None, settled: false }
+        Self { replica, fetched, preferred: None, settled: false, has_more: false }
     }
 }
 
 impl FetchContext {
-    /// Reads the requested partitions that the client may read. The others get an error, so the request does
-    /// not wait.
-    pub(super) fn read_allowed(
+    /// Reads the requested partitions, within the limits. Those that are not `allowed` get an error, so the
+    /// request does not wait. Only the first read of a request records the follower's progress.
+    pub(super) fn read(
         &self,
         wanted: &[Wanted],
-        allowed: &[Result<(), ErrorCode>],
+        allowed: Option<&[Result<(), ErrorCode>]>,
         terms: &Terms,
         watched: Option<&Watched>,
     ) -> Vec<Found> {
-        let rest =
-            wanted.iter().zip(allowed).filter(|(_, allowed)| allowed.is_ok()).map(|(one, _)| one.clone());
-        let mut found = self.read(&rest.collect::<Vec<_>>(), terms, watched).into_iter();
-        let each = wanted.iter().zip(allowed).map(|(one, allowed)| match *allowed {
-            Ok(()) => found.next().expect("every partition has a result"),
-            Err(ErrorCode::UNKNOWN_TOPIC_ID) => Found::new(None, Err(self.absent(&one.key, terms))),
-            Err(code) => Found::new(None, Err(code)),
-        });
-        each.collect()
-    }
-
-    /// Reads the requested partitions, within the limits. Only the first read of a request records the
-    /// follower's progress.
-    pub(super) fn read(&self, wanted: &[Wanted], terms: &Terms, watched: Option<&Watched>) -> Vec<Found> {
         let mut left = terms.max_bytes;
         let mut any = false;
 
         let mut topic: Option<(TopicId, TopicKey, Option<Arc<HostedTopic>>)> = None;
         let mut found = Vec::with_capacity(wanted.len());
-        TimeSlice::begin().for_each(wanted, |one| {
+        TimeSlice::begin().for_each(wanted.iter().enumerate(), |(at, one)| {
             let key = &one.key;
+            if let Some(Err(code)) = allowed.map(|allowed| allowed[at]) {
+                let code = if code == ErrorCode::UNKNOWN_TOPIC_ID { self.absent(key, terms) } else { code };
+                return found.push(Found::new(None, Err(code)));
+            }
             // Partitions of one topic usually follow each other, so they share one look-up.
             if !topic.as_ref().is_some_and(|(id, name, _)| *id == key.topic_id && *name == key.topic) {
                 let hosted = terms.topic(key).hosted(&self.replicas);
@@ -76,7 +67,7 @@ impl FetchContext {
             let one = match hosted.and_then(|hosted| hosted.partition(key.partition)) {
                 Some(replica) => {
                     if let Some(watched) = watched {
-                        replica.report_to(&watched.changes);
+                        replica.report_to(&watched.changes, watched.slots[at], watched.mark);
                     }
                     self.read_one(replica, one, terms, left, !any)
                 }
@@ -110,7 +101,8 @@ impl FetchContext {
         {
             return Found::new(held, Err(code));
         }
-        let preferred = self.preferred(replica, wanted, terms);
+        let preference = self.preference(replica, wanted, terms);
+        let preferred = preference.replica();
         let is_throttled = match terms.reader {
             ReadAs::Follower(broker) => self.replicas.is_throttled(replica, broker),
             ReadAs::Uncommitted | ReadAs::Committed => false,
@@ -141,17 +133,19 @@ impl FetchContext {
             };
             self.replicas.follower_fetched(replica, fetched.view.leader_epoch, fetch);
         }
+        if fetched.is_final() {
+            return Found::new(held, Ok(fetched));
+        }
+        let bound = terms.reader.bound(&fetched.view);
+        // A partition whose records exceeded the limits must be read again.
         let settled = match terms.reader {
-            // A partition whose records exceeded the limits must be read again.
-            ReadAs::Follower(broker) => {
-                !fetched.is_final()
-                    && fetched.view.log_end == wanted.fetch_offset
-                    && replica.has_no_news(broker)
+            ReadAs::Follower(broker) => wanted.fetch_offset == bound && replica.has_no_news(broker),
+            ReadAs::Uncommitted | ReadAs::Committed => {
+                wanted.fetch_offset >= bound && preference == Preference::Here
             }
-            ReadAs::Uncommitted | ReadAs::Committed => false,
         };
-        let preferred = if fetched.is_final() { None } else { preferred };
-        Found { replica: held, fetched: Ok(fetched), preferred, settled }
+        let has_more = !nothing && !fetched.is_loading && fetched.end.max(wanted.fetch_offset) < bound;
+        Found { replica: held, fetched: Ok(fetched), preferred, settled, has_more }
     }
 
     /// True if the consumer reads by rack, and this follower has left the in-sync set. It may get no more
@@ -166,12 +160,11 @@ impl FetchContext {
         partition.is_some_and(|partition| !partition.is_in_sync(self.replicas.node()))
     }
 
-    /// Returns the replica that a consumer should read from instead of this one.
-    pub(super) fn preferred(&self, replica: &Replica, wanted: &Wanted, terms: &Terms) -> Option<NodeId> {
-        let rack = terms.rack.as_ref()?;
-        let view = replica.view();
-        if !view.is_leader {
-            return None;
+    /// Returns the replica that a consumer should read from.
+    fn preference(&self, replica: &Replica, wanted: &Wanted, terms: &Terms) -> Preference {
+        let Some(rack) = &terms.rack else { return Preference::Here };
+        if !replica.view().is_leader {
+            return Preference::Here;
         }
         let image = self.replicas.image();
         let rack_of = |id| {
@@ -191,11 +184,8 @@ impl FetchContext {
         let image = self.replicas.image();
         match terms.topic(key).find(&image) {
             Ok(topic) => absent(topic, key.partition),
-            Err(_)
-                if terms.uses_ids
-                    && (!terms.has_waited || matches!(terms.mode, Mode::Incremental { .. })) =>
-            {
-                self.unknown_id(&image, key, terms.mode)
+            Err(_) if terms.uses_ids && (!terms.has_waited || terms.mode.session().is_some()) => {
+                self.unknown_id(&image, key, &terms.mode)
             }
             // The topic existed when the request arrived, and was deleted during the wait. As in Kafka, the
             // error is then the one for an unknown name, not for an unknown id.
@@ -205,9 +195,8 @@ impl FetchContext {
 
     /// Returns the error for an unknown topic id. As in Kafka, a session looks for the topic's former name.
     /// The error is 3 if no topic has that name, and 103 if another topic has it.
-    pub(super) fn unknown_id(&self, image: &Image, key: &PartitionKey, mode: Mode) -> ErrorCode {
-        let Mode::Incremental { id, .. } = mode else { return ErrorCode::UNKNOWN_TOPIC_ID };
-        let Some(name) = self.sessions().topic_name(id, key) else {
+    pub(super) fn unknown_id(&self, image: &Image, key: &PartitionKey, mode: &Mode) -> ErrorCode {
+        let Some(name) = mode.session().and_then(|session| session.topic_name(key)) else {
             return ErrorCode::UNKNOWN_TOPIC_ID;
         };
         if self.replicas.topic(&name).is_some_and(|topic| topic.partition(key.partition).is_some()) {
@@ -238,6 +227,11 @@ pub(super) fn bytes(found: &Found) -> usize {
     found.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
 }
 
+/// Returns the time for which the response must leave the disks to current traffic.
+pub(super) fn longest_rest(found: &[Found]) -> Duration {
+    found.iter().filter_map(|one| one.fetched.as_ref().ok()).map(|one| one.rest).max().unwrap_or_default()
+}
+
 /// True if the partition's records are being downloaded from remote storage.
 pub(super) fn is_loading(found: &Found) -> bool {
     found.fetched.as_ref().is_ok_and(|fetched| fetched.is_loading)
@@ -246,11 +240,13 @@ pub(super) fn is_loading(found: &Found) -> bool {
 /// True if the request must not wait any longer.
 pub(super) fn is_enough(found: &[Found], terms: &Terms) -> bool {
     let min_bytes = terms.min_bytes.max(found.iter().any(is_loading).into());
+    let have: usize = found.iter().map(bytes).sum();
     // A read ends with the remote records. Waiting would not add the local ones.
     let is_remote = |fetched: &Fetched| fetched.bytes > 0 && fetched.end <= fetched.view.local_start;
-    found.iter().any(|found| found.preferred.is_some())
-        || found
-            .iter()
-            .any(|found| found.fetched.as_ref().map_or(true, |one| one.is_final() || is_remote(one)))
-        || found.iter().map(bytes).sum::<usize>() >= min_bytes
+    let ends_wait = |found: &Found| {
+        found.preferred.is_some()
+            || (found.has_more && have > 0)
+            || found.fetched.as_ref().map_or(true, |one| one.is_final() || is_remote(one))
+    };
+    have >= min_bytes || found.iter().any(ends_wait)
 }

@@ -1,21 +1,92 @@
 //! The parts of a request, and the checks before anything is read.
 
+use std::{
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+};
+
 use ottla_codec::messages::{FetchRequest, TopicName};
 use ottla_metadata::Image;
-use ottla_replica_manager::ReadAs;
-use ottla_security_core::acl::Operation;
-use ottla_types::{ErrorCode, TopicId};
+use ottla_replica_manager::{REPAIR_TAG, ReadAs};
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_types::{ErrorCode, TopicId, millis};
 
 use super::{
-    Terms,
+    FetchContext, Terms,
     reply::{FetchReply, PartitionReply},
+    versions::{knows_follower_fetching, names_leaders, uses_ids},
 };
 use crate::{
     RequestContext,
-    fetch_session::{PartitionKey, SessionRequest, Wanted},
-    text::wire,
+    fetch_session::{Acls, Conditions, INITIAL_EPOCH, Mode, Owner, PartitionKey, SessionRequest, Wanted},
+    text::{cut, wire},
     topics::topic_key::TopicKey,
 };
+
+/// Maximum length in bytes of a client id in the log.
+const LOGGED_CLIENT_ID: usize = 200;
+
+impl FetchContext {
+    /// Returns the parts of a request that apply to all its partitions.
+    pub(super) fn terms(&self, ctx: &RequestContext, request: &FetchRequest) -> Terms {
+        let reader = reader(request);
+        let is_follower = matches!(reader, ReadAs::Follower(_));
+        let repairs = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
+            && ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
+        let may_follow = !is_follower && knows_follower_fetching(ctx.api_version);
+        let rack = Some(&request.rack_id).filter(|rack| may_follow && self.by_rack && !rack.is_empty());
+        let broker_epoch = request.replica_state.replica_epoch;
+        let fields = (request.isolation_level, broker_epoch, may_follow, repairs, rack, &ctx.listener);
+        let conditions = Conditions {
+            generation: self.replicas.generation(),
+            acls: Acls::of(ctx.authorizer.as_ref()),
+            reader,
+            fields: BuildHasherDefault::<DefaultHasher>::default().hash_one(fields),
+        };
+        let session = session_request(ctx, request, conditions);
+        if session.follower
+            && let Some(charge) = &ctx.charge
+        {
+            charge.exempt_follower();
+        }
+        let charge = if is_follower { None } else { ctx.charge.clone() };
+        let most =
+            charge.as_ref().map_or(self.max_bytes, |charge| charge.fetch_max_bytes().min(self.max_bytes));
+        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
+        Terms {
+            reader,
+            broker_epoch,
+            leader_only: !may_follow,
+            rack: rack.map(|rack| wire(rack)),
+            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
+            max_bytes,
+            max_wait: millis(request.max_wait_ms),
+            uses_ids: session.uses_ids,
+            names_leaders: names_leaders(ctx.api_version),
+            listener: Arc::clone(&ctx.listener),
+            session,
+            mode: Mode::Sessionless,
+            repairs,
+            has_waited: false,
+            charge,
+        }
+    }
+}
+
+fn session_request(ctx: &RequestContext, request: &FetchRequest, conditions: Conditions) -> SessionRequest {
+    let is_follower = matches!(conditions.reader, ReadAs::Follower(_));
+    let client_id = if request.session_epoch == INITIAL_EPOCH { ctx.client_id() } else { "" };
+    SessionRequest {
+        id: request.session_id,
+        epoch: request.session_epoch,
+        uses_ids: uses_ids(ctx.api_version),
+        follower: is_follower && ctx.allows(Operation::ClusterAction, Resource::CLUSTER),
+        client: Owner { principal: ctx.principal.clone(), host: ctx.peer.ip() },
+        client_id: cut(client_id, LOGGED_CLIENT_ID).to_owned(),
+        now: ctx.now,
+        conditions,
+    }
+}
 
 /// Checks for each requested partition that the client may read it.
 pub(super) fn allowed(
@@ -43,7 +114,7 @@ pub(super) fn allowed(
 }
 
 /// Returns the kind of reader.
-pub(super) fn reader(request: &FetchRequest) -> ReadAs {
+fn reader(request: &FetchRequest) -> ReadAs {
     let replica = request.replica_state.replica_id.0.max(request.replica_id.0);
     match request.isolation_level {
         _ if replica >= 0 => ReadAs::Follower(replica),
@@ -54,7 +125,7 @@ pub(super) fn reader(request: &FetchRequest) -> ReadAs {
 
 /// Returns the response to an unknown isolation level. Each requested partition gets the error, unless the
 /// request names topics by id.
-pub(super) fn refuse_isolation(wanted: &[Wanted], session: SessionRequest) -> FetchReply {
+pub(super) fn refuse_isolation(wanted: &[Wanted], session: &SessionRequest) -> FetchReply {
     let code = ErrorCode::UNKNOWN_SERVER_ERROR;
     let mut reply = FetchReply { session_id: session.id, ..FetchReply::refused(code) };
     if session.uses_ids {

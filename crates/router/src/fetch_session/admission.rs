@@ -1,0 +1,156 @@
+//! Creates sessions, and removes others when slots or memory are used up.
+
+use std::sync::Arc;
+
+use ottla_metadata::Image;
+use ottla_net::blocking::lock;
+use ottla_types::Millis;
+use tracing::warn;
+
+use super::{Entry, FetchSessions, MAX_SESSION_BYTES, News, SessionRequest, Wanted};
+
+/// Age in milliseconds at which a session may be replaced by a larger one. After this time without a request,
+/// any session may replace it.
+pub(super) const EVICTION_MS: i64 = 120_000;
+/// Minimum time in milliseconds between two warnings. A client without a session asks for one in each
+/// request.
+const WARNING_MS: i64 = 60_000;
+
+/// State that only new sessions need.
+#[derive(Debug)]
+pub(super) struct Admission {
+    /// State of the generator for session ids.
+    seed: u64,
+    warned: Option<Millis>,
+}
+
+impl Admission {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { seed, warned: None }
+    }
+
+    /// Returns a random number that is not negative (splitmix64).
+    fn random(&mut self) -> i32 {
+        self.seed = self.seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut mixed = self.seed;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        ((mixed ^ (mixed >> 31)) >> 33) as i32
+    }
+
+    fn is_warning_due(&mut self, now: Millis) -> bool {
+        let is_due = self.warned.is_none_or(|warned| now.since(warned) >= WARNING_MS);
+        if is_due {
+            self.warned = Some(now);
+        }
+        is_due
+    }
+}
+
+impl FetchSessions {
+    /// Creates a session from a full request and its results. Returns the session id; 0 if there is no room.
+    pub(crate) fn create(
+        &self,
+        request: &SessionRequest,
+        wanted: &[Wanted],
+        results: impl Iterator<Item = News>,
+        image: &Image,
+    ) -> i32 {
+        let Some(entry) = self.admit(request, wanted) else { return 0 };
+        let mut locked = entry.lock();
+        let Some(session) = locked.as_mut() else { return 0 };
+        session.fill(wanted, results, image);
+        self.count(&entry, session.size(), session.bytes());
+        entry.id
+    }
+
+    /// Adds an empty session with the memory for these partitions.
+    fn admit(&self, request: &SessionRequest, wanted: &[Wanted]) -> Option<Arc<Entry>> {
+        let bytes = wanted.iter().map(|one| one.key.bytes()).sum();
+        let mut admission = lock(&self.admission);
+        if !self.free_memory(request, bytes) {
+            let is_due = admission.is_warning_due(request.now);
+            drop(admission);
+            if is_due {
+                self.warn(request, wanted.len(), bytes);
+            }
+            return None;
+        }
+        let is_full = self.table.read().len() >= self.limits.slots;
+        if is_full && !self.free_slot(request, wanted.len()) {
+            return None;
+        }
+        let mut ids = std::iter::repeat_with(|| admission.random());
+        let id = ids.find(|id| *id > 0 && !self.table.read().contains_key(id))?;
+        let entry = Arc::new(Entry::new(id, request));
+        // Another session may have grown meanwhile.
+        self.reserve(&entry, bytes).then(|| {
+            self.counts.sessions.add(1);
+            self.table.write().insert(id, Arc::clone(&entry));
+            entry
+        })
+    }
+
+    fn warn(&self, request: &SessionRequest, partitions: usize, bytes: usize) {
+        let SessionRequest { client_id, client, .. } = request;
+        let remedy = if bytes > MAX_SESSION_BYTES {
+            ""
+        } else {
+            ", or give the node more memory (ottla.memory.bytes)"
+        };
+        warn!(
+            "Client {client_id:?} of {} at {} gets no fetch session, because its {partitions} partitions need {bytes} \
+             bytes. Sessions use {} of {} bytes. The client now names all partitions in each request. Give it fewer \
+             partitions{remedy}",
+            client.principal,
+            client.host,
+            self.bytes(),
+            self.limits.bytes,
+        );
+    }
+
+    /// Makes room for a session of `size` partitions by Kafka's rules. Removes the longest idle session, if
+    /// it was idle long enough. Otherwise removes a smaller session that is old enough, those of consumers
+    /// first.
+    fn free_slot(&self, request: &SessionRequest, size: usize) -> bool {
+        let SessionRequest { follower, now, .. } = *request;
+        let table = self.table.read();
+        let idle = table.values().min_by_key(|entry| (entry.last_used(), entry.id));
+        let victim = match idle {
+            Some(entry) if now.since(entry.last_used()) > EVICTION_MS => Some(entry),
+            _ => table
+                .values()
+                .filter(|entry| now.since(entry.created) > EVICTION_MS || (follower && !entry.follower))
+                .min_by_key(|entry| (entry.follower, entry.size(), entry.created, entry.id))
+                .filter(|entry| (entry.follower, entry.size()) < (follower, size)),
+        };
+        let victim = victim.cloned();
+        drop(table);
+        victim.inspect(|victim| self.evict(victim)).is_some()
+    }
+
+    /// Removes idle sessions until a new one of this size fits, the largest first. A follower also removes
+    /// those of consumers. Returns false if that is not enough.
+    fn free_memory(&self, request: &SessionRequest, bytes: usize) -> bool {
+        if bytes > MAX_SESSION_BYTES.min(self.limits.bytes) {
+            return false;
+        }
+        let is_removable = |entry: &&Arc<Entry>| {
+            request.now.since(entry.last_used()) > EVICTION_MS || (request.follower && !entry.follower)
+        };
+        while self.bytes() + bytes > self.limits.bytes {
+            let table = self.table.read();
+            let victim = table.values().filter(is_removable).max_by_key(|entry| (entry.bytes(), entry.id));
+            let Some(victim) = victim.cloned() else { return false };
+            drop(table);
+            self.evict(&victim);
+        }
+        true
+    }
+
+    fn evict(&self, victim: &Entry) {
+        if self.remove(victim) {
+            self.counts.evictions.add(1);
+        }
+    }
+}

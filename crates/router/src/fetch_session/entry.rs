@@ -1,0 +1,134 @@
+//! A session behind its lock, and the steps of a request that has begun in it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, AtomicUsize, Ordering},
+};
+
+use ottla_net::blocking::lock;
+use ottla_types::{ErrorCode, Millis};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{News, Owner, PartitionKey, SessionRequest, Wanted, Watched, session::Session};
+
+/// A session, with the facts that an eviction reads without the session's lock.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) id: i32,
+    pub(super) owner: Owner,
+    pub(super) follower: bool,
+    pub(super) created: Millis,
+    last_used: AtomicI64,
+    /// Number of partitions.
+    size: AtomicUsize,
+    /// Reserved memory.
+    bytes: AtomicUsize,
+    /// `None` after the session has ended.
+    session: Mutex<Option<Session>>,
+}
+
+impl Entry {
+    /// Returns a session without partitions.
+    pub(super) fn new(id: i32, request: &SessionRequest) -> Self {
+        Self {
+            id,
+            owner: request.client.clone(),
+            follower: request.follower,
+            created: request.now,
+            last_used: AtomicI64::new(request.now.0),
+            size: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+            session: Mutex::new(Some(Session::new(request))),
+        }
+    }
+
+    /// Locks the session. A request that reads many partitions holds the lock for long.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Session>> {
+        lock(&self.session)
+    }
+
+    pub(super) fn last_used(&self) -> Millis {
+        Millis(self.last_used.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn used_at(&self, now: Millis) {
+        self.last_used.store(now.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.size.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn replace_size(&self, size: usize) -> usize {
+        self.size.swap(size, Ordering::Relaxed)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_bytes(&self, bytes: usize) {
+        self.bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
+/// The session of one incremental request.
+#[derive(Clone, Debug)]
+pub(crate) struct SessionRef {
+    pub(super) entry: Arc<Entry>,
+    /// The session's epoch after this request.
+    pub(super) epoch: i32,
+}
+
+impl SessionRef {
+    /// Returns the session id.
+    pub(crate) fn id(&self) -> i32 {
+        self.entry.id
+    }
+
+    /// Returns the number of partitions in the session.
+    pub(crate) fn size(&self) -> usize {
+        self.entry.size()
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut Session) -> T) -> Result<T, ErrorCode> {
+        match self.entry.lock().as_mut() {
+            None => Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
+            Some(session) if session.epoch() != self.epoch => Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH),
+            Some(session) => Ok(work(session)),
+        }
+    }
+
+    /// Checks that this request is still the latest one of its session.
+    ///
+    /// # Errors
+    /// `INVALID_FETCH_SESSION_EPOCH` if a later request of the session overtook this one.
+    /// `FETCH_SESSION_ID_NOT_FOUND` if the session was removed.
+    pub(crate) fn check(&self) -> Result<(), ErrorCode> {
+        self.with(|_| ())
+    }
+
+    /// Returns the partitions that a waiting request must read now.
+    ///
+    /// # Errors
+    /// The errors of [`check`](Self::check).
+    pub(crate) fn again(&self) -> Result<(Vec<Wanted>, Watched), ErrorCode> {
+        self.with(Session::wanted_now)
+    }
+
+    /// Returns which partitions the response contains, and records that they were sent.
+    ///
+    /// # Errors
+    /// The errors of [`check`](Self::check).
+    pub(crate) fn select<'a>(
+        &self,
+        found: impl Iterator<Item = (&'a PartitionKey, News)>,
+    ) -> Result<Vec<bool>, ErrorCode> {
+        self.with(|session| found.map(|(key, news)| session.answer(key, &news)).collect())
+    }
+
+    /// Returns the name that a partition's topic had when the session first found the topic's id.
+    pub(crate) fn topic_name(&self, key: &PartitionKey) -> Option<Arc<str>> {
+        self.entry.lock().as_ref()?.topic_name(key)
+    }
+}
