@@ -61,6 +61,10 @@ pub(crate) struct Variant {
     pub(crate) fills: bool,
     /// Consumer groups and a Streams group take the place of the classic group.
     pub(crate) modern_groups: bool,
+    /// The monitor of the classic group's lag asks for stable offsets, also from a replaced coordinator.
+    pub(crate) watches_stable: bool,
+    /// Followers append responses later, as on other processors, and fetch other partitions meanwhile.
+    pub(crate) appends_later: bool,
     /// A share group takes the place of the classic group.
     pub(crate) share_groups: bool,
     /// The share group has `ottla.share.key.order.enable`.
@@ -116,6 +120,7 @@ impl Variant {
             Some(PlantedFault::ForgetProposal) => {
                 Self { stormy: true, hides_decisions: true, ..Self::default() }
             }
+            Some(PlantedFault::SkipBarrier) => Self { watches_stable: true, ..Self::default() },
             Some(PlantedFault::HideLoss) => Self { loses_files: true, ..Self::default() },
             Some(PlantedFault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
             Some(PlantedFault::ServeDamage | PlantedFault::StartOverInSync) => {
@@ -251,6 +256,8 @@ impl Variant {
             hangs: rng.permille(250),
             fills: rng.permille(200),
             modern_groups: rng.permille(400) && transactions.is_none(),
+            watches_stable: rng.permille(200),
+            appends_later: rng.permille(250),
             ..Self::default()
         };
         // Lost files could take the last healthy copy of a damaged batch.

@@ -1,11 +1,17 @@
 //! Decides what one fetcher requests from its leader next. Pure: events and time are arguments.
+//!
+//! A fetch offset is the follower's acknowledgement. So a request never has an offset beyond the appended
+//! records, and leaves out partitions that are being appended.
 
+mod backlog;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{Backoff, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
+use backlog::Backlog;
+pub use backlog::Limits;
 use session::Session;
 pub use session::{PartitionFetch, SessionRequest};
 
@@ -17,6 +23,8 @@ const INTERRUPT_MS: i64 = 50;
 const THROTTLE_MS: i64 = 100;
 /// Number of errors in a row after which a partition no longer interrupts long polls.
 const MAX_INTERRUPTING_FAILURES: u32 = 6;
+/// Minimum bytes of a response that other tasks append. For fewer, waking them costs more than it gains.
+const HANDED_OVER_MIN: usize = 1 << 20;
 
 /// End and start of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +41,8 @@ pub struct Position {
 enum Stage {
     /// The next request contains the partition.
     Ready,
+    /// Another task appends the partition's records.
+    Appending,
     /// The log end is not in the leader's local log. The range of the leader's log must be requested first.
     OutOfRange,
     /// The partition pauses until this time.
@@ -85,7 +95,7 @@ impl Partition {
 /// The next step of a fetcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Wait for a new partition, or until this time.
+    /// Wait for a new partition, for the end of the awaited appends, or until this time.
     Wait(Option<Millis>),
     /// Request the start and end of the leader's logs of these partitions.
     Locate(Vec<(TopicPartitionId, LeaderEpoch)>),
@@ -115,6 +125,12 @@ pub struct Core {
     paused: BTreeSet<(Millis, TopicPartitionId)>,
     /// Partitions whose position may not be on disk. `None` if requests may report such positions.
     unsynced: Option<BTreeSet<TopicPartitionId>>,
+    limits: Limits,
+    backlog: Backlog,
+    /// Partitions in [`Stage::Appending`] that the next request waits for.
+    awaited: BTreeSet<TopicPartitionId>,
+    /// Partitions in [`Stage::Appending`] that the next request leaves out.
+    passed_over: BTreeSet<TopicPartitionId>,
     backoff: Backoff,
     /// No request goes to the leader before this time.
     wait_until: Option<Millis>,
@@ -136,6 +152,10 @@ impl Core {
             out_of_range: BTreeSet::new(),
             paused: BTreeSet::new(),
             unsynced: None,
+            limits: Limits::KAFKA,
+            backlog: Backlog::default(),
+            awaited: BTreeSet::new(),
+            passed_over: BTreeSet::new(),
             backoff: Backoff::from_millis(FIRST_BACKOFF_MS, backoff_max_ms.max(1)),
             wait_until: None,
             failures: 0,
@@ -150,6 +170,11 @@ impl Core {
     #[must_use]
     pub fn syncing(self, always: bool) -> Self {
         Self { unsynced: always.then(BTreeSet::new), ..self }
+    }
+
+    /// Sets the limits of later requests.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
     }
 
     /// True if the fetcher follows no partition.
@@ -181,6 +206,7 @@ impl Core {
         if self.partitions.contains_key(key) {
             self.enter(*key, Stage::Failed);
             self.partitions.remove(key);
+            self.backlog.forget(key);
         }
     }
 
@@ -195,6 +221,10 @@ impl Core {
         let Some(partition) = self.partitions.get_mut(&key) else { return };
         match partition.stage {
             Stage::Ready => self.ready -= 1,
+            Stage::Appending => {
+                self.awaited.remove(&key);
+                self.passed_over.remove(&key);
+            }
             Stage::OutOfRange => {
                 self.out_of_range.remove(&key);
             }
@@ -203,8 +233,9 @@ impl Core {
             }
             Stage::Failed => {}
         }
-        // A throttled partition waits for the next request instead of interrupting the current one.
-        let patient = matches!(partition.stage, Stage::Paused(_, Pause::Throttled));
+        // A throttled partition waits for the next request instead of interrupting the current one. So does
+        // an appended one, because the leader answers that request at once.
+        let patient = matches!(partition.stage, Stage::Paused(_, Pause::Throttled) | Stage::Appending);
         partition.stage = stage;
         match stage {
             Stage::Ready => {
@@ -219,7 +250,7 @@ impl Core {
             Stage::Paused(until, _) => {
                 self.paused.insert((until, key));
             }
-            Stage::Failed => {}
+            Stage::Appending | Stage::Failed => {}
         }
         self.session.touch(key);
     }
@@ -271,6 +302,9 @@ impl Core {
             self.wait_until = None;
         }
         self.resume(now);
+        if self.awaits_appends() {
+            return Step::Wait(None);
+        }
         self.left_out = false;
         if !self.out_of_range.is_empty() {
             let keys = self.out_of_range.iter().map(|key| (*key, self.partitions[key].leader_epoch));
@@ -283,9 +317,54 @@ impl Core {
             self.session.reset();
             return Step::Wait(self.paused.first().map(|(until, _)| *until));
         }
+        Step::Fetch(self.request())
+    }
+
+    fn request(&mut self) -> SessionRequest {
         let all = self.partitions.iter().filter_map(|(key, partition)| Some((*key, partition.fetch()?)));
         let partitions = &self.partitions;
-        Step::Fetch(self.session.next(all, |key| partitions.get(key)?.fetch()))
+        let request = self.session.next(all, |key| partitions.get(key)?.fetch());
+        let limit = |(key, _): &(_, _)| self.backlog.max_bytes(&self.limits, key);
+        let partition_max_bytes = request.partitions.iter().map(limit).collect();
+        let is_ahead = !self.passed_over.is_empty();
+        // The following request waits for these appends, so that at most two responses are in memory.
+        self.awaited.append(&mut self.passed_over);
+        SessionRequest { partition_max_bytes, max_bytes: self.limits.response(), is_ahead, ..request }
+    }
+
+    /// Notes the bytes of each partition with records in a response. Returns true if other tasks should
+    /// append them, after [`hand_over`](Self::hand_over).
+    pub fn received(
+        &mut self,
+        sizes: &[(TopicPartitionId, usize)],
+        is_throttled: impl Fn(&TopicPartitionId) -> bool,
+    ) -> bool {
+        self.backlog.note(&self.limits, sizes, is_throttled);
+        let is_large = sizes.iter().map(|(_, bytes)| bytes).sum::<usize>() >= HANDED_OVER_MIN;
+        is_large && (self.fetches_ahead() || self.limits.appenders.min(sizes.len()) > 1)
+    }
+
+    /// True if the next request need not wait until the backlogs in the latest response are appended. If
+    /// requests need a sync, they wait, so that all partitions of a response share that sync.
+    fn fetches_ahead(&self) -> bool {
+        self.unsynced.is_none() && self.backlog.fills_another_response(&self.limits)
+    }
+
+    /// Notes that another task appends a partition's records. That task reports the result in the usual way.
+    /// Returns true if the next request waits for it.
+    pub fn hand_over(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch) -> bool {
+        if self.in_epoch(key, leader_epoch).is_none() {
+            return false;
+        }
+        self.enter(*key, Stage::Appending);
+        let is_awaited = !(self.fetches_ahead() && self.backlog.contains(key));
+        (if is_awaited { &mut self.awaited } else { &mut self.passed_over }).insert(*key);
+        is_awaited
+    }
+
+    /// True if the next request must wait for an append.
+    pub fn awaits_appends(&self) -> bool {
+        !self.awaited.is_empty()
     }
 
     /// Returns the time at which the current long poll may be interrupted for another partition. `None` if
@@ -436,5 +515,7 @@ impl Core {
     }
 }
 
+#[cfg(test)]
+mod backlog_tests;
 #[cfg(test)]
 mod tests;

@@ -51,7 +51,11 @@ impl Parts {
             leaderless: Arc::new(Leaderless::new(Arc::clone(&registry))),
             moves: Arc::new(Moves::new(Arc::clone(&registry), Arc::clone(&assignments))),
 
-            replication: Arc::new(Replication::new(Arc::clone(&registry), Arc::clone(&throttles))),
+            replication: Arc::new(Replication::new(
+                Arc::clone(&registry),
+                Arc::clone(&throttles),
+                &options.metrics,
+            )),
             registry,
             throttles,
             assignments,

@@ -43,11 +43,12 @@ keys! { REPLICATION: Broker;
     done "replica.fetch.backoff.ms": Int = "1000", AtLeast(0), Medium, ReadOnly;
         "Wait of a follower after a failed fetch."
     done "replica.fetch.max.bytes": Int = "1048576", AtLeast(0), Medium, ReadOnly;
-        "Maximum bytes of one partition in a response to a follower."
+        "Maximum bytes of one partition in a response to a follower. Unless this key is set, partitions with a backlog \
+         share the whole response."
     done "replica.fetch.min.bytes": Int = "1", Any, High, ReadOnly;
         "Minimum bytes of a response to a follower. The leader waits until it has them."
     done "replica.fetch.response.max.bytes": Int = "10485760", AtLeast(0), Medium, ReadOnly;
-        "Maximum bytes of a response to a follower."
+        "Maximum bytes of a response to a follower. A small memory budget lowers the limit."
     done "replica.fetch.wait.max.ms": Int = "500", Any, High, ReadOnly;
         "Longest time that a follower's fetch waits for records."
     done "replica.high.watermark.checkpoint.interval.ms": Long = "5000", Any, High, ReadOnly;

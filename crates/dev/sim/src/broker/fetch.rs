@@ -7,7 +7,7 @@ use std::ops::Range;
 use ottla_metadata::Image;
 use ottla_replica_core::{
     Event,
-    fetcher::{Core, Step, Verdict},
+    fetcher::{Core, Limits, PartitionFetch, Step, Verdict},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
@@ -23,6 +23,10 @@ use crate::{
 
 /// `replica.fetch.backoff.ms`.
 const BACKOFF_MS: i64 = 80;
+/// Longest time in ms until another task has appended a partition.
+const APPEND_MS: i64 = 15;
+/// Limits in runs with later appends. The records of any partition count as a full response.
+const LIMITS: Limits = Limits { response_bytes: 1 << 20, appenders: 2, ..Limits::KAFKA };
 
 /// The fetches to one leader.
 #[derive(Debug)]
@@ -31,6 +35,8 @@ pub(super) struct Fetcher {
     activity: Activity,
     /// The time at which the fetcher must run again.
     wake: Option<Millis>,
+    /// Partitions that other tasks append, each with the time at which they do.
+    appends: Vec<(Millis, PartitionFetch, FetchedPartition)>,
 }
 
 /// The step of the core that is in progress.
@@ -55,7 +61,7 @@ impl Fetcher {
     }
 
     pub(super) fn deadline(&self) -> Option<Millis> {
-        self.wake
+        self.appends.iter().map(|(due, ..)| *due).chain(self.wake).min()
     }
 
     /// Ends the step in progress if its time is over. Otherwise returns when to look again.
@@ -124,6 +130,7 @@ impl Broker {
                 core: Core::new(BACKOFF_MS).syncing(syncs),
                 activity: Activity::Idle,
                 wake: None,
+                appends: Vec::new(),
             };
             self.fetchers.entry(leader).or_insert_with(new).core.assign(
                 tp,
@@ -157,10 +164,30 @@ impl Broker {
 
     /// Runs all fetchers. They send nothing before the broker is registered.
     pub(super) fn run_fetchers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        self.run_appends(env, disk);
         if self.epoch >= 0 {
             for (leader, fetcher) in &mut self.fetchers {
                 fetcher.run(env, disk, *leader, self.epoch);
             }
+        }
+    }
+
+    /// Appends the partitions that were handed over, if their time has come.
+    fn run_appends(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        let now = env.now;
+        let is_due = |fetcher: &Fetcher| fetcher.appends.iter().any(|(due, ..)| *due <= now);
+        let due: Vec<_> = self.fetchers.extract_if(.., |_, fetcher| is_due(fetcher)).collect();
+        for (leader, mut fetcher) in due {
+            for (_, sent, found) in fetcher.appends.extract_if(.., |(due, ..)| *due <= now) {
+                let Some(replica) = self.replicas.get(&found.tp) else { continue };
+                let position = replica.partition.position();
+                if replica.follows() == Some((leader, sent.leader_epoch)) && position.log_end == sent.offset {
+                    self.append(env, disk, &mut fetcher.core, sent, found);
+                } else {
+                    fetcher.core.stuck(&found.tp, sent.leader_epoch, position, now);
+                }
+            }
+            self.fetchers.insert(leader, fetcher);
         }
     }
 
@@ -180,7 +207,7 @@ impl Broker {
             {
                 fetcher.activity = Activity::Idle;
                 if core.answered(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
-                    partitions.into_iter().for_each(|found| self.take_over(env, disk, core, found));
+                    self.take_over(env, disk, &mut fetcher, partitions);
                 }
             }
             (Activity::Locating(asked), Message::Located { id, ranges, local_starts }) if asked.id == id => {
@@ -195,10 +222,42 @@ impl Broker {
         self.fetchers.insert(leader, fetcher);
     }
 
+    /// Passes the partitions of a response to their replicas, now or later.
+    fn take_over(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        fetcher: &mut Fetcher,
+        partitions: Vec<FetchedPartition>,
+    ) {
+        let Fetcher { core, appends, .. } = fetcher;
+        let hands_over = env.variant.appends_later && {
+            let with_records = partitions.iter().filter(|found| !found.batches.is_empty());
+            let sizes: Vec<_> = with_records.map(|found| (found.tp, LIMITS.partition_bytes)).collect();
+            core.set_limits(LIMITS);
+            core.received(&sizes, |_| false)
+        };
+        for found in partitions {
+            let Verdict::Apply(sent) = core.check(&found.tp, found.error, env.now) else { continue };
+            if hands_over && !found.batches.is_empty() && found.log_start <= sent.log_start {
+                core.hand_over(&found.tp, sent.leader_epoch);
+                appends.push((env.now.plus(env.rng.between(1, APPEND_MS)), sent, found));
+            } else {
+                self.append(env, disk, core, sent, found);
+            }
+        }
+    }
+
     /// Passes one partition of a response to its replica.
-    fn take_over(&mut self, env: &mut Env<'_>, disk: &mut Disk, core: &mut Core, found: FetchedPartition) {
-        let FetchedPartition { tp, error, diverging, high_watermark, log_start, batches, .. } = found;
-        let Verdict::Apply(sent) = core.check(&tp, error, env.now) else { return };
+    fn append(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        core: &mut Core,
+        sent: PartitionFetch,
+        found: FetchedPartition,
+    ) {
+        let FetchedPartition { tp, diverging, high_watermark, log_start, batches, .. } = found;
         if env.hangs || (env.is_full && !batches.is_empty()) {
             return core.pause(&tp, false, env.now);
         }

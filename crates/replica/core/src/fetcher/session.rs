@@ -26,8 +26,15 @@ pub struct SessionRequest {
     pub session_epoch: i32,
     /// Partitions that are new or have changed.
     pub partitions: Vec<(TopicPartitionId, PartitionFetch)>,
+    /// Maximum bytes of records for each of `partitions`.
+    pub partition_max_bytes: Vec<usize>,
     /// Partitions that leave the session.
     pub forgotten: Vec<TopicPartitionId>,
+    /// Maximum bytes of records in the response.
+    pub max_bytes: usize,
+    /// True if the request leaves out partitions that are being appended. The leader must then answer at
+    /// once.
+    pub is_ahead: bool,
 }
 
 /// A session with one leader.

@@ -5,16 +5,16 @@ use uuid::Uuid;
 
 use super::*;
 
-fn key(partition: i32) -> TopicPartitionId {
+pub(super) fn key(partition: i32) -> TopicPartitionId {
     TopicPartitionId { topic: TopicId(Uuid::from_u128(1)), partition }
 }
 
-fn at(log_end: Offset) -> Position {
+pub(super) fn at(log_end: Offset) -> Position {
     Position { log_start: 0, log_end, last_epoch: 0 }
 }
 
 /// Returns a core that follows partitions 0 to `partitions` in epoch 3.
-fn core(partitions: i32) -> Core {
+pub(super) fn core(partitions: i32) -> Core {
     let mut core = Core::new(1000);
     for partition in 0..partitions {
         core.assign(key(partition), 3, at(10));
@@ -22,14 +22,14 @@ fn core(partitions: i32) -> Core {
     core
 }
 
-fn fetch(core: &mut Core, now: i64) -> SessionRequest {
+pub(super) fn fetch(core: &mut Core, now: i64) -> SessionRequest {
     match core.next(Millis(now)) {
         Step::Fetch(request) => request,
         other => panic!("not a fetch: {other:?}"),
     }
 }
 
-fn named(request: &SessionRequest) -> Vec<(i32, Offset)> {
+pub(super) fn named(request: &SessionRequest) -> Vec<(i32, Offset)> {
     request.partitions.iter().map(|(key, fetch)| (key.partition, fetch.offset)).collect()
 }
 

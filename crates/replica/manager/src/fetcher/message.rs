@@ -18,14 +18,14 @@ pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionReq
     let config = registry.config();
     let limits = &config.replica_fetch;
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for (key, fetch) in &request.partitions {
+    for ((key, fetch), max_bytes) in request.partitions.iter().zip(&request.partition_max_bytes) {
         let partition = FetchPartition::default()
             .with_partition(key.partition)
             .with_current_leader_epoch(fetch.leader_epoch)
             .with_fetch_offset(fetch.offset)
             .with_last_fetched_epoch(fetch.last_epoch)
             .with_log_start_offset(fetch.log_start)
-            .with_partition_max_bytes(limits.max_bytes);
+            .with_partition_max_bytes(i32::try_from(*max_bytes).unwrap_or(i32::MAX));
         match topics.last_mut() {
             Some(topic) if topic.topic_id == key.topic.0 => topic.partitions.push(partition),
             _ => {
@@ -46,9 +46,9 @@ pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionReq
         ReplicaState::default().with_replica_id(BrokerId(registry.node)).with_replica_epoch(broker_epoch);
     FetchRequest::default()
         .with_replica_state(state)
-        .with_max_wait_ms(limits.wait_max_ms)
+        .with_max_wait_ms(if request.is_ahead { 0 } else { limits.wait_max_ms })
         .with_min_bytes(limits.min_bytes)
-        .with_max_bytes(limits.response_max_bytes)
+        .with_max_bytes(i32::try_from(request.max_bytes).unwrap_or(i32::MAX))
         .with_session_id(request.session_id)
         .with_session_epoch(request.session_epoch)
         .with_topics(topics)
@@ -64,6 +64,17 @@ pub(super) struct FetchedPartition {
     pub(super) log_start: Offset,
     pub(super) diverging: Option<EpochEnd>,
     pub(super) records: Bytes,
+}
+
+/// Returns the bytes of each partition with records.
+pub(super) fn sizes(response: &FetchResponse) -> Vec<(TopicPartitionId, usize)> {
+    let sizes = response.responses.iter().flat_map(|topic| {
+        topic.partitions.iter().filter_map(|one| {
+            let key = TopicPartitionId { topic: TopicId(topic.topic_id), partition: one.partition_index };
+            one.records.as_ref().filter(|records| !records.is_empty()).map(|records| (key, records.len()))
+        })
+    });
+    sizes.collect()
 }
 
 /// Returns the partitions of a Fetch response in their order.

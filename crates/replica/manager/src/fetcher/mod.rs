@@ -8,10 +8,14 @@
 //! Then the core learns how far each replica got. [`Replication`] moves partitions between tasks when leaders
 //! change.
 //!
+//! Jobs on other workers append the partitions of a large response.
+//!
 //! A new partition does not wait for a long poll to end. The task closes the connection and sends a full
 //! request, but not more often than every 50 ms.
 
+mod corrections;
 mod link;
+mod memory;
 mod message;
 mod replication;
 mod task;

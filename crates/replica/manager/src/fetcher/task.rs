@@ -1,5 +1,6 @@
 //! The task of one fetcher: sends requests, passes responses to the replicas, and waits.
 
+mod appenders;
 mod locate;
 
 use std::sync::{
@@ -8,22 +9,25 @@ use std::sync::{
 };
 
 use ottla_codec::messages::{FetchRequest, FetchResponse};
-use ottla_config::AcksAllFsync;
+use ottla_config::{AcksAllFsync, BrokerConfig};
 use ottla_replica_core::{
     Event,
-    fetcher::{Core, Step, Verdict},
+    fetcher::{Core, Limits, Step, Verdict},
 };
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId, millis};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify};
 
+use self::appenders::{Append, Appenders};
 use super::{
+    corrections::{self, Correction},
     link::{LeaderLink, LinkError},
+    memory::{FetcherMemory, HeldResponse},
     message::{self, FetchedPartition},
     turn::{Replaced, Turn},
 };
 use crate::{
-    DiskState, FrameRef, Replica, Ticket,
+    DiskState, Replica, Ticket,
     follow::{FollowError, FromLeader, LeaderRef},
     registry::Registry,
     throttle::Throttles,
@@ -40,6 +44,8 @@ pub(super) struct FetcherDriver {
     registry: Weak<Registry>,
     clock: Arc<dyn Clock>,
     throttles: Arc<Throttles>,
+    memory: Arc<FetcherMemory>,
+    appenders: Mutex<Appenders>,
     /// `None` while the leader's address is unknown.
     link: Mutex<Option<Arc<dyn LeaderLink>>>,
     /// Notified after changes of the core or the link.
@@ -49,7 +55,12 @@ pub(super) struct FetcherDriver {
 }
 
 impl FetcherDriver {
-    pub(super) fn new(leader: NodeId, registry: &Arc<Registry>, throttles: Arc<Throttles>) -> Self {
+    pub(super) fn new(
+        leader: NodeId,
+        registry: &Arc<Registry>,
+        throttles: Arc<Throttles>,
+        memory: Arc<FetcherMemory>,
+    ) -> Self {
         let config = registry.config();
         let always = config.dirs.acks_all_fsync == AcksAllFsync::Always;
         let core = Core::new(config.replica_fetch.backoff_ms.into()).syncing(always);
@@ -59,6 +70,8 @@ impl FetcherDriver {
             registry: Arc::downgrade(registry),
             clock: Arc::clone(&registry.clock),
             throttles,
+            memory,
+            appenders: Mutex::default(),
             link: Mutex::new(None),
             changed: Notify::new(),
             stopped: AtomicBool::new(false),
@@ -89,6 +102,10 @@ impl FetcherDriver {
         self.changed.notify_one();
     }
 
+    fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
     /// Begins a new run of the task.
     pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
         let task = Arc::clone(self);
@@ -105,11 +122,12 @@ impl FetcherDriver {
             self.core.lock().interrupted(self.clock.ticks());
             self.start(runtime);
         }
+        self.replace_appenders_in(dir, runtime);
     }
 
     /// Runs until stopped or replaced. Sends nothing before the broker is registered.
-    async fn run(&self, turn: &Turn) -> Result<(), Replaced> {
-        while !self.stopped.load(Ordering::Acquire) {
+    async fn run(self: &Arc<Self>, turn: &Turn) -> Result<(), Replaced> {
+        while !self.is_stopped() {
             let Some(registry) = self.registry.upgrade() else { break };
             let link = self.link.lock().clone();
             let broker_epoch = registry.broker_epoch();
@@ -140,6 +158,7 @@ impl FetcherDriver {
                     let request = message::fetch(&registry, broker_epoch, &request);
                     drop(registry);
                     self.fetch(turn, &*link, request).await?;
+                    self.start_appenders(&Handle::current());
                 }
             }
         }
@@ -148,12 +167,24 @@ impl FetcherDriver {
 
     fn next_step(&self, registry: &Registry, now: Millis) -> Step {
         let mut core = self.core.lock();
+        core.set_limits(self.limits(&registry.config()));
         if self.throttles.follower.is_exceeded(now) {
             core.throttle(now, |key| {
                 registry.by_id(*key).is_some_and(|replica| is_throttled(registry, &replica))
             });
         }
         core.next(now)
+    }
+
+    fn limits(&self, config: &BrokerConfig) -> Limits {
+        let fetch = &config.replica_fetch;
+        Limits {
+            partition_bytes: usize::try_from(fetch.max_bytes).unwrap_or(0),
+            may_raise: !fetch.max_bytes_is_set,
+            response_bytes: usize::try_from(fetch.response_max_bytes).unwrap_or(0),
+            memory_bytes: self.memory.share(config),
+            appenders: appenders::most(&Handle::current()),
+        }
     }
 
     /// Waits until the core or the link changes, or `ms` have passed.
@@ -206,7 +237,7 @@ impl FetcherDriver {
                 let mut core = self.core.lock();
                 (core.interrupt_at(now), core.is_left_out())
             };
-            if self.stopped.load(Ordering::Acquire) || (left_out && at.is_some_and(|at| at <= now)) {
+            if self.is_stopped() || (left_out && at.is_some_and(|at| at <= now)) {
                 link.close();
                 return None;
             }
@@ -225,13 +256,30 @@ impl FetcherDriver {
             tracing::debug!("Fetch from leader {}: {error}", self.leader);
             return Ok(());
         }
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let bytes = partitions.map(|partition| partition.records.as_ref().map_or(0, bytes::Bytes::len)).sum();
-        let frame = FrameRef::new(bytes);
+        let sizes = message::sizes(&response);
+        let held = self.memory.hold(sizes.iter().map(|(_, bytes)| bytes).sum());
+        let hands_over = self.core.lock().received(&sizes, |key| self.has_throttle(&registry, *key));
         let mut moved = Vec::new();
+        let mut diverged = Vec::new();
         for fetched in message::fetched_partitions(response) {
-            moved.extend(self.apply_partition(turn, &registry, &fetched, &frame, now)?);
+            let Some(append) = self.accept(&registry, fetched, &held, now) else { continue };
+            if append.fetched.diverging.is_some() {
+                diverged.push(append);
+                continue;
+            }
+            if hands_over && append.has_only_records() {
+                self.hand_over(append);
+                continue;
+            }
+            self.append(turn, &append, now)?;
+            if append.moves_log_start()
+                && append.replica.disk_state() == DiskState::Answers
+                && !append.replica.is_offline()
+            {
+                moved.push((append.replica, append.sent.leader_epoch));
+            }
         }
+        self.truncate(turn, diverged, now)?;
         // The next request reports the new log starts. The leader relies on them, so they must be on disk.
         for (replica, epoch) in moved {
             let start = replica.view().log_start;
@@ -245,58 +293,86 @@ impl FetcherDriver {
         Ok(())
     }
 
-    /// Passes a response to its replica. Returns the replica and its leader epoch if its log start is higher
-    /// than the request has reported.
-    fn apply_partition(
+    /// True if this broker or the leader throttles a partition (KIP-73).
+    fn has_throttle(&self, registry: &Registry, key: TopicPartitionId) -> bool {
+        registry.by_id(key).is_some_and(|replica| {
+            is_throttled(registry, &replica)
+                || replica.settings.load().leader_throttled.contains(key.partition, self.leader)
+        })
+    }
+
+    /// Returns a partition of a response with its replica, unless the replica must not get it.
+    fn accept(
         &self,
-        turn: &Turn,
         registry: &Registry,
-        fetched: &FetchedPartition,
-        frame: &FrameRef,
+        fetched: FetchedPartition,
+        response: &Arc<HeldResponse>,
         now: Millis,
-    ) -> Result<Option<(Arc<Replica>, LeaderEpoch)>, Replaced> {
-        let FetchedPartition { key, high_watermark, log_start, ref records, .. } = *fetched;
+    ) -> Option<Append> {
+        let key = fetched.key;
         let verdict = self.core.lock().check(&key, fetched.error, now);
         if fetched.error != ErrorCode::NONE {
             tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
         }
-        let Verdict::Apply(sent) = verdict else { return Ok(None) };
-        let offset = sent.offset;
-        let epoch = sent.leader_epoch;
-        let Some(replica) = registry.by_id(key) else { return Ok(None) };
+        let Verdict::Apply(sent) = verdict else { return None };
+        let replica = registry.by_id(key)?;
+        if !fetched.records.is_empty() && is_throttled(registry, &replica) {
+            self.throttles.follower.record(now, fetched.records.len());
+        }
+        Some(Append { replica, sent, fetched, response: Arc::clone(response) })
+    }
+
+    /// Passes a partition of a response to its replica, and reports the result to the core.
+    fn append(&self, turn: &Turn, append: &Append, now: Millis) -> Result<(), Replaced> {
+        let Append { replica, sent, fetched, response } = append;
+        let FetchedPartition { key, high_watermark, log_start, ref records, .. } = *fetched;
         if replica.disk_state() == DiskState::Stalls {
             self.core.lock().pause(&key, false, now);
-            return Ok(None);
+            return Ok(());
         }
-        if !records.is_empty() && is_throttled(registry, &replica) {
-            self.throttles.follower.record(now, records.len());
-        }
+        let offset = sent.offset;
+        let epoch = sent.leader_epoch;
+        let frame = &response.frame;
         let leader = LeaderRef { node: self.leader, epoch };
-        let result = turn.with(&replica, || match fetched.diverging {
-            Some(end) => replica.correct(leader, Event::Diverged(end)),
-            None => replica.append_as_follower(&FromLeader {
-                leader,
-                offset,
-                records,
-                high_watermark,
-                log_start,
-                frame,
-            }),
-        })?;
-        match result {
-            // The log already ended where it had to be truncated. An immediate retry would get the same
-            // response.
-            Ok(position) if fetched.diverging.is_some() && position.log_end == offset => {
-                self.core.lock().stuck(&key, epoch, position, now);
-            }
+        let sent = FromLeader { leader, offset, records, high_watermark, log_start, frame };
+        match turn.with(replica, || replica.append_as_follower(&sent))? {
             Ok(position) => {
                 let mut core = self.core.lock();
                 core.progressed(&key, epoch, position);
                 core.set_lag(&key, (high_watermark - position.log_end).max(0));
             }
-            Err(error) => self.handle_error(&replica, epoch, &error, now),
+            Err(error) => self.handle_error(replica, epoch, &error, now),
         }
-        Ok((replica.view().log_start > sent.log_start && !replica.is_offline()).then_some((replica, epoch)))
+        Ok(())
+    }
+
+    /// Truncates the logs that diverge from the leader's, and reports the results to the core.
+    fn truncate(&self, turn: &Turn, mut diverged: Vec<Append>, now: Millis) -> Result<(), Replaced> {
+        for stalled in diverged.extract_if(.., |one| one.replica.disk_state() == DiskState::Stalls) {
+            self.core.lock().pause(&stalled.fetched.key, false, now);
+        }
+        let wanted = diverged.iter().filter_map(|Append { replica, sent, fetched, .. }| {
+            let leader = LeaderRef { node: self.leader, epoch: sent.leader_epoch };
+            Some(Correction { replica, leader, event: Event::Diverged(fetched.diverging?) })
+        });
+        let results = corrections::apply(turn, wanted.collect())?;
+        for (Append { replica, sent, fetched, .. }, result) in diverged.iter().zip(results) {
+            let epoch = sent.leader_epoch;
+            match result {
+                // The log already ended where it had to be truncated. An immediate retry would get the same
+                // response.
+                Ok(position) if position.log_end == sent.offset => {
+                    self.core.lock().stuck(&fetched.key, epoch, position, now);
+                }
+                Ok(position) => {
+                    let mut core = self.core.lock();
+                    core.progressed(&fetched.key, epoch, position);
+                    core.set_lag(&fetched.key, (fetched.high_watermark - position.log_end).max(0));
+                }
+                Err(error) => self.handle_error(replica, epoch, &error, now),
+            }
+        }
+        Ok(())
     }
 
     fn handle_error(&self, replica: &Replica, epoch: LeaderEpoch, error: &FollowError, now: Millis) {

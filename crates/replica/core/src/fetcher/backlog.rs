@@ -1,0 +1,104 @@
+//! Finds the partitions with a backlog, and shares the bytes of a response among them (docs/adr/0055).
+//!
+//! A response does not tell the leader's log end, and the high watermark waits for this follower. So only the
+//! size of a partition's records shows that the leader may have more.
+
+use std::collections::BTreeSet;
+
+use ottla_types::TopicPartitionId;
+
+/// Limits of one fetcher. Sizes are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// `replica.fetch.max.bytes`.
+    pub partition_bytes: usize,
+    /// True if a partition with a backlog may get more than `partition_bytes`.
+    pub may_raise: bool,
+    /// `replica.fetch.response.max.bytes`.
+    pub response_bytes: usize,
+    /// Memory for all responses that the fetcher holds or has requested.
+    pub memory_bytes: usize,
+    /// Number of tasks that may append side by side.
+    pub appenders: usize,
+}
+
+impl Limits {
+    /// Kafka's defaults, without any of Ottla's additions.
+    pub const KAFKA: Self = Self {
+        partition_bytes: 1 << 20,
+        may_raise: false,
+        response_bytes: 10 << 20,
+        memory_bytes: 10 << 20,
+        appenders: 1,
+    };
+
+    /// Returns the limit of a response.
+    pub(super) fn response(&self) -> usize {
+        self.response_bytes.min(self.memory_bytes)
+    }
+
+    /// Returns the most bytes that a partition gets without a raised limit.
+    fn partition(&self) -> usize {
+        self.partition_bytes.min(self.response())
+    }
+}
+
+/// The partitions whose latest records were so many that the leader may have more.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    lagging: BTreeSet<TopicPartitionId>,
+    /// Number of those that the latest response had no room for.
+    waiting: usize,
+}
+
+impl Backlog {
+    /// Notes the bytes of each partition with records in a response. A throttled partition never counts.
+    pub(super) fn note(
+        &mut self,
+        limits: &Limits,
+        sizes: &[(TopicPartitionId, usize)],
+        is_throttled: impl Fn(&TopicPartitionId) -> bool,
+    ) {
+        let bytes: usize = sizes.iter().map(|(_, bytes)| bytes).sum();
+        if bytes + limits.partition() <= limits.response() {
+            // The response had room left, so the partitions without records have caught up.
+            self.lagging.clear();
+        }
+        let mut served = 0;
+        for (key, bytes) in sizes {
+            // Leaders end a read at a whole batch, so a full read may be well below its limit.
+            if *bytes > limits.partition() / 2 && !is_throttled(key) {
+                self.lagging.insert(*key);
+                served += 1;
+            } else {
+                self.lagging.remove(key);
+            }
+        }
+        self.waiting = self.lagging.len().saturating_sub(served);
+    }
+
+    pub(super) fn forget(&mut self, key: &TopicPartitionId) {
+        self.lagging.remove(key);
+    }
+
+    pub(super) fn contains(&self, key: &TopicPartitionId) -> bool {
+        self.lagging.contains(key)
+    }
+
+    /// Returns the limit of a partition in the next request. Lagging partitions share the response, except
+    /// for the room of one partition. That room is for new records, which producers wait for.
+    pub(super) fn max_bytes(&self, limits: &Limits, key: &TopicPartitionId) -> usize {
+        if !limits.may_raise || !self.contains(key) {
+            return limits.partition_bytes;
+        }
+        limits.partition_bytes.max((limits.response() - limits.partition()) / self.lagging.len())
+    }
+
+    /// True if the partitions that had no room in the latest response can fill the next one, and both
+    /// responses fit into memory. A request for fewer would take a round trip from the others.
+    pub(super) fn fills_another_response(&self, limits: &Limits) -> bool {
+        self.waiting > 0
+            && self.waiting.saturating_mul(limits.partition()) >= limits.response()
+            && limits.response() <= limits.memory_bytes / 2
+    }
+}
