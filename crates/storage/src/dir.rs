@@ -20,7 +20,6 @@ use crate::{
     fault::Fault,
     files::Files,
     load::{LoadReport, Loader},
-    log_names::LogNames,
     loss,
     meta::MetaProperties,
     names::{self, Aside},
@@ -29,6 +28,7 @@ use crate::{
     reader::{LogReader, SharedDir},
     recover::{self, Place},
     shared::{self, CleanedFile},
+    shared_sync::SharedSync,
     space::space,
     start::{self, Beginning, Start},
     store::Store,
@@ -96,7 +96,8 @@ impl LogDir {
             unsynced: Mutex::new(true),
             deleter: Deleter::default(),
             names: AtomicU32::new(0),
-            log_names: LogNames::default(),
+            log_names: SharedSync::default(),
+            stored_cuts: SharedSync::default(),
             witness: Witness::new(lock, start == Start::ForeignUnclean),
         };
         Ok(Self { shared: Arc::new(shared) })

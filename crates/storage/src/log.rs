@@ -41,7 +41,7 @@ impl Log {
     ) -> Self {
         let reader = Arc::new(LogReader::new(shared, partition, topic_id, RwLock::new(state), future));
         shared.register(&reader);
-        shared.log_names.added();
+        shared.log_names.changed();
         Self { reader, config, cached: Cached::default(), loss: None }
     }
 

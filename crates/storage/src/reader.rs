@@ -12,7 +12,7 @@ use std::{
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
-use crate::{free::OpenFiles, names, shared::DirState, state::State};
+use crate::{background::Background, free::OpenFiles, names, shared::DirState, state::State};
 
 /// State that all logs of a dir share.
 pub(crate) type SharedDir = DirState<LogReader>;
@@ -28,6 +28,8 @@ pub struct LogReader {
     pub(crate) state: RwLock<State>,
     /// Held while files are synced, and during truncations.
     pub(crate) syncing: Mutex<()>,
+    /// Held while `leader-epoch-checkpoint` is written.
+    pub(crate) writing_epochs: Mutex<()>,
     dirty: AtomicBool,
     removed: AtomicBool,
     pub(crate) high_watermark: AtomicI64,
@@ -80,6 +82,7 @@ impl LogReader {
             topic_id: if topic_id == TopicId::ZERO { OnceLock::new() } else { OnceLock::from(topic_id) },
             state,
             syncing: Mutex::new(()),
+            writing_epochs: Mutex::new(()),
             dirty: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             high_watermark: AtomicI64::new(-1),
@@ -102,6 +105,12 @@ impl LogReader {
     /// Sets the topic's id if it is unknown.
     pub(crate) fn set_topic_id(&self, topic_id: TopicId) {
         let _ = self.topic_id.set(topic_id);
+    }
+
+    /// Returns the background work on the log's disk.
+    #[must_use]
+    pub fn background(&self) -> &Background {
+        &self.shared.background
     }
 
     /// Returns the first readable offset.

@@ -20,10 +20,10 @@ use crate::{
     fault::Fault,
     files::Files,
     index::Index,
-    log_names::LogNames,
     meta::MetaProperties,
     names,
     read_ahead::ReadAhead,
+    shared_sync::SharedSync,
     space::check_room,
     start::Start,
     store::{Changes, Family, Store},
@@ -85,7 +85,10 @@ pub(crate) struct DirState<L> {
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
     pub(crate) names: AtomicU32,
-    pub(crate) log_names: LogNames,
+    /// Syncs the dir for new logs. Loaded logs count as new, because a killed process may not have synced it.
+    pub(crate) log_names: SharedSync,
+    /// Syncs the store for truncations. RocksDB would run their syncs one after the other.
+    pub(crate) stored_cuts: SharedSync,
     /// Holds the lock on the dir.
     pub(crate) witness: Witness,
 }

@@ -39,8 +39,8 @@ impl Log {
     /// change the log end if it is lower than `offset`.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The log then accepts no more writes. If the disk is full, or the system
-    /// is out of file descriptors, nothing has changed.
+    /// [`Fault`] if the disk fails. The log then accepts no more writes. If the disk refuses a write because
+    /// it is full, or the system is out of file descriptors, nothing has changed.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Fault> {
         self.check_not_broken()?;
         if offset >= self.log_end() {
@@ -171,7 +171,9 @@ impl Log {
         }
         drop(checkpointing);
         if synced {
-            self.change_files(|| self.reader.shared.store.sync())?;
+            let shared = &self.reader.shared;
+            shared.stored_cuts.changed();
+            self.change_files(|| shared.stored_cuts.sync(|| shared.store.sync()))?;
         }
         // The store has the epochs, too. So the next checkpoint may write the file instead.
         if checkpoint::write_epochs(&self.reader).is_err() {
