@@ -217,11 +217,12 @@ impl Applier {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
         dynamic_values::report_missing_store(&config, &self.cell.load(), image);
-        self.cell.publish(image.clone());
         if !Arc::ptr_eq(&before, &config) {
             dynamic_values::report(&config, &before);
             self.config.send_replace(config);
         }
+        // This comes last, because it releases the response to the change.
+        self.cell.publish(image.clone());
     }
 }
 
