@@ -142,10 +142,15 @@ def test_reads_nothing_from_disk_when_a_consumer_is_late(new_node, size):
 def test_writes_soon_when_no_client_asks_for_a_sync(new_node, partitions):
     broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})
     broker.start()
+    disk.sync()
+    disk.take()
     written = fill(broker, partitions, 32 // partitions, 500_000)
     seen = []
     # The kernel would begin after 30 seconds.
     until("the write-back", lambda: seen.append(disk.take().written_bytes) or sum(seen) > written - 8 * MIB, 20)
+    # Further writes could make the file system read its own blocks.
+    disk.sync()
+    disk.take()
     assert read_all(broker, range(partitions)) == written
     assert disk.take().read_bytes == 0
 
