@@ -34,6 +34,13 @@ impl Background {
         Transfer(Some(self))
     }
 
+    /// Plans the rest for a transfer that took `busy`, and returns how long to wait. Only a caller that will
+    /// wait may call this, because all others wait for its rest, too.
+    #[must_use]
+    pub fn rest_after(&self, busy: Duration) -> Duration {
+        self.with(|rests, now| rests.rest_after(busy, now))
+    }
+
     /// Reports a sync for an acknowledgement, which has just ended.
     pub fn synced(&self, took: Duration) {
         self.with(|rests, now| rests.synced(took, now));
@@ -77,7 +84,7 @@ impl std::fmt::Debug for Background {
 }
 
 impl Transfer<'_> {
-    /// Ends the transfer. Returns how long to wait before the next one.
+    /// Ends the transfer. Returns its duration for [`Background::rest_after`].
     #[must_use]
     pub fn end(mut self) -> Duration {
         self.finish()

@@ -23,8 +23,8 @@ const LOAD_STEP: u64 = 128 << 10;
 pub struct Backlog {
     /// Keep this value until the batches are sent.
     pub lease: Arc<Lease>,
-    /// Time to wait before the next read, so that current traffic gets the disk.
-    pub rest: Duration,
+    /// Duration of the transfer, for [`Background::rest_after`](crate::Background::rest_after).
+    pub busy: Duration,
 }
 
 /// Bytes that a read may send.
@@ -65,7 +65,7 @@ impl LogReader {
             self.load_exactly(view, &granted);
         }
         let view = verify(granted)?;
-        Ok(Some(Loaded { view, backlog: Some(Backlog { lease: Arc::new(lease), rest: transfer.end() }) }))
+        Ok(Some(Loaded { view, backlog: Some(Backlog { lease: Arc::new(lease), busy: transfer.end() }) }))
     }
 
     /// Cuts off a last block that the range has only in part, because the read would not send it. The first

@@ -5,6 +5,8 @@ use std::{sync::Arc, time::Duration};
 use ottla_metrics::Timings;
 use ottla_types::WriteMode;
 
+use crate::ReadAhead;
+
 /// One log's settings, named as Kafka's topic configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
@@ -45,10 +47,12 @@ pub struct DirOptions {
     pub write_mode: WriteMode,
     /// Memory for recently appended batches, in bytes, shared by all logs of the dir. 0 turns the cache off.
     pub tail_bytes: usize,
+    /// The budget for reads of backlogs, which all dirs of a process share.
+    pub read_ahead: Arc<ReadAhead>,
     /// Maximum number of open segment files. Beyond it, the least recently used files are closed. The broker
     /// derives this number from the process's limit on open files.
     pub max_open_files: usize,
-    /// `num.recovery.threads.per.data.dir`. 0 means one thread per processor.
+    /// `num.recovery.threads.per.data.dir`. With 0, the number of threads follows the number of logs.
     pub recovery_threads: usize,
     /// Counts and times the syncs of logs.
     pub flushes: Arc<Timings>,
@@ -62,6 +66,7 @@ impl Default for DirOptions {
         Self {
             write_mode: WriteMode::Buffered,
             tail_bytes: 32 << 20,
+            read_ahead: ReadAhead::new(512 << 20),
             max_open_files: 900,
             recovery_threads: 0,
             flushes: Arc::default(),

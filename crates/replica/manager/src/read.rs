@@ -73,8 +73,8 @@ pub struct Fetched {
     /// True if the records are being downloaded from remote storage. The end of the download ends a long
     /// poll.
     pub is_loading: bool,
-    /// Time for which the response must wait, because its backlog has delayed current traffic.
-    pub rest: Duration,
+    /// Time that the read of a backlog took, for [`Replica::rest_after`]. `None` if no rest is needed.
+    pub busy: Option<Duration>,
 }
 
 impl Fetched {
@@ -89,7 +89,7 @@ impl Fetched {
             diverging: None,
             aborted: None,
             is_loading: false,
-            rest: Duration::ZERO,
+            busy: None,
         }
     }
 
@@ -138,6 +138,12 @@ impl Replica {
         if may_be_wrong && self.is_offloaded(from, &view) { self.read(request) } else { fetched }
     }
 
+    /// Plans the rest after a read, and returns it. The caller must delay its response by this time.
+    #[must_use]
+    pub fn rest_after(&self, fetched: &Fetched) -> Duration {
+        fetched.busy.map_or(Duration::ZERO, |busy| self.place().reader.background().rest_after(busy))
+    }
+
     fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
         self.peek(|owned| {
             let log_end = owned.partition.log_end();
@@ -156,12 +162,12 @@ impl Replica {
         }
         // A follower that catches up makes records safer, and its response has current records, too.
         let yields = !matches!(request.reader, ReadAs::Follower(_));
-        let rest = slice.backlog.as_ref().filter(|_| yields).map_or(Duration::ZERO, |backlog| backlog.rest);
+        let busy = slice.backlog.as_ref().filter(|_| yields).map(|backlog| backlog.busy);
         let lease =
             slice.backlog.map(|backlog| Part::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
         Fetched {
             records: slice.parts.into_iter().map(part).chain(lease).collect(),
-            rest,
+            busy,
             bytes: slice.bytes,
             end: slice.end,
             aborted: aborted.flatten(),

@@ -83,7 +83,8 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
     let began = registry.clock.monotonic();
     let transfer = dir.storage.background().begin();
     let bytes = pass.verify_next(dir, registry);
-    let until_rested = transfer.end() + registry.clock.monotonic().saturating_sub(began);
+    let rest = dir.storage.background().rest_after(transfer.end());
+    let until_rested = rest + registry.clock.monotonic().saturating_sub(began);
     let now = registry.clock.ticks();
     let is_over = pass.logs.is_empty();
     if is_over || now.since(pass.saved) >= SAVE_MS {

@@ -54,7 +54,7 @@ use ottla_types::{ErrorCode, millis};
 use tokio::time::Instant;
 
 pub(crate) use preferred::RACK_AWARE;
-use read::{Found, bytes, is_enough, is_loading, longest_rest};
+use read::{Found, bytes, is_enough, is_loading, plan_rests};
 pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
 use request::{allowed, partitions, refuse_isolation};
 
@@ -218,7 +218,7 @@ impl Fetch {
         let found = shared.read(&wanted, allowed.as_deref(), &terms, watched.as_ref());
         let nothing = wanted.is_empty() && watched.is_none();
         if shared.patience(&found, &terms).is_zero() || nothing || is_enough(&found, &terms) {
-            let rest = longest_rest(&found);
+            let rest = plan_rests(&found);
             return after(rest, shared.reply(wanted, found, &terms));
         }
         let began = Instant::now();

@@ -50,12 +50,17 @@ impl Rests {
         self.running += 1;
     }
 
-    /// Notes the end of a transfer. Returns how long its caller must wait before the next one. Rests follow
-    /// each other, so many callers have no larger share than one, and take turns.
+    /// Notes the end of a transfer. Returns its duration, without the part that other transfers have counted.
     pub(super) fn end(&mut self, now: Duration) -> Duration {
         let busy = now.saturating_sub(self.counted);
         self.running -= 1;
         self.counted = now;
+        busy
+    }
+
+    /// Plans the rest for a transfer that took `busy`. Returns how long its caller must wait before the next
+    /// one. Rests follow each other, so many callers have no larger share than one, and take turns.
+    pub(super) fn rest_after(&mut self, busy: Duration, now: Duration) -> Duration {
         let rest = self.owed.min(busy * REST_PER_TRANSFER);
         self.owed -= rest;
         let from = self.resume.max(now);
@@ -135,11 +140,17 @@ mod tests {
         rests
     }
 
+    /// Ends a transfer whose caller rests. Returns the wait.
+    fn end_and_rest(rests: &mut Rests, now: Duration) -> Duration {
+        let busy = rests.end(now);
+        rests.rest_after(busy, now)
+    }
+
     /// Runs a transfer of 10 ms from `at` on. A sync that took `sync` ends with it. Returns the rest.
     fn transfer(rests: &mut Rests, at: Duration, sync: Duration) -> Duration {
         rests.begin(at);
         rests.synced(sync, at + ms(10));
-        rests.end(at + ms(10))
+        end_and_rest(rests, at + ms(10))
     }
 
     #[test]
@@ -176,7 +187,20 @@ mod tests {
         let mut rests = with_syncs_of(ms(4));
         (0..3).for_each(|_| rests.begin(ms(2000)));
         rests.synced(ms(400), ms(2005));
-        assert_eq!([2010, 2020, 2030].map(|now| ms(now) + rests.end(ms(now))), [2040, 2070, 2100].map(ms));
+        let resumes = [2010, 2020, 2030].map(|now| ms(now) + end_and_rest(&mut rests, ms(now)));
+        assert_eq!(resumes, [2040, 2070, 2100].map(ms));
+    }
+
+    #[test]
+    fn keeps_its_quarter_when_other_transfers_never_rest() {
+        let mut rests = with_syncs_of(ms(4));
+        for at in (2000..3000).step_by(10) {
+            rests.begin(ms(at));
+            rests.synced(ms(900), ms(at + 10));
+            assert_eq!(rests.end(ms(at + 10)), ms(10));
+        }
+        assert_eq!(transfer(&mut rests, ms(3000), ms(900)), ms(30));
+        assert_eq!(rests.total(), ms(30));
     }
 
     #[test]
@@ -184,7 +208,7 @@ mod tests {
         let mut rests = with_syncs_of(ms(4));
         rests.begin(ms(2000));
         (0..50).for_each(|_| rests.synced(ms(10), ms(2100)));
-        assert_eq!(rests.end(ms(2100)), ms(12));
+        assert_eq!(end_and_rest(&mut rests, ms(2100)), ms(12));
     }
 
     #[test]
@@ -200,10 +224,10 @@ mod tests {
     fn rests_after_a_slow_append_that_ends_later() {
         let mut rests = Rests::default();
         rests.begin(ms(1000));
-        assert_eq!(rests.end(ms(1010)), ms(0));
+        assert_eq!(end_and_rest(&mut rests, ms(1010)), ms(0));
         rests.appended(ms(15), ms(1020));
         rests.begin(ms(1020));
-        assert_eq!(rests.end(ms(1030)), ms(15));
+        assert_eq!(end_and_rest(&mut rests, ms(1030)), ms(15));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::{cell::Cell, hash::RandomState, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration};
 
 use ottla_metrics::Gauge;
-use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, compression, write_empty};
+use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, write_empty};
 use ottla_replica_core::compaction::{
     BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
 };
@@ -158,7 +158,9 @@ impl Run<'_> {
                 high_watermark: owned.partition.high_watermark(),
                 last_records: producers.last_records(),
                 aborted,
-                record_limit: DEFAULT_RECORD_LIMIT.min(compression::memory_limit()),
+                // The limit must never grow. The keys of an unread batch are not indexed again, so a later
+                // cleaning that reads it would remove tombstones and keep their older values.
+                record_limit: DEFAULT_RECORD_LIMIT,
             }
         }))
     }
@@ -360,15 +362,16 @@ impl Transfers for Run<'_> {
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
         let planned = rate();
         let now = self.registry.clock.monotonic();
-        let rest = self.transfer.take().map_or(Duration::ZERO, Transfer::end);
-        let rest = if self.yields() { rest } else { Duration::ZERO };
+        let background = self.log.place.dir.storage.background();
+        let busy = self.transfer.take().map(Transfer::end).filter(|_| self.yields());
+        let rest = busy.map_or(Duration::ZERO, |busy| background.rest_after(busy));
         let mut wait = self.pace.wait_after(bytes, planned, now).max(rest);
         while !wait.is_zero() && rate() == planned && self.goes_on() {
             let pause = wait.min(MAX_PAUSE);
             self.alarm.pause(pause);
             wait -= pause;
         }
-        self.transfer.set(Some(self.log.place.dir.storage.background().begin()));
+        self.transfer.set(Some(background.begin()));
         if self.goes_on() { Ok(()) } else { Err(End::Stopped) }
     }
 }

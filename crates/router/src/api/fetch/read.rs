@@ -227,9 +227,10 @@ pub(super) fn bytes(found: &Found) -> usize {
     found.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
 }
 
-/// Returns the time for which the response must leave the disks to current traffic.
-pub(super) fn longest_rest(found: &[Found]) -> Duration {
-    found.iter().filter_map(|one| one.fetched.as_ref().ok()).map(|one| one.rest).max().unwrap_or_default()
+/// Plans the rests for the backlogs that were read. Returns the time for which the response must wait.
+pub(super) fn plan_rests(found: &[Found]) -> Duration {
+    let rest = |one: &Found| Some(one.replica.as_ref()?.rest_after(one.fetched.as_ref().ok()?));
+    found.iter().filter_map(rest).max().unwrap_or_default()
 }
 
 /// True if the partition's records are being downloaded from remote storage.
