@@ -100,21 +100,26 @@ impl<'r> Checker<'r> {
 pub(super) fn check(batch: &Batch, source: Codec, rules: &ProduceRules<'_>) -> Result<Latest, Refusal> {
     let mut checker = Checker::new(batch, rules);
     let mut misplaced = None;
-    let mut is_too_large = false;
+    let mut largest = 0_usize;
     let limit = rules.record_limit(source);
+    // Compaction decompresses each record in one piece.
+    let held = if rules.compacted && source != Codec::None { rules.max_held_bytes } else { usize::MAX };
     let walked =
         Entries::new(batch, rules.max_uncompressed_bytes, rules.max_held_bytes).and_then(|entries| {
             entries.for_each(|index, entry| {
                 if entry.offset_delta != index && misplaced.is_none() {
                     misplaced = Some((index, entry.offset_delta));
                 }
-                is_too_large |= entry.size > limit;
+                largest = largest.max(entry.size);
                 checker.record(index, entry.timestamp, entry.has_key);
             })
         });
     // As in Kafka, a large record hides faults behind it.
-    let walked = if is_too_large { Err(BatchError::RecordTooLarge { limit }) } else { walked };
+    let walked = if largest > limit { Err(BatchError::RecordTooLarge { limit }) } else { walked };
     walked.map_err(|error| Refusal::of_batch(&error))?;
+    if largest > held {
+        return Err(Refusal::of_batch(&BatchError::TooLarge { limit: held as u64 }));
+    }
     checker.errors.into_result()?;
     match misplaced {
         Some((index, delta)) if source != Codec::None => Err(misplaced_record(index, delta)),

@@ -381,6 +381,8 @@ fn limits_only_records_that_must_be_in_memory() {
     let batch = raw(&[huge]).codec(Codec::Lz4).build();
     let small = ProduceRules { max_held_bytes: 2 << 20, ..rules() };
     assert!(check_produce(&batch, &small).is_ok());
+    assert!(check_produce(&batch, &ProduceRules { compacted: true, ..rules() }).is_ok());
+    refused_by(TOO_LARGE, &batch, &ProduceRules { compacted: true, max_held_bytes: 2 << 20, ..rules() });
     let compression = crate::validate::TargetCompression::Codec(Codec::Zstd, None);
     assert!(check_produce(&batch, &ProduceRules { compression, ..rules() }).is_ok());
     refused_by(TOO_LARGE, &batch, &ProduceRules { compression, ..small });
