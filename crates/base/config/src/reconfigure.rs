@@ -73,7 +73,12 @@ fn required(now: &Layers, next: &Layers) -> Result<(), String> {
 }
 
 fn cleaner_buffer(next: &Layers) -> Option<String> {
-    let each = next.number("log.cleaner.dedupe.buffer.size").checked_div(next.number(CLEANER))?;
+    let key = "log.cleaner.dedupe.buffer.size";
+    // A size that the memory budget has chosen must not block changes of other keys.
+    if next.derived_value(key).is_some() {
+        return None;
+    }
+    let each = next.number(key).checked_div(next.number(CLEANER))?;
     let problem = "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.";
     (each <= 1 << 20).then(|| problem.to_owned())
 }

@@ -1,5 +1,7 @@
 use super::*;
-use crate::{ConfigSource, Inputs, Loaded, Overrides, describe_broker, load};
+use crate::{
+    BrokerResource, ConfigSource, Inputs, Loaded, Overrides, describe_broker, load, validate_broker_change,
+};
 
 fn in_container(mib: usize, overrides: &[&str]) -> Loaded {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
@@ -77,6 +79,17 @@ fn lowers_the_largest_request_unless_its_memory_is_set() {
     assert!(raised.warnings[0].contains("is lowered to 8388608"));
     let both = in_container(128, &["socket.request.max.bytes=20000000", "queued.max.request.bytes=20000000"]);
     assert_eq!(both.broker.sockets.request_max_bytes, 20_000_000);
+}
+
+#[test]
+fn allows_changes_when_cleaner_threads_share_little() {
+    let loaded = in_container(64, &["log.cleaner.threads=4"]);
+    let change = |key: &str| {
+        let wanted = Overrides::from([(key.into(), "2000000".into())]);
+        validate_broker_change(&loaded.broker.layers, &wanted, BrokerResource::One)
+    };
+    assert_eq!(change("message.max.bytes"), Ok(()));
+    assert!(change("log.cleaner.dedupe.buffer.size").is_err());
 }
 
 #[test]
