@@ -55,8 +55,9 @@ impl End {
             Self::Idle => debug!("Connection with {peer} closed: idle longer than connections.max.idle.ms"),
             Self::Refused => debug!("Connection with {peer} closed: a request could not be served"),
             Self::TooLarge { size, limit } => warn!(
-                "Closing connection with {peer}: {}. To accept such requests, raise socket.request.max.bytes \
-                 and queued.max.request.bytes. In a small container, both follow the memory",
+                "Closing connection with {peer}: {}. Check the client's security.protocol. For larger \
+                 requests, raise socket.request.max.bytes and queued.max.request.bytes. In a small \
+                 container, both follow the memory",
                 FrameError::Size(*size, *limit)
             ),
             Self::Stalled if memory.warns_about(peer) => {
