@@ -45,7 +45,8 @@ def test_shows_the_budget_and_refuses_what_cannot_fit(new_broker):
         keys = {"log.cleaner.dedupe.buffer.size": str(6 * MIB), "socket.request.max.bytes": str(8 * MIB)}
         (result,) = client.ask(*requests.describe_configs(4, BROKER, "1", list(keys)))["Results"]
         assert {entry["Name"]: entry["Value"] for entry in result["Configs"]} == keys
-        client.write(struct.pack(">i", 8 * MIB) + bytes(2 * MIB))
+        # A buffer can hold up to a quarter more than is reserved for it.
+        client.write(struct.pack(">i", 8 * MIB) + bytes(3 * MIB))
         until("memory for the request", lambda: used(broker, "requests") >= 2 * MIB)
     until("free memory", lambda: used(broker, "requests") < MIB)
     with Connection(broker) as client:

@@ -56,6 +56,8 @@ STATIC = {
     "ssl.truststore.password": "hidden",
     "some.plugins.key": "7",
     "log.cleaner.dedupe.buffer.size": "16777216",
+    # On a smaller machine, some defaults would be lower than Kafka's.
+    "ottla.memory.bytes": str(8 << 30),
     # These values differ from the form in which Kafka writes them.
     "log.index.interval.bytes": "04097",
     "delete.topic.enable": "TRUE",
