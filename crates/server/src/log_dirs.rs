@@ -3,9 +3,9 @@
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Result, bail};
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, MemoryPart};
 use ottla_metrics::Metrics;
-use ottla_storage::{DirOptions, Fault, LogDir};
+use ottla_storage::{DirOptions, Fault, LogDir, ReadAhead};
 use ottla_types::{Clock, millis};
 use tracing::{error, warn};
 
@@ -42,6 +42,7 @@ impl OpenDirs {
 /// start fails if the metadata's dir cannot be opened, or if another process uses a dir.
 pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metrics) -> Result<OpenDirs> {
     let options = DirOptions { flushes: metrics.log_flushes.clone(), ..options(config) };
+    metrics.memory.add(MemoryPart::ReadAhead.name(), &options.read_ahead, ReadAhead::used);
     let mut all = Vec::new();
     let mut offline = Vec::new();
     let metadata_path = absolute(&config.dirs.metadata_log_dir);
@@ -83,7 +84,8 @@ fn options(config: &BrokerConfig) -> DirOptions {
         write_mode: config.dirs.write_mode,
         verify_interval: millis(config.dirs.verify_interval_ms),
         tail_bytes: usize::try_from(config.dirs.tail_cache_bytes).unwrap_or(0),
-        recovery_threads: usize::try_from(config.dirs.num_recovery_threads_per_data_dir).unwrap_or(0),
+        recovery_threads: config.dirs.recovery_threads.unwrap_or(0),
+        read_ahead: ReadAhead::new(config.memory.of(MemoryPart::ReadAhead)),
         max_open_files: open_files::for_segments(config.dirs.log_dirs.len()),
         ..DirOptions::default()
     }

@@ -445,14 +445,14 @@ pub(crate) fn read_log_dirs(layers: &Layers) -> Vec<String> {
     layers.list(key)
 }
 
-/// Returns the directory of the metadata log. `/data` and `/data/` are the same directory, and the spelling
-/// in `log.dirs` takes precedence.
 /// Kafka's sample file sets the key to its default. So that value is no decision of the operator.
 fn read_recovery_threads(layers: &Layers) -> Option<usize> {
     const DEFAULT: usize = 2;
     usize::try_from(layers.number("num.recovery.threads.per.data.dir")).ok().filter(|n| *n != DEFAULT)
 }
 
+/// Returns the directory of the metadata log. `/data` and `/data/` are the same directory, and the spelling
+/// in `log.dirs` takes precedence.
 fn read_metadata_log_dir(layers: &Layers) -> String {
     let mut dirs = read_log_dirs(layers).into_iter();
     match layers.text("metadata.log.dir").filter(|dir| !dir.is_empty()) {
