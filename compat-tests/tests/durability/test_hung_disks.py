@@ -263,7 +263,9 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
         creation = requests.create_topic(4, "new", [scene.follows])
         assert error_in(scene.client.ask(scene.other, *creation)) == 0
         scene.topics.add("new")
-        machines.until("the broker to step aside", lambda: STEPS_ASIDE in scene.victim.log)
+        # Another voter keeps its session, because its heartbeats go to a controller that works.
+        if is_active:
+            machines.until("the broker to step aside", lambda: STEPS_ASIDE in scene.victim.log)
     scene.assert_recovered()
     assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
 
