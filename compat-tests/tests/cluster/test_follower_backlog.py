@@ -40,6 +40,8 @@ def copy(cluster, partitions: int, batches: int) -> None:
 def test_lagging_partition_fills_responses_unless_limited(new_cluster, limit):
     # A long wait keeps the follower from sending further requests after it has caught up.
     overrides = {"replica.fetch.wait.max.ms": "20000", "ottla.memory.bytes": str(1 << 30)}
+    # On a busy machine, the leader sends only about 1 MiB of records that are no longer recent.
+    overrides["ottla.log.verify.interval.ms"] = "3600000"
     cluster = new_cluster("1+2", overrides=overrides | ({"replica.fetch.max.bytes": str(limit)} if limit else {}))
     source, _ = cluster.brokers
     source.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
