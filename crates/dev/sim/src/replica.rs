@@ -271,6 +271,11 @@ impl Replica {
                 self.wait(env, log, facts.last_offset + 1, ticket(base_offset), done);
                 Ok(base_offset)
             }
+            Admitted::Duplicate { last_offset, .. }
+                if env.variant.always_syncs && self.partition.is_unconfirmed(last_offset + 1) =>
+            {
+                Err(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+            }
             Admitted::Duplicate { base_offset, last_offset, .. } => {
                 self.wait(env, log, last_offset + 1, ticket(base_offset), done);
                 Ok(base_offset)

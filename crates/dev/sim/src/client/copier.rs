@@ -300,6 +300,7 @@ impl Copier {
                 | ErrorCode::UNSTABLE_OFFSET_COMMIT
                 | ErrorCode::NOT_LEADER_OR_FOLLOWER
                 | ErrorCode::NOT_ENOUGH_REPLICAS
+                | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
                 | ErrorCode::UNKNOWN_TOPIC_ID,
                 _,
             ) => {

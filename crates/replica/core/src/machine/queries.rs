@@ -169,6 +169,15 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.has_no_news(broker, self.log_end))
     }
 
+    /// True if the high watermark has reached `end`, but an in-sync follower has not confirmed that to this
+    /// leader. That follower may be the previous leader, whose own sync the high watermark did not wait for.
+    pub fn is_unconfirmed(&self, end: Offset) -> bool {
+        let lacks_fetch = |leader: &Leader| {
+            leader.remotes.iter().any(|remote| remote.log_end < end && leader.isr.contains(&remote.broker))
+        };
+        end <= self.high_watermark && self.leader().is_some_and(lacks_fetch)
+    }
+
     /// True if a follower may clear its log for a batch that begins before the log end and ends at
     /// `last_offset`.
     ///
