@@ -31,6 +31,8 @@ impl ClassicGroup {
             State::Stable => {
                 self.has_synced(turn, &sync.member_id);
                 self.answer_assignment(turn, from, &sync.member_id);
+                // The member counts its session from this answer, and uses its partitions that long.
+                self.restart_session(turn, &sync.member_id);
             }
         }
     }
