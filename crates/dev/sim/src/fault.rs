@@ -166,7 +166,7 @@ faults! {
     /// Leaders keep the objects of failed copies.
     NeverSweep = "never-sweep", seed 0;
     /// A coordinator returns stable offsets, and does not confirm that it still leads.
-    SkipBarrier = "skip-barrier", seed 840;
+    SkipBarrier = "skip-barrier", seed 0;
     /// The balancer never removes a throttle.
     KeepThrottles = "keep-throttles", seed 0;
     /// The balancer does not see cordons.

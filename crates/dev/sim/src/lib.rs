@@ -172,6 +172,12 @@ impl std::fmt::Display for Failure {
 
 /// Address of the operator. Other clients have higher addresses.
 const OPERATOR: i32 = 1000;
+/// Addresses of the classic group's members.
+const MEMBERS: std::ops::Range<i32> = 1200..1203;
+/// Address of the client that watches the classic group.
+const WATCHER: i32 = 1250;
+/// Id of the classic group.
+const GROUP: &str = "group";
 
 /// Runs one seed.
 ///
@@ -219,6 +225,9 @@ const FOUNDING_US: u64 = 20_000_000;
 /// Longest virtual time in microseconds until the cluster recovers from the last faults. After that, the run
 /// fails.
 const HEALING_US: u64 = 40_000_000;
+/// Longest virtual time in microseconds for which damage extends that limit. Repairs pause for up to 30 s:
+/// once until a healthy replica leads, and once for each of two replicas that start over in turn.
+const REPAIRS_US: u64 = HEALING_US + 3 * 30_000_000;
 
 fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
     populate(world);
@@ -235,6 +244,8 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
     }
     if world.variant.cuts {
         nemesis::hold_one_cut(world)?;
+    } else if world.variant.watches_stable && world.client(WATCHER).is_some() {
+        nemesis::replace_coordinator(world, GROUP, MEMBERS)?;
     }
     // Several sessions of groups, segments of tiers or plans of the balancer must fit into a run.
     let variant = world.variant;
@@ -245,7 +256,8 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
         world.step()?;
     }
     world.heal();
-    let deadline = world.now + HEALING_US;
+    let healed = world.now;
+    let mut deadline = healed + HEALING_US;
     loop {
         let until = world.now + 200_000;
         while world.now < until {
@@ -254,9 +266,12 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
         if world.unfinished().is_none() && world.oracle.difference(&world.disks()).is_none() {
             return Ok(());
         }
-        if world.now + HEALING_US / 2 > deadline {
+        if world.now > healed + HEALING_US / 2 {
             world.known.leaderless = world.oracle.needs_operator();
             nemesis::restore_deleted(world);
+        }
+        if world.now < healed + REPAIRS_US && nemesis::has_damage(world) {
+            deadline = deadline.max(world.now + HEALING_US / 2);
         }
         if world.now > deadline {
             return Err(failure(world, "the cluster did not recover"));
@@ -334,9 +349,9 @@ fn add_members(world: &mut World) {
         }
         return;
     }
-    for number in 0..3 {
-        let member = Member::new("group", "orders", format!("member-{number}"));
-        world.add_client(1200 + number, Client::Member(member));
+    for (number, addr) in MEMBERS.enumerate() {
+        let member = Member::new(GROUP, "orders", format!("member-{number}"));
+        world.add_client(addr, Client::Member(member));
     }
-    world.add_client(1250, Client::Watcher(Watcher::new("group", "orders")));
+    world.add_client(WATCHER, Client::Watcher(Watcher::new(GROUP, "orders")));
 }

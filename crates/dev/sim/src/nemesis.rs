@@ -14,8 +14,8 @@ use crate::{
     world::{End, World},
 };
 
-pub(crate) use gray::hold_one_cut;
-pub(crate) use rot::restore_deleted;
+pub(crate) use gray::{hold_one_cut, replace_coordinator};
+pub(crate) use rot::{has_damage, restore_deleted};
 
 /// Relative probability of each kind of fault.
 #[derive(Debug)]

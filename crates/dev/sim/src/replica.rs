@@ -114,6 +114,9 @@ impl Replica {
         let before = self.leads();
         let mut effects = Effects::default();
         let is_repair = matches!(event, Event::StartOver);
+        if is_repair {
+            self.acknowledge_synced(env, log, done);
+        }
         self.partition.on(env.now, event, &mut effects);
         self.perform(env, log, &mut effects, is_repair);
         if let Some(epoch) = self.leads()
@@ -208,6 +211,15 @@ impl Replica {
     fn acknowledge(&mut self, env: &mut Env<'_>, log: &Log, done: &mut Vec<Done>) {
         while let Some((end, ticket)) = self.waiting.take_replicated(&self.partition) {
             self.sync_or_acknowledge(env, log, end, ticket, done);
+        }
+    }
+
+    /// Ends the syncs that a later one has overtaken. The real driver serves all tickets with one sync, so
+    /// none of these waits when the log is cleared.
+    fn acknowledge_synced(&mut self, env: &mut Env<'_>, log: &Log, done: &mut Vec<Done>) {
+        let synced: Vec<Sync> = self.syncs.extract_if(.., |sync| sync.end <= log.recovery_point()).collect();
+        for sync in synced {
+            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket, done);
         }
     }
 

@@ -65,15 +65,16 @@ impl Watcher {
         };
         let topic =
             FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
-        // A stable read would write a barrier, which hides answers from records that are not durable.
+        // A stable read writes a barrier, which hides answers from records that are not durable. But only
+        // this client stays with a replaced coordinator, so some runs need its stable reads.
+        let require_stable = env.variant.watches_stable;
         let group_id = self.group.clone();
         let topics = Some(vec![topic]);
-        let fetch =
-            OffsetFetch { group_id, member_id: None, member_epoch: -1, topics, require_stable: false };
+        let fetch = OffsetFetch { group_id, member_id: None, member_epoch: -1, topics, require_stable };
         let id = env.id();
         let command = Box::new(fetch.command());
         env.send(coordinator, Message::Group { id, partition: tp.partition, command });
-        env.note(Note::OffsetsAsked { id, stable: false });
+        env.note(Note::OffsetsAsked { id, stable: require_stable });
     }
 
     pub(crate) fn deadline(&self) -> Millis {

@@ -22,6 +22,11 @@ pub(super) fn rot(world: &mut World, node: NodeId) {
     }
 }
 
+/// True if any log has a damaged batch.
+pub(crate) fn has_damage(world: &World) -> bool {
+    world.nodes.values().flat_map(|node| node.disk.logs.values()).any(|log| !log.damage.is_empty())
+}
+
 /// Restores the damaged batches that retention has deleted on other replicas, as an operator does from a
 /// backup.
 pub(crate) fn restore_deleted(world: &mut World) {
@@ -45,9 +50,11 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     let mut others = partition.isr.iter().filter(|node| **node != victim && !may_go(*node));
     others.find(|node| {
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
-            // A replica that is about to start over does not count. Neither does a log that a start may cut.
+            // A replica that is about to start over does not count. Neither does a log that a start may cut:
+            // after a power cut, it can have a gap until the broker opens it.
             let stays = log.damage.iter().all(|(at, damage)| *at != last && damage.is_copyable);
-            stays && world.is_up(**node) && log.entry(last) == entry && log.durable_end() > last
+            let is_open = world.nodes[*node].broker.as_ref().is_some_and(|it| it.replicas.contains_key(&tp));
+            stays && is_open && log.entry(last) == entry && log.durable_end() > last
         })
     })?;
     let damage = Damage { is_copyable: world.rng.permille(750), is_found: false };

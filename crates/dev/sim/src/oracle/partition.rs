@@ -117,7 +117,8 @@ impl History {
             let offset = base + index;
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
             let is_lost = self.unclean.is_lost(offset, content, index) || self.was_in_gap(offset, content);
-            if entry != Some((content, index)) && !is_lost {
+            // A later leader may have the batch in the place of a gap, and answers its retry as a duplicate.
+            if entry != Some((content, index)) && !is_lost && !self.may_differ(offset) {
                 let what = format!(
                     "{tp:?}: node {from} acknowledged batch {content} at {offset}; committed is {entry:?}"
                 );
