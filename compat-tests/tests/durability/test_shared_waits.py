@@ -110,8 +110,9 @@ def test_reads_many_logs_at_once_when_caches_are_cold(node):
     assert max(waiting) >= 16
 
 
-def test_shares_commits_when_a_follower_truncates_many_logs(new_cluster, slow_disk):
-    cluster = new_cluster("1+3", overrides={"broker.session.timeout.ms": "60000"})
+@pytest.mark.parametrize("fsync", ["alone", pytest.param("always", marks=pytest.mark.long)])
+def test_shares_commits_when_a_follower_truncates_many_logs(new_cluster, slow_disk, fsync):
+    cluster = new_cluster("1+3", overrides={"broker.session.timeout.ms": "60000", "ottla.acks.all.fsync": fsync})
     leader, successor, follower = cluster.brokers
     disk = slow_disk(follower)
     cluster.start()

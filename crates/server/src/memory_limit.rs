@@ -62,7 +62,7 @@ fn number_after(text: &str, name: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:    1000 kB\nMemFree: 5 kB\n");
+    const MEMINFO: &str = "MemTotal:    1000 kB\nMemFree: 5 kB\n";
 
     fn limit(files: &[(&str, &str)]) -> (usize, MemoryOrigin) {
         let text = |path: &Path| files.iter().find(|(name, _)| Path::new(name) == path);
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn takes_the_lowest_limit_of_all_ancestors() {
         let mut files = vec![
-            MACHINE,
+            ("/proc/meminfo", MEMINFO),
             ("/proc/self/cgroup", "0::/pods/one\n"),
             ("/proc/self/mountinfo", "30 25 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw\n"),
             ("/sys/fs/cgroup/pods/one/memory.max", "max\n"),
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn reads_version_1_when_only_a_subtree_is_mounted() {
         let mut files = vec![
-            MACHINE,
+            ("/proc/meminfo", MEMINFO),
             ("/proc/self/cgroup", "5:cpu:/other\n4:memory:/docker/7\n0::/\n"),
             ("/proc/self/mountinfo", "40 36 0:36 /docker/7 /cg/memory ro - cgroup cgroup rw,memory\n"),
             ("/cg/memory/memory.limit_in_bytes", "9223372036854771712\n"),

@@ -8,8 +8,6 @@ use std::sync::{
 
 use bytes::Bytes;
 
-use crate::read::Part;
-
 /// Size in bytes from which a read counts. Smaller ones fit into a socket.
 const COUNTED_MIN: usize = 8 << 10;
 
@@ -33,9 +31,8 @@ impl Loans {
         Self { lent: Arc::default(), limit }
     }
 
-    /// Counts the `bytes` of a read until the last of its parts is dropped. False if they exceed the limit.
-    pub(crate) fn lend(&self, parts: &mut [Part], bytes: usize) -> bool {
-        let Some(Part::Memory(last)) = parts.last_mut() else { return true };
+    /// Counts the `bytes` of a read until its `last` part is dropped. False if they exceed the limit.
+    pub(crate) fn lend(&self, last: &mut Bytes, bytes: usize) -> bool {
         if bytes < COUNTED_MIN {
             return true;
         }
@@ -65,11 +62,11 @@ mod tests {
     fn refuses_reads_while_earlier_ones_hold_the_limit() {
         let loans = Loans::new(100_000);
         let read = |bytes| {
-            let mut parts = vec![Part::Memory(vec![7; bytes].into())];
-            loans.lend(&mut parts, bytes).then_some(parts)
+            let mut part = Bytes::from(vec![7; bytes]);
+            loans.lend(&mut part, bytes).then_some(part)
         };
         let first = read(60_000).expect("fits");
-        assert!(matches!(&first[..], [Part::Memory(bytes)] if bytes[..] == [7; 60_000]));
+        assert!(first[..] == [7; 60_000]);
         assert!(read(60_000).is_none() && read(40_000).is_some());
         drop(first);
         assert!(read(100_000).is_some());

@@ -12,8 +12,8 @@ pub const MAX_DISK_THREADS: usize = 64;
 
 /// Calls `work` for each item, on at most `threads` threads. Returns the results in the order of the items.
 ///
-/// The calling thread is one of them. So a single item needs no other thread, and all work is done even if the
-/// system refuses new threads.
+/// The calling thread is one of them. So a single item needs no other thread, and all work is done even if
+/// the system refuses new threads.
 pub fn in_parallel<T: Send, R: Send>(items: Vec<T>, threads: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let threads = threads.min(items.len());
     let results: Mutex<Vec<Option<R>>> = Mutex::new(items.iter().map(|_| None).collect());

@@ -116,7 +116,8 @@ impl LogReader {
             count += 1;
         }
         slice.parts = parts_of(state.tail.range(first..first + count));
-        self.shared.tail.loans.lend(&mut slice.parts, slice.bytes).then_some(slice)
+        let Some(Part::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
+        self.shared.tail.loans.lend(last, slice.bytes).then_some(slice)
     }
 
     fn read_files(&self, args: &ReadArgs) -> Result<Slice, Fault> {

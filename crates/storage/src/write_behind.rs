@@ -101,7 +101,9 @@ impl WriteBehind {
         for handle in due.take_while(|_| !writer.alarm.is_stopped()).filter_map(|handle| handle.upgrade()) {
             let bytes = handle.unwritten.swap(0, Ordering::Relaxed);
             self.total.fetch_sub(bytes, Ordering::Relaxed);
-            if let Some(file) = handle.open_file().filter(|_| bytes > 0) {
+            if bytes > 0
+                && let Some(file) = handle.open_file()
+            {
                 // The kernel writes the pages later in any case, and the next sync reports failed writes.
                 let _ = start_write_back(&file);
             }

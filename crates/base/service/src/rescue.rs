@@ -161,7 +161,7 @@ impl Rescue {
                 began if now.saturating_sub(began) < SLOW_US => self.start_timer(now),
                 began if thread.call_began.compare_exchange(began, 0, SeqCst, SeqCst).is_ok() => {
                     thread.release_tasks();
-                    // The worker that wakes up for this takes the thread's queue, and then watches the sockets.
+                    // The worker that wakes up takes the thread's queue, and then watches the sockets.
                     self.runtime.spawn(async {});
                 }
                 _ => {}

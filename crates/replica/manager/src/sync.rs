@@ -174,8 +174,8 @@ impl SyncState {
         is_due.then_some(took)
     }
 
-    /// Waits for a log that is due, and takes its jobs. Returns `None` once the syncer is stopped and the queue
-    /// is empty.
+    /// Waits for a log that is due, and takes its jobs. Returns `None` once the syncer is stopped and the
+    /// queue is empty.
     fn next(self: &Arc<Self>, queue: &mut MutexGuard<'_, Queue>) -> Option<(Arc<LogReader>, Vec<Job>)> {
         loop {
             if queue.busy() <= self.allowed_threads(queue)

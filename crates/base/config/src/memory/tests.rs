@@ -1,3 +1,5 @@
+//! Tests of the parts of the budget, and of the keys that follow it.
+
 use super::*;
 use crate::{
     BrokerResource, ConfigSource, Inputs, Loaded, Overrides, describe_broker, load, validate_broker_change,

@@ -363,8 +363,10 @@ impl Transfers for Run<'_> {
         let planned = rate();
         let now = self.registry.clock.monotonic();
         let background = self.log.place.dir.storage.background();
-        let busy = self.transfer.take().map(Transfer::end).filter(|_| self.yields());
-        let rest = busy.map_or(Duration::ZERO, |busy| background.rest_after(busy));
+        let rest = match self.transfer.take().map(Transfer::end) {
+            Some(busy) if self.yields() => background.rest_after(busy),
+            _ => Duration::ZERO,
+        };
         let mut wait = self.pace.wait_after(bytes, planned, now).max(rest);
         while !wait.is_zero() && rate() == planned && self.goes_on() {
             let pause = wait.min(MAX_PAUSE);

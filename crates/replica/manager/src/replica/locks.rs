@@ -40,7 +40,7 @@ impl Replica {
         Some(f(&mut self.owned.lock()))
     }
 
-    /// Calls `work` with the log, and lets readers see the state meanwhile. `None` if the replica was removed.
+    /// Calls `work` with the log, and lets readers see the state meanwhile. `None` if the replica is gone.
     pub(crate) fn beside_readers<T>(owned: &mut Locked<'_>, work: impl FnOnce(&mut Log) -> T) -> Option<T> {
         let mut log = owned.log.take()?;
         let result = MutexGuard::unlocked(owned, || work(&mut log));

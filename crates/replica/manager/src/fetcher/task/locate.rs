@@ -167,8 +167,8 @@ async fn epoch_before(
 }
 
 impl Replica {
-    /// Lets the log continue after the leader's remote records, if it ends at a `position` among them. Returns
-    /// `None` while it waits for remote storage.
+    /// Lets the log continue after the leader's remote records, if it ends at a `position` among them.
+    /// Returns `None` while it waits for remote storage.
     fn skip_remote(
         &self,
         turn: &Turn,
