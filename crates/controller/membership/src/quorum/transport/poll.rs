@@ -54,7 +54,7 @@ impl Sender {
             return;
         }
         let Some(member) = sender.routes.lock().get(&from).map(|route| route.member.clone()) else { return };
-        let messages = member.answer_poll(sender);
+        let messages = member.answer_poll(sender, request.from_directory_id);
         let mut field = Vec::new();
         if !messages.is_empty() && sender.request(from, messages).encode(&mut field, 0).is_ok() {
             response.unknown_tagged_fields.insert(POLL_TAG, field.into());

@@ -46,14 +46,21 @@ pub(super) struct Member {
     backlog: Mutex<Backlog>,
     /// The queue of [`Lane::Poll`], which has no task.
     polled: Mutex<mpsc::Receiver<Item>>,
+    /// Directory id of the last process that has answered at the member's address.
+    directory: Mutex<Option<Uuid>>,
     warnings: WarnOnce,
 }
 
 impl Route {
     pub(super) fn new(raft_id: u64) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE);
-        let polled = Mutex::new(waiting);
-        let member = Member { raft_id, backlog: Mutex::default(), polled, warnings: WarnOnce::default() };
+        let member = Member {
+            raft_id,
+            backlog: Mutex::default(),
+            polled: Mutex::new(waiting),
+            directory: Mutex::default(),
+            warnings: WarnOnce::default(),
+        };
         Self { member: Arc::new(member), queues: HashMap::from([(Lane::Poll, queue)]) }
     }
 
@@ -119,8 +126,12 @@ impl Member {
         }
     }
 
-    /// Returns the encoded messages for the response to a poll.
-    pub(super) fn answer_poll(&self, sender: &Inner) -> Vec<Bytes> {
+    /// Returns the encoded messages for the response to a poll of the process with this directory id.
+    pub(super) fn answer_poll(&self, sender: &Inner, directory: Uuid) -> Vec<Bytes> {
+        // A leader that has restarted cannot know in another way that this process was replaced.
+        if *self.directory.lock() != Some(directory) {
+            return Vec::new();
+        }
         self.backlog.lock().polled();
         let (messages, encoded) = gather(None, &mut self.polled.lock());
         self.finish(sender, &messages, true);
@@ -157,6 +168,7 @@ impl Member {
             && let Some(field) = answer.unknown_tagged_fields.get(&DIRECTORY_TAG)
             && let Ok(directory) = Uuid::from_slice(field)
         {
+            *self.directory.lock() = Some(directory);
             quorum.answered(self.raft_id, directory);
         }
         if is_poll && let Some(field) = answer.unknown_tagged_fields.remove(&POLL_TAG) {
