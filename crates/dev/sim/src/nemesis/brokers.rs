@@ -8,6 +8,7 @@ use crate::{
     balancer::configure,
     broker::CORDONED_DIRS,
     message::Message,
+    quorum::SESSION_MS,
     world::{End, World},
 };
 
@@ -26,6 +27,10 @@ pub(super) fn change(world: &mut World) {
         0 if world.known.brokers.len() < MOST => {
             world.nemesis.last_joined += 1;
             world.add_node(world.nemesis.last_joined, false, true);
+            if world.rng.permille(300) {
+                // The balancer's host loses its session, so another broker must fill the new one.
+                world.pause(world.known.brokers[0], 2 * SESSION_MS.unsigned_abs() * 1000);
+            }
         }
         1 => cordon(world, victim),
         2 if may_die(world, victim) => destroy(world, victim),
