@@ -18,7 +18,7 @@ from harness.wire.schema import messages
 
 NOT_LEADER, ZSTD = 6, 4
 #: The APIs of a played controller, by key: name and version.
-APIS = {1: ("Fetch", 17), 18: ("ApiVersions", 4), 59: ("FetchSnapshot", 1)}
+APIS = {1: ("Fetch", 17), 18: ("ApiVersions", 4), 59: ("FetchSnapshot", 1), 62: ("BrokerRegistration", 4)}
 PLAYED = pytest.mark.only("ottla", reason="the played controller knows only the requests of Ottla's brokers")
 
 
@@ -52,6 +52,9 @@ def play_controller(broker: Broker, partition: dict) -> Iterator[tuple[str, dict
         for connection, reader in frames(listener):
             key, version, correlation, _, _ = reader.i16(), reader.i16(), reader.i32(), reader.string(), reader.tags()
             name, header = APIS[key][0], Writer().i32(correlation)
+            if name == "BrokerRegistration":
+                # The broker waits for the answer. A controller without this API would end the broker.
+                continue
             if name == "ApiVersions":
                 answer = {"ApiKeys": versions}
             else:
