@@ -54,7 +54,11 @@ class Consumers:
             return client.insist(partition, api, 2, body, accept)
 
         began, most = time.monotonic(), {"MaxRecords": len(answers), "BatchSize": len(answers)}
-        fetched = ask("ShareFetch", (), [], MaxWaitMs=20, MinBytes=1, ShareAcquireMode=share.RECORD_LIMIT, **most)
+        # A paused broker still serves a fetch that this client has given up. Its closed connection ends the session.
+        ended = (share.SHARE_SESSION_NOT_FOUND,)
+        fetched = ask("ShareFetch", ended, [], MaxWaitMs=20, MinBytes=1, ShareAcquireMode=share.RECORD_LIMIT, **most)
+        if error_in(fetched):
+            return []
         got = {
             offset: Delivery(value, count, answer, began, time.monotonic())
             for (offset, count, value), answer in zip(_acquired(fetched), answers)
