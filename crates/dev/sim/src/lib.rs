@@ -244,6 +244,8 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
     }
     if world.variant.cuts {
         nemesis::hold_one_cut(world)?;
+    } else if world.variant.balances && world.rng.permille(400) {
+        nemesis::replace_host(world)?;
     } else if world.variant.watches_stable && world.client(WATCHER).is_some() {
         nemesis::replace_coordinator(world, GROUP, MEMBERS)?;
     }

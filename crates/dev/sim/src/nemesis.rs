@@ -14,6 +14,7 @@ use crate::{
     world::{End, World},
 };
 
+pub(crate) use brokers::replace_host;
 pub(crate) use gray::{hold_one_cut, replace_coordinator};
 pub(crate) use rot::{has_damage, restore_deleted};
 

@@ -3,12 +3,13 @@
 use ottla_balancer_core::{Resource, Setting};
 use ottla_types::NodeId;
 
+use super::gray::run_for;
 use crate::{
     OPERATOR,
     balancer::configure,
     broker::CORDONED_DIRS,
     message::Message,
-    quorum::SESSION_MS,
+    oracle::Violation,
     world::{End, World},
 };
 
@@ -16,6 +17,10 @@ use crate::{
 const FEWEST: usize = 3;
 /// Highest number of brokers that are not dead.
 const MOST: usize = 6;
+/// Time in microseconds in which the balancer begins to fill a new broker.
+const FIRST_MOVES_US: u64 = 1_000_000;
+/// Time in microseconds in which a host is fenced, and its successor gives up the wait for it.
+const TAKEOVER_US: u64 = 4_000_000;
 
 /// Adds, cordons or destroys one broker, if the cluster can bear that.
 pub(super) fn change(world: &mut World) {
@@ -24,18 +29,25 @@ pub(super) fn change(world: &mut World) {
     // The lowest id hosts the balancer, so its death is the hardest case.
     let victim = staying[if world.rng.permille(500) { 0 } else { world.rng.index(staying.len()) }];
     match if staying.len() > FEWEST { world.rng.below(3) } else { 0 } {
-        0 if world.known.brokers.len() < MOST => {
-            world.nemesis.last_joined += 1;
-            world.add_node(world.nemesis.last_joined, false, true);
-            if world.rng.permille(300) {
-                // The balancer's host loses its session, so another broker must fill the new one.
-                world.pause(world.known.brokers[0], 2 * SESSION_MS.unsigned_abs() * 1000);
-            }
-        }
+        0 if world.known.brokers.len() < MOST => join(world),
         1 => cordon(world, victim),
         2 if may_die(world, victim) => destroy(world, victim),
         _ => {}
     }
+}
+
+/// Lets a broker join, and then pauses the balancer's host until another one has taken over its work. Random
+/// pauses are too short for that, because a new host first waits for the absent broker.
+pub(crate) fn replace_host(world: &mut World) -> Result<(), Violation> {
+    join(world);
+    run_for(world, FIRST_MOVES_US)?;
+    world.pause(world.known.brokers[0], TAKEOVER_US);
+    run_for(world, TAKEOVER_US)
+}
+
+fn join(world: &mut World) {
+    world.nemesis.last_joined += 1;
+    world.add_node(world.nemesis.last_joined, false, true);
 }
 
 /// Sends the setting to all controllers, in the operator's name. It may get lost.

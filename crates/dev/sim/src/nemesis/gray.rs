@@ -74,7 +74,7 @@ pub(crate) fn replace_coordinator(
     Ok(())
 }
 
-fn run_for(world: &mut World, us: u64) -> Result<(), Violation> {
+pub(super) fn run_for(world: &mut World, us: u64) -> Result<(), Violation> {
     let end = world.now + us;
     while world.now < end {
         world.step()?;
