@@ -27,6 +27,8 @@ from harness.wire.groups import Client
 from harness.wire.relay import Relay
 from harness.wire.share import ShareGroup
 
+pytest_plugins = ["harness.progress"]
+
 _brokers: list[Broker] = []
 _names = itertools.count(1)
 
@@ -282,14 +284,14 @@ def pytest_collection_modifyitems(config, items):
         if item.get_closest_marker("heavy"):
             assert not item.get_closest_marker("xdist_group"), f"{item.nodeid} is heavy: remove its xdist_group"
             item.add_marker(pytest.mark.xdist_group("heavy"))
-        for mark in item.iter_markers("root"):
-            if not has_root():
-                (reason,) = [*mark.args, *mark.kwargs.values()]
-                item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}needs root: {reason}"))
         for mark in item.iter_markers("only"):
             target, reason = mark.args[0], mark.kwargs["reason"]
             if target != settings.TARGET:
                 item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}{target} only: {reason}"))
+        for mark in item.iter_markers("root"):
+            if not has_root():
+                (reason,) = [*mark.args, *mark.kwargs.values()]
+                item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}needs root: {reason}"))
 
 
 @pytest.hookimpl(wrapper=True)
