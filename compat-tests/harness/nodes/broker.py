@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from harness import settings
@@ -108,7 +109,24 @@ class Broker:
     @property
     def log(self) -> str:
         """Returns the output of all runs of the process."""
+        self._await_output()
         return self.log_file.read_text(errors="replace") if self.log_file.exists() else ""
+
+    def _await_output(self) -> None:
+        """Waits until Ottla has written its queued lines, so that the log has those of all answered requests. Gives up
+        after a few seconds, because a flood or a hung disk may last."""
+        deadline = time.monotonic() + 3
+        while self.target == "ottla" and self.thread_state("log-output") in ("R", "D") and time.monotonic() < deadline:
+            time.sleep(0.001)
+
+    def thread_state(self, name: str) -> str | None:
+        """Returns the kernel's letter for the state of the first thread with this name. None if there is none."""
+        with suppress(OSError):
+            for thread in os.listdir(f"/proc/{self.pid}/task") if self.alive() else []:
+                with suppress(OSError):
+                    if rest := Path(f"/proc/{self.pid}/task/{thread}/stat").read_text().partition(f"({name}) ")[2]:
+                        return rest[0]
+        return None
 
     @property
     def pid(self) -> int:
@@ -204,6 +222,7 @@ class Broker:
 
     def kill(self) -> None:
         """Kills the process (kill -9) and waits until it has ended."""
+        self._await_output()
         self._signal(signal.SIGKILL)
 
     def terminate(self) -> int:

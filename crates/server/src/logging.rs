@@ -32,6 +32,8 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
+use self::output::{Output, Priority};
+
 /// The loggers of this process. Exist after [`start`].
 static CURRENT: OnceLock<Loggers> = OnceLock::new();
 
@@ -46,7 +48,7 @@ pub(crate) fn loggers() -> Loggers {
 ///
 /// # Errors
 /// A wrong level or a wrong `OTTLA_LOG_FORMAT`. Logging then uses the default, and the caller prints the
-/// error.
+/// error. Without a thread for the output, there is no logging.
 pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<(), String> {
     let (levels, problem) = match levels(environment) {
         Ok(levels) => (levels, None),
@@ -54,13 +56,17 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
     };
     let is_json = is_json(environment);
     let no_colour = environment.iter().any(|(name, value)| name == "NO_COLOR" && !value.is_empty());
+    let offset = UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC);
+    let output = Output::start(io::stdout()).map_err(|error| {
+        format!("cannot start the output of log lines: {error}. Check the limits on threads and open files")
+    })?;
     let lines = KafkaLines {
         clock,
-        offset: UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC),
+        offset,
         colours: io::stdout().is_terminal() && !no_colour,
         is_json: is_json == Ok(true),
         limits: limit::Limits::default(),
-        output: output::Output::to(io::stdout()),
+        output: Arc::clone(&output),
     };
     let (filter, current) = reload::Layer::new(targets(&levels));
     // Only tests call this twice. The first subscriber stays.
@@ -68,6 +74,7 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
         // This fails only if the subscriber is gone. It stays until the process ends.
         let apply = move |levels: &LogLevels| drop(current.reload(targets(levels)));
         let _ = CURRENT.set(Loggers::new(levels, apply));
+        ottla_service::flush_log_with(Box::new(move |patience| output.flush(patience)));
     }
     problem.or(is_json.err()).map_or(Ok(()), Err)
 }
@@ -85,6 +92,15 @@ fn is_json(environment: &[(String, String)]) -> Result<bool, String> {
 
 fn is_audit(event: &Event<'_>) -> bool {
     event.metadata().target() == AUDIT_LOGGER
+}
+
+fn priority(event: &Event<'_>) -> Priority {
+    match *event.metadata().level() {
+        _ if is_audit(event) => Priority::Audit,
+        Level::ERROR => Priority::Error,
+        Level::WARN => Priority::Warning,
+        _ => Priority::Ordinary,
+    }
 }
 
 /// Returns a filter for log lines.
@@ -158,8 +174,7 @@ struct KafkaLines {
     colours: bool,
     is_json: bool,
     limits: limit::Limits,
-    /// `None` if standard output is closed.
-    output: Option<Arc<output::Output>>,
+    output: Arc<Output>,
 }
 
 thread_local! {
@@ -184,8 +199,8 @@ impl<S: Subscriber> Layer<S> for KafkaLines {
             if let Some(logger) = logger {
                 self.limits.wrote(logger, line.len());
             }
-            if let (Ok(()), Some(output)) = (written, &self.output) {
-                output.write(line.as_bytes(), *event.metadata().level() == Level::ERROR);
+            if written.is_ok() {
+                self.output.write(&line, priority(event));
             }
         });
     }

@@ -1,6 +1,6 @@
 //! The `ottla` binary: arguments, environment, runtime. The library does the rest.
 
-use std::{process::ExitCode, sync::Arc};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use ottla_server::{
     Server,
@@ -12,7 +12,16 @@ use ottla_types::{Clock, SystemClock};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use tracing::{error, info, warn};
 
+/// Longest wait for queued log lines at the end. Afterwards they are lost.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
 fn main() -> ExitCode {
+    let code = run_command();
+    ottla_service::flush_log(FLUSH_TIMEOUT);
+    code
+}
+
+fn run_command() -> ExitCode {
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
@@ -87,6 +96,8 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     if args.check_config {
         return show(&cli::check_config(&loaded));
     }
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    memory::limit_process(&loaded.broker.memory, &mut runtime);
     if let Err(problem) = logging::start(environment, clock.clone()) {
         return refuse(problem);
     }
@@ -103,10 +114,8 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         for dir in identity.map_err(anyhow::Error::msg)?.formatted {
             info!("Formatting metadata directory {dir}");
         }
-        let mut runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.enable_all().thread_name("ottla-worker");
         scheduling::by_load(&mut runtime, &clock);
-        memory::limit_process(&config.memory, &mut runtime);
         let runtime = ottla_net::blocking::runtime(&mut runtime, memory::max_threads(&config.memory))?;
         let result = runtime.block_on(async {
             let stop = cli::stop()?;

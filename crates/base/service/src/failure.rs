@@ -1,6 +1,6 @@
 //! Ends the process after a fatal error or a panic. The next start recovers the logs as after a crash.
 
-use std::{backtrace::Backtrace, panic, process, thread, time::Duration};
+use std::{backtrace::Backtrace, panic, process, sync::OnceLock, thread, time::Duration};
 
 use tokio::runtime::Runtime;
 use tracing::{error, info};
@@ -11,10 +11,30 @@ use crate::task::NAME;
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest wait for the runtime's threads after the node has stopped. Afterwards the process ends anyway.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest wait for queued log lines after a failure. Other threads work meanwhile, so it is short.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Waits until the queued log lines are written, at most for the given time.
+type Flush = Box<dyn Fn(Duration) + Send + Sync>;
+
+static FLUSH: OnceLock<Flush> = OnceLock::new();
+
+/// Sets the function behind [`flush_log`]. Only the first call has an effect.
+pub fn flush_log_with(flush: Flush) {
+    let _ = FLUSH.set(flush);
+}
+
+/// Waits until the queued log lines are written, at most for `patience`. Call it before the process ends.
+pub fn flush_log(patience: Duration) {
+    if let Some(flush) = FLUSH.get() {
+        flush(patience);
+    }
+}
 
 /// Logs the reason and exits with code 1, as Kafka does. An orderly stop could hang on a failed disk.
 pub fn halt(why: &str) -> ! {
     error!("{why}");
+    flush_log(FLUSH_TIMEOUT);
     process::exit(1)
 }
 
@@ -39,6 +59,7 @@ pub fn abort_on_panic() {
         for line in Backtrace::force_capture().to_string().lines() {
             error!("{line}");
         }
+        flush_log(FLUSH_TIMEOUT);
         process::abort()
     }));
 }

@@ -22,7 +22,7 @@ mod worker;
 
 pub use condition::run_while;
 pub use disk_calls::{block_in_place, needs_disk, on_disk, read_at};
-pub use failure::{abort_on_panic, halt, shut_down};
+pub use failure::{abort_on_panic, flush_log, flush_log_with, halt, shut_down};
 pub use rescue::watch_workers;
 pub use running::running;
 pub use task::{Task, spawn_job, spawn_job_on};

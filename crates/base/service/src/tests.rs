@@ -32,6 +32,7 @@ fn run_child(test: &str) -> std::process::Output {
 fn log_of_child(test: &str, bug: fn()) -> String {
     if std::env::var_os(CHILD).is_some() {
         tracing_subscriber::registry().with(Print).init();
+        flush_log_with(Box::new(|_| println!("flushed")));
         abort_on_panic();
         let runtime = Runtime::new().expect("a runtime");
         let _within = runtime.enter();
@@ -52,6 +53,17 @@ fn aborts_when_a_task_panics() {
     });
     assert!(log.contains("timers panicked at") && log.contains("a bug"), "{log}");
     assert!(log.contains("   1: "), "no backtrace: {log}");
+    assert!(log.ends_with("flushed\n"), "{log}");
+}
+
+#[test]
+fn flushes_the_log_when_it_halts() {
+    if std::env::var_os(CHILD).is_some() {
+        tracing_subscriber::registry().with(Print).init();
+        flush_log_with(Box::new(|_| println!("flushed")));
+        halt("a reason");
+    }
+    assert!(run_child("flushes_the_log_when_it_halts").stdout.ends_with(b"a reason\nflushed\n"));
 }
 
 #[test]

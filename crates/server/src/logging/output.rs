@@ -1,107 +1,159 @@
-//! Writes lines to standard output without waiting for a reader that has stopped.
-//!
-//! Usually the thread that logs writes its line itself, so that a crash loses none. If the pipe stays full,
-//! lines wait in memory. A thread writes them, and ends when the reader has caught up.
+//! Writes lines to standard output on one thread, so that a blocked output stops no other (docs/adr/0061).
 
-use std::{fs::File, io::Write, os::fd::AsFd, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    fs::File,
+    io::{self, ErrorKind, Write},
+    mem,
+    os::fd::AsFd,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_service::Thread;
-use parking_lot::{Condvar, Mutex};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use rustix::event::{PollFd, PollFlags, poll};
 
-/// Longest wait for room in the output, before lines wait in memory.
-const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
-/// Longest wait for the output of an error that waits in memory, because the process may end next.
-const ERROR_PATIENCE: Duration = Duration::from_millis(50);
-/// Maximum bytes of lines that wait. Further lines are dropped and counted.
-const MAX_WAITING: usize = 1 << 20;
-/// Number of bytes that a pipe with room takes without a wait (`PIPE_BUF`).
-const PIECE: usize = 4096;
+/// Longest wait of a thread for the write of its line. Afterwards the output counts as stalled.
+const PATIENCE: Duration = Duration::from_millis(50);
+/// Bytes of unwritten lines from which all threads wait, so that a healthy output can keep up with a flood.
+const CROWDED: usize = 64 << 10;
+/// Bytes of unwritten lines from which further ones are dropped and counted.
+const MAX_UNWRITTEN: usize = 1 << 20;
+/// Further bytes for errors and audit lines. Beyond them, these lines are dropped, too.
+const RESERVE: usize = 1 << 20;
+
+thread_local! {
+    /// True on the thread that writes. Its own lines skip the queue.
+    static IS_WRITER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The weight of a line.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Priority {
+    Ordinary,
+    /// From here on, the thread that logs waits for the write, so that a crash does not lose the line.
+    Warning,
+    /// From here on, the line may use the reserve.
+    Error,
+    Audit,
+}
 
 /// The destination of log lines.
 pub(super) struct Output {
     file: File,
-    /// False for a regular file, which has no reader to wait for.
-    has_reader: bool,
-    /// `Some` while the thread runs.
-    waiting: Mutex<Option<Waiting>>,
-    caught_up: Condvar,
+    queue: Mutex<Queue>,
+    has_work: Condvar,
+    has_written: Condvar,
 }
 
 #[derive(Default)]
-struct Waiting {
-    lines: Vec<u8>,
+struct Queue {
+    next: Round,
+    /// Bytes of `next`, and of the round that is being written.
+    unwritten: usize,
+    /// Number of all lines so far.
+    offered: u64,
+    /// Number of lines that are written, or reported as dropped.
+    settled: u64,
+    /// True from a wait in vain until the writer has caught up. No thread waits for its line meanwhile.
+    is_stalled: bool,
+}
+
+/// The work that the writer takes at once.
+#[derive(Default)]
+struct Round {
+    lines: String,
     dropped: u64,
+    dropped_audit: u64,
 }
 
 impl Output {
-    /// Returns `None` if the descriptor is closed.
-    pub(super) fn to(output: impl AsFd) -> Option<Arc<Self>> {
-        let file = File::from(output.as_fd().try_clone_to_owned().ok()?);
-        let has_reader = !file.metadata().is_ok_and(|about| about.is_file());
-        Some(Arc::new(Self { file, has_reader, waiting: Mutex::default(), caught_up: Condvar::new() }))
+    /// Starts the thread, which lasts until the process ends.
+    pub(super) fn start(destination: impl AsFd) -> io::Result<Arc<Self>> {
+        let output = Arc::new(Self {
+            file: destination.as_fd().try_clone_to_owned()?.into(),
+            queue: Mutex::default(),
+            has_work: Condvar::new(),
+            has_written: Condvar::new(),
+        });
+        let writer = Arc::clone(&output);
+        Thread::start("log-output", move || writer.run())?;
+        Ok(output)
     }
 
-    /// Writes a line, keeps it for later, or drops it.
-    pub(super) fn write(self: &Arc<Self>, line: &[u8], is_error: bool) {
-        let mut slot = self.waiting.lock();
-        if let Some(waiting) = &mut *slot {
-            if waiting.lines.len() + line.len() > MAX_WAITING {
-                waiting.dropped += 1;
-            } else {
-                waiting.lines.extend_from_slice(line);
-                if is_error {
-                    self.caught_up.wait_for(&mut slot, ERROR_PATIENCE);
-                }
+    /// Queues a line, or drops it.
+    pub(super) fn write(&self, line: &str, priority: Priority) {
+        if IS_WRITER.get() {
+            return self.write_now(line);
+        }
+        let limit = MAX_UNWRITTEN + if priority >= Priority::Error { RESERVE } else { 0 };
+        let mut queue = self.queue.lock();
+        queue.offered += 1;
+        if queue.unwritten < limit {
+            queue.unwritten += line.len();
+            queue.next.lines.push_str(line);
+        } else {
+            queue.next.dropped += 1;
+            queue.next.dropped_audit += u64::from(priority == Priority::Audit);
+        }
+        self.has_work.notify_one();
+        if !queue.is_stalled && (priority >= Priority::Warning || queue.unwritten > CROWDED) {
+            self.wait(queue, PATIENCE);
+        }
+    }
+
+    /// Waits until all earlier lines are written, at most for `patience`.
+    pub(super) fn flush(&self, patience: Duration) {
+        self.wait(self.queue.lock(), patience);
+    }
+
+    fn wait(&self, mut queue: MutexGuard<'_, Queue>, patience: Duration) {
+        let awaited = queue.offered;
+        self.has_written.wait_while_for(&mut queue, |queue| queue.settled < awaited, patience);
+        queue.is_stalled |= queue.settled < awaited;
+    }
+
+    fn run(&self) {
+        IS_WRITER.set(true);
+        let mut queue = self.queue.lock();
+        loop {
+            while queue.settled == queue.offered {
+                queue.is_stalled = false;
+                self.has_work.wait(&mut queue);
             }
-            return;
-        }
-        let rest = self.write_while_room(line);
-        if rest.is_empty() {
-            return;
-        }
-        let output = Arc::clone(self);
-        *slot = Some(Waiting { lines: rest.to_vec(), dropped: 0 });
-        // The start of a thread may log.
-        drop(slot);
-        if Thread::start("log-output", move || output.catch_up()).is_err() {
-            self.catch_up();
+            let offered = queue.offered;
+            let round = mem::take(&mut queue.next);
+            MutexGuard::unlocked(&mut queue, || self.write_round(&round));
+            queue.unwritten -= round.lines.len();
+            queue.settled = offered;
+            self.has_written.notify_all();
         }
     }
 
-    /// Returns the bytes for which the output has no room.
-    fn write_while_room<'a>(&self, mut bytes: &'a [u8]) -> &'a [u8] {
-        let has_room = || poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], Some(&PATIENCE)) != Ok(0);
-        while !bytes.is_empty() && (!self.has_reader || has_room()) {
-            let (piece, rest) =
-                bytes.split_at(if self.has_reader { bytes.len().min(PIECE) } else { bytes.len() });
-            self.write_all(piece);
-            bytes = rest;
-        }
-        bytes
-    }
-
-    fn write_all(&self, bytes: &[u8]) {
-        // The process continues if standard output is closed.
-        let _ = (&self.file).write_all(bytes);
-    }
-
-    /// Writes the waiting lines until none is left.
-    fn catch_up(&self) {
-        let dropped = loop {
-            let mut slot = self.waiting.lock();
-            let lines = slot.as_mut().map(|waiting| std::mem::take(&mut waiting.lines)).unwrap_or_default();
-            if lines.is_empty() {
-                break slot.take().map_or(0, |waiting| waiting.dropped);
-            }
-            drop(slot);
-            self.write_all(&lines);
-        };
-        self.caught_up.notify_all();
-        if dropped > 0 {
-            tracing::warn!(
-                "Log lines lost because standard output was not read: {dropped}. Check the log collector"
+    fn write_round(&self, Round { lines, dropped, dropped_audit }: &Round) {
+        // A pipe mixes larger writes with those of other processes.
+        lines.split_inclusive('\n').for_each(|line| self.write_now(line));
+        if *dropped > 0 {
+            tracing::error!(
+                "Lost {dropped} log lines, {dropped_audit} of them from the audit log, because standard \
+                 output was blocked. Check the log collector, or the disk of the log file"
             );
+        }
+    }
+
+    fn write_now(&self, line: &str) {
+        let mut rest = line.as_bytes();
+        while !rest.is_empty() {
+            match (&self.file).write(rest).map_err(|error| error.kind()) {
+                Ok(count @ 1..) => rest = &rest[count..],
+                // The parent process may have made the descriptor non-blocking.
+                Err(ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                    let _ = poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], None);
+                }
+                // The process continues if standard output is closed, or its disk is full.
+                _ => return,
+            }
         }
     }
 }
@@ -112,20 +164,33 @@ mod tests {
 
     use super::*;
 
+    fn line(number: usize) -> String {
+        format!("{number:>4999}")
+    }
+
     #[test]
-    fn keeps_the_first_lines_when_the_reader_has_stopped() {
-        let (reader, writer) = pipe().expect("a pipe");
-        let output = Output::to(writer).expect("open");
-        let line = |number: usize| format!("{number:>4999}");
-        for number in 0..2_000 {
-            output.write(format!("{}\n", line(number)).as_bytes(), false);
+    fn keeps_first_lines_and_audit_when_reader_has_stopped() {
+        for is_nonblocking in [false, true] {
+            let (reader, writer) = pipe().expect("a pipe");
+            rustix::io::ioctl_fionbio(&writer, is_nonblocking).expect("is a pipe");
+            let output = Output::start(writer).expect("starts");
+            // This line exceeds the pipe, so the writer takes no later one.
+            output.write(&format!("{}\n", " ".repeat(MAX_UNWRITTEN - 10_000)), Priority::Ordinary);
+            let mut reader = BufReader::new(reader);
+            reader.fill_buf().expect("the writer has begun");
+            for number in 0..1_000 {
+                let priority = if number < 500 { Priority::Warning } else { Priority::Audit };
+                output.write(&format!("{}\n", line(number)), priority);
+            }
+            let kept_audit = RESERVE.div_ceil(5_000);
+            let Round { dropped, dropped_audit, .. } = output.queue.lock().next;
+            assert_eq!([dropped - 498, dropped_audit], [500 - kept_audit as u64; 2]);
+            for (number, read) in (0..2).chain(500..500 + kept_audit).zip(reader.lines().skip(1)) {
+                assert_eq!(read.expect("text"), line(number));
+            }
+            output.flush(Duration::from_secs(100));
+            let queue = output.queue.lock();
+            assert_eq!((queue.is_stalled, queue.unwritten, queue.next.lines.capacity()), (false, 0, 0));
         }
-        let dropped = output.waiting.lock().as_ref().expect("the reader has stopped").dropped;
-        // The pipe ends with the thread.
-        drop(output);
-        let read: Vec<String> = BufReader::new(reader).lines().map(|line| line.expect("text")).collect();
-        assert!(dropped > 0 && read.len() > MAX_WAITING / 5_000, "{dropped} {}", read.len());
-        assert_eq!(read.len() as u64 + dropped, 2_000);
-        assert!(read.is_sorted() && read.iter().all(|one| one.len() == 4_999) && read[0] == line(0));
     }
 }
