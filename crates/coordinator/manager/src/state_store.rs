@@ -20,6 +20,7 @@ use ottla_net::peer::PeerOptions;
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
     ShareKey, StateSummary, StateWrite, StoredState,
+    errors::may_pass,
     state::{Delete, Initialize, Read, ShareStates, Summarize, Write},
 };
 use ottla_types::{ApiError, Backoff, ErrorCode, LeaderEpoch, NodeId, Offset, SHARE_STATE_TOPIC};
@@ -127,6 +128,7 @@ impl StateStore {
         let deadline = Instant::now() + PATIENCE;
         let mut backoff = BACKOFF;
         let key = question.key().to_string();
+        let image = &self.shards.world.image;
         loop {
             let answer = match self.coordinator(&key) {
                 Some(broker) if broker == self.shards.node_id => {
@@ -146,7 +148,7 @@ impl StateStore {
                     Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
                 }
             };
-            if !answer.as_ref().is_err_and(|error| self.may_pass(error.code, question.key())) {
+            if !answer.as_ref().is_err_and(|error| may_pass(error.code, question.key(), &image.load())) {
                 return answer;
             }
             self.pause(&mut backoff, deadline).await?;
@@ -176,21 +178,6 @@ impl StateStore {
 
     fn coordinator(&self, key: &str) -> Option<NodeId> {
         self.shards.leader(&self.shards.world.image.load(), key)
-    }
-
-    /// True if a later attempt may succeed.
-    fn may_pass(&self, error: ErrorCode, key: &ShareKey) -> bool {
-        match error {
-            ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-            | ErrorCode::NOT_COORDINATOR => true,
-            // The coordinator's metadata may lack a new partition.
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-                let image = self.shards.world.image.load();
-                image.partition_by_id(key.partition.topic, key.partition.partition).is_some()
-            }
-            _ => false,
-        }
     }
 
     /// Starts to create `__share_group_state`, unless it exists or an attempt is running.

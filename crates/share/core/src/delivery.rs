@@ -17,6 +17,7 @@
 
 mod acknowledge;
 mod acquire;
+mod fencing;
 mod keys;
 mod locks;
 mod records;
@@ -28,6 +29,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 pub use acknowledge::{Acknowledgement, Outcome, WireBatch};
 pub use acquire::{AcquireMode, Acquired, Acquisition, BatchKeys, OfferedBatch, Wanted};
+pub use fencing::Confirmed;
 use keys::Keys;
 pub use locks::Expired;
 use records::{Entry, Records, State, Storage};
@@ -43,12 +45,21 @@ pub const MAX_OPEN: i64 = 20_000;
 pub struct SharePartition {
     settings: Arc<DeliverySettings>,
     state_epoch: i32,
+    /// The leader epoch in which the state was read.
     leader_epoch: LeaderEpoch,
+    /// The partition's leader epoch. The epoch can grow while this broker stays the leader.
+    latest_epoch: LeaderEpoch,
     records: Records,
     /// Exists while the group orders keys.
     keys: Option<Keys>,
     /// The start offset that the share coordinator has confirmed.
     stored_start: Offset,
+    /// The highest start offset that the share coordinator can have from this leader.
+    sent_start: Offset,
+    /// True if the last write had finished records beyond its start offset.
+    has_sent_finished: bool,
+    /// The same for the last confirmed write.
+    has_stored_finished: bool,
     /// True if some records have [`Storage::Changed`].
     has_changes: bool,
     /// The start offset of the write that is on its way.
@@ -106,6 +117,10 @@ impl SharePartition {
             leader_epoch,
             records,
             stored_start,
+            latest_epoch: leader_epoch,
+            sent_start: stored_start,
+            has_sent_finished: false,
+            has_stored_finished: false,
             has_changes: false,
             writing: None,
             deadline: None,
@@ -125,12 +140,6 @@ impl SharePartition {
             self.records.update_all(|entry| entry.is_blocked.then(|| entry.blocked(false)));
         }
         self.settings = settings;
-    }
-
-    /// Returns the epoch of the stored state.
-    #[must_use]
-    pub fn state_epoch(&self) -> i32 {
-        self.state_epoch
     }
 
     /// Returns the start offset that the share coordinator has confirmed, or [`UNKNOWN_START`].

@@ -9,6 +9,7 @@
 //! The members of a group and their assignments are in `ottla-groups`.
 
 pub mod delivery;
+pub mod errors;
 pub mod sessions;
 mod settings;
 pub mod state;

@@ -4,7 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica, View};
 use ottla_service::spawn_job_on;
-use ottla_share_core::{DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START, delivery::SharePartition};
+use ottla_share_core::{
+    DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START,
+    delivery::SharePartition,
+    errors::{error_for_client, is_retriable},
+};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
 
@@ -78,7 +82,7 @@ impl Deliveries {
         } {
             Ok(core) => {
                 self.counts.load_times.add(began.elapsed());
-                let queue = Queue::new(self.clone(), key.clone(), replica, epoch, core);
+                let queue = Queue::new(self.clone(), key.clone(), replica, core);
                 self.set_slot(&key, Slot::Loaded(queue.clone()));
                 // An image may have come during the load.
                 queue.follow_metadata(|| Arc::new(self.settings(&key.group)));
@@ -149,29 +153,5 @@ impl Deliveries {
                 if found < 0 { latest } else { Ok(found) }
             }
         }
-    }
-}
-
-/// True for errors that end by themselves, while the stored state stays valid.
-pub(crate) fn is_retriable(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-            | ErrorCode::NOT_COORDINATOR
-            | ErrorCode::OFFSET_NOT_AVAILABLE
-            | ErrorCode::REQUEST_TIMED_OUT
-    )
-}
-
-/// Translates an error of the share coordinator for a consumer, as Kafka does.
-pub(crate) fn error_for_client(code: ErrorCode) -> ErrorCode {
-    match code {
-        _ if is_retriable(code) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::FENCED_STATE_EPOCH => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        | ErrorCode::NOT_LEADER_OR_FOLLOWER
-        | ErrorCode::KAFKA_STORAGE_ERROR => code,
-        _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }

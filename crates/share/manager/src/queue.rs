@@ -11,7 +11,7 @@ use ottla_share_core::{
     DeliverySettings, ShareKey,
     delivery::{Acknowledgement, Outcome, SharePartition},
 };
-use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis, Offset};
+use ottla_types::{ApiError, ErrorCode, Millis, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -47,8 +47,6 @@ pub(crate) struct Queue {
 
 struct State {
     core: SharePartition,
-    /// The partition's leader epoch. The epoch can grow while this broker stays the leader.
-    epoch: LeaderEpoch,
     /// Acknowledgements that wait for the next write.
     unwritten: Vec<Confirmation>,
     /// Fetches that wait until [`State::next_offset`] differs from `awaited`.
@@ -59,10 +57,6 @@ struct State {
     /// The time of the next check of the stored state. Fetches wait during checks.
     next_check: Millis,
     wants_check: bool,
-    /// The highest start offset that the share coordinator can have from this queue.
-    sent_start: Offset,
-    /// True if the last confirmed write had finished records beyond its start offset.
-    has_stored_finished: bool,
     is_checking: bool,
     is_writing_state: bool,
     is_writing_letters: bool,
@@ -81,14 +75,10 @@ impl Queue {
         deliveries: Arc<Deliveries>,
         key: ShareKey,
         replica: Arc<Replica>,
-        epoch: LeaderEpoch,
         core: SharePartition,
     ) -> Arc<Self> {
         let state = State {
-            sent_start: core.stored_start(),
-            has_stored_finished: false,
             core,
-            epoch,
             unwritten: Vec::new(),
             fetches: Vec::new(),
             awaited: None,
@@ -214,8 +204,7 @@ impl Queue {
             .map(|leader| leader.view().leader_epoch);
         let stays = self.change(|state| {
             state.core.configure(settings());
-            // If the epoch has grown by only one, no other broker has led in between.
-            epoch.is_some_and(|epoch| epoch - std::mem::replace(&mut state.epoch, epoch) <= 1)
+            epoch.is_some_and(|epoch| state.core.continue_in(epoch))
         });
         if stays == Some(false) {
             self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);

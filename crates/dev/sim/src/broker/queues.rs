@@ -35,8 +35,6 @@ pub(super) struct Queue {
     tp: TopicPartitionId,
     /// The leader epoch in which the state was read.
     loaded_in: LeaderEpoch,
-    /// The partition's leader epoch. It grows while this broker stays the leader.
-    epoch: LeaderEpoch,
     /// `None` while the state is being read.
     core: Option<SharePartition>,
     /// Requests that wait for the next write.
@@ -110,12 +108,12 @@ impl Broker {
     pub(super) fn run_queues(&mut self, env: &mut Env<'_>) {
         self.queues.retain(|tp, queue| {
             let leader = self.replicas.get(tp).and_then(|it| Some((it.leads()?, it.partition.log_start())));
-            // If the epoch has grown by only one, no other broker has led in between.
-            let Some((epoch, log_start)) = leader.filter(|(epoch, _)| *epoch <= queue.epoch + 1) else {
+            let continues =
+                |(epoch, _): &(_, _)| queue.core.as_mut().is_none_or(|core| core.continue_in(*epoch));
+            let Some((_, log_start)) = leader.filter(continues) else {
                 queue.close(env);
                 return false;
             };
-            queue.epoch = epoch;
             queue.follow_time_and_log(env, log_start);
             queue.write_letters(env, &self.image);
             queue.write_state(env, &mut self.state_store);
@@ -151,7 +149,7 @@ impl Queue {
     fn new(id: u64, tp: TopicPartitionId, epoch: LeaderEpoch) -> Self {
         let unwritten = Vec::new();
         let writing = Vec::new();
-        Self { id, tp, loaded_in: epoch, epoch, core: None, unwritten, writing, letters: None }
+        Self { id, tp, loaded_in: epoch, core: None, unwritten, writing, letters: None }
     }
 
     fn key(&self) -> ShareKey {

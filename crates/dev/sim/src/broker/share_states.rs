@@ -10,6 +10,7 @@ use ottla_groups::{
 };
 use ottla_share_core::{
     ShareKey, StoredState,
+    errors::may_pass,
     state::{Answer, Command, Delete, Initialize, Prune, ShareStates, StateConfig},
 };
 use ottla_types::{ApiError, ErrorCode, Millis, SHARE_STATE_TOPIC, TopicPartitionId};
@@ -139,7 +140,7 @@ impl Broker {
             Answer::State(result) => result.map(Some).map_err(|error| error.code),
             Answer::Summary(_) => unreachable!("the simulation asks for no summary"),
         });
-        if result.as_ref().is_err_and(|code| !is_lasting(*code)) {
+        if result.as_ref().is_err_and(|code| may_pass(*code, &request.key, &self.image)) {
             self.state_store.requests.insert(id, Request { deadline: env.now.plus(RETRY_MS), ..request });
         } else {
             self.end_state_request(env, &request, result);
@@ -153,15 +154,4 @@ impl Broker {
         job.missing -= 1;
         job.errors.extend(result.err().map(|code| (request.key.partition, ApiError::from(code))));
     }
-}
-
-/// True for the errors with which a share coordinator has judged a request.
-pub(super) fn is_lasting(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::FENCED_LEADER_EPOCH
-            | ErrorCode::FENCED_STATE_EPOCH
-            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-            | ErrorCode::INVALID_REQUEST
-    )
 }

@@ -60,6 +60,8 @@ impl SharePartition {
         self.set_storage(Storage::Changed, Storage::Writing);
         self.has_changes = false;
         self.writing = Some(start);
+        self.sent_start = start;
+        self.has_sent_finished = finished > 0;
         let finished = i32::try_from(finished).unwrap_or(i32::MAX);
         Some(StateWrite {
             state_epoch: self.state_epoch,
@@ -79,6 +81,7 @@ impl SharePartition {
             return;
         }
         self.stored_start = start;
+        self.has_stored_finished = self.has_sent_finished;
         let finished = self.records.update_all(|entry| {
             (entry.storage == Storage::Writing && matches!(entry.state, State::Finished(_)))
                 .then_some(Entry::FINISHED)

@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use ottla_service::{spawn_job_on, yield_now};
-use ottla_share_core::{StateWrite, delivery::DeadLetter};
+use ottla_share_core::{
+    StateWrite,
+    delivery::{Confirmed, DeadLetter},
+    errors::{error_for_client, is_retriable},
+};
 use ottla_types::{ApiError, Backoff, ErrorCode, Offset, WarnOnce, warn_once};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{Queue, State, confirm};
-use crate::load::{error_for_client, is_retriable};
 
 /// Pause after a failed write.
 const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
@@ -27,9 +30,7 @@ impl Queue {
         }
         if !state.is_checking && std::mem::take(&mut state.wants_check) {
             state.is_checking = true;
-            let state_epoch = state.core.state_epoch();
-            let start = state.core.stored_start();
-            spawn_job_on(runtime, self.clone().compare_state(state_epoch, start, state.has_stored_finished));
+            spawn_job_on(runtime, self.clone().compare_state(state.core.confirmed()));
         }
     }
 
@@ -38,20 +39,12 @@ impl Queue {
         let next = |state: &mut State| {
             let write = state.core.take_write();
             state.is_writing_state = write.is_some();
-            state.sent_start = write.as_ref()?.start;
             Some((write?, std::mem::take(&mut state.unwritten)))
         };
         let mut backoff = BACKOFF;
         while let Some((write, confirmations)) = self.change(next).flatten() {
-            let has_finished = write.finished > 0;
             let result = self.store(write).await;
-            let written = self.change(|state| {
-                state.core.written(result.is_ok());
-                if result.is_ok() {
-                    state.has_stored_finished = has_finished;
-                }
-            });
-            if written.is_none() {
+            if self.change(|state| state.core.written(result.is_ok())).is_none() {
                 // A new queue may have read the state before this write.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
@@ -124,20 +117,10 @@ impl Queue {
         }
     }
 
-    /// Closes the queue if the stored state was replaced or deleted. A group that was deleted and created
-    /// again may have the same epoch and start offset, but has no finished records.
-    async fn compare_state(self: Arc<Self>, state_epoch: i32, start: Offset, has_finished: bool) {
-        let is_stale = match self.deliveries.parts.state_store.summary(&self.key).await {
-            Ok(stored) => {
-                let sent_start = self.change(|state| state.sent_start).unwrap_or(start);
-                let is_emptied = has_finished && stored.start == start && stored.finished == 0;
-                is_emptied
-                    || stored.state_epoch != state_epoch
-                    || !(start..=sent_start).contains(&stored.start)
-            }
-            Err(error) => !is_retriable(error.code),
-        };
-        if is_stale {
+    /// Closes the queue if the stored state was replaced or deleted.
+    async fn compare_state(self: Arc<Self>, before: Confirmed) {
+        let answer = self.deliveries.parts.state_store.summary(&self.key).await.map_err(|error| error.code);
+        if self.change(|state| state.core.is_replaced(before, answer)) == Some(true) {
             self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.change(|state| {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::Image;
 use ottla_share_core::{
     delivery::{DeadLetter, SharePartition},
+    errors::is_retriable,
     state::{Command, Write},
 };
 use ottla_types::{ErrorCode, Millis, NO_LEADER, Offset, TopicPartitionId};
@@ -12,7 +13,7 @@ use ottla_types::{ErrorCode, Millis, NO_LEADER, Offset, TopicPartitionId};
 use super::{Queue, answer};
 use crate::{
     PlantedFault,
-    broker::share_states::{StateStore, is_lasting},
+    broker::share_states::StateStore,
     env::Env,
     log::{Batch, Payload, unplaced},
     message::Message,
@@ -50,7 +51,7 @@ impl Queue {
                 Err(code) => answer(env, request.client, Err(code)),
             }
         }
-        !result.is_err_and(is_lasting)
+        result.err().is_none_or(is_retriable)
     }
 
     /// Sends the pending dead letters as one record, with acks=all.

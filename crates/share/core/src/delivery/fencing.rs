@@ -1,0 +1,96 @@
+//! Decides when a leader must drop a share partition, because its state may be outdated.
+
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+
+use super::SharePartition;
+use crate::{StateSummary, errors::is_retriable};
+
+/// The facts that the share coordinator had confirmed when a check of its state began.
+#[derive(Clone, Copy, Debug)]
+pub struct Confirmed {
+    start: Offset,
+    has_finished: bool,
+}
+
+impl SharePartition {
+    /// Notes that this broker leads in `epoch`. False if another broker may have led since the last call, or
+    /// since the load. The state must then be loaded again.
+    #[must_use]
+    pub fn continue_in(&mut self, epoch: LeaderEpoch) -> bool {
+        epoch - std::mem::replace(&mut self.latest_epoch, epoch) <= 1
+    }
+
+    /// Returns the facts for [`is_replaced`](Self::is_replaced). Take them before you ask for the summary.
+    #[must_use]
+    pub fn confirmed(&self) -> Confirmed {
+        Confirmed { start: self.stored_start, has_finished: self.has_stored_finished }
+    }
+
+    /// True if the share coordinator's answer shows that the stored state was replaced or deleted. A group
+    /// that was deleted and created again may have the same epoch and start offset, but no finished records.
+    #[must_use]
+    pub fn is_replaced(&self, before: Confirmed, answer: Result<StateSummary, ErrorCode>) -> bool {
+        let stored = match answer {
+            Ok(stored) => stored,
+            Err(code) => return !is_retriable(code),
+        };
+        let is_emptied = before.has_finished && stored.start == before.start && stored.finished == 0;
+        is_emptied
+            || stored.state_epoch != self.state_epoch
+            || !(before.start..=self.sent_start).contains(&stored.start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{RecordState, StateBatch, StoredState};
+
+    const SUMMARY: StateSummary = StateSummary { state_epoch: 3, leader_epoch: 5, start: 10, finished: 1 };
+
+    /// Returns a share partition that starts at offset 10, and has finished offset 20.
+    fn loaded() -> SharePartition {
+        let batches =
+            vec![StateBatch { offsets: 20..21, state: RecordState::Acknowledged, delivery_count: 1 }];
+        SharePartition::load(&StoredState { state_epoch: 3, start: 10, batches }, 0, 5, Arc::default())
+    }
+
+    #[test]
+    fn continues_only_when_no_epoch_was_skipped() {
+        let mut core = loaded();
+        assert_eq!([5, 6, 7, 9].map(|epoch| core.continue_in(epoch)), [true, true, true, false]);
+    }
+
+    #[test]
+    fn is_replaced_when_epoch_differs_or_error_lasts() {
+        let core = loaded();
+        let is_replaced = |answer| core.is_replaced(core.confirmed(), answer);
+        assert!(!is_replaced(Ok(SUMMARY)));
+        assert!(is_replaced(Ok(StateSummary { state_epoch: 4, ..SUMMARY })));
+        assert!(!is_replaced(Err(ErrorCode::NOT_COORDINATOR)));
+        assert!(is_replaced(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
+    }
+
+    #[test]
+    fn accepts_a_start_when_a_failed_write_may_have_set_it() {
+        let mut core = loaded();
+        let before = core.confirmed();
+        core.follow_log_start(12);
+        core.take_write();
+        core.written(false);
+        let is_replaced = |start| core.is_replaced(before, Ok(StateSummary { start, ..SUMMARY }));
+        assert_eq!([9, 10, 12, 13].map(is_replaced), [true, false, false, true]);
+    }
+
+    #[test]
+    fn is_replaced_when_finished_records_are_gone() {
+        let mut core = loaded();
+        core.follow_log_start(12);
+        core.take_write();
+        core.written(true);
+        let summary = |finished| Ok(StateSummary { start: 12, finished, ..SUMMARY });
+        assert_eq!([0, 1].map(|count| core.is_replaced(core.confirmed(), summary(count))), [true, false]);
+    }
+}

@@ -1,0 +1,44 @@
+//! The meaning of a share coordinator's errors for the brokers that ask it.
+
+use ottla_metadata::Image;
+use ottla_types::ErrorCode;
+
+use crate::ShareKey;
+
+/// True if the same request may succeed soon. `image` is the metadata of the broker that asks.
+pub fn may_pass(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
+    match code {
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        | ErrorCode::NOT_COORDINATOR => true,
+        // The coordinator's metadata may lack a new partition.
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+            image.partition_by_id(key.partition.topic, key.partition.partition).is_some()
+        }
+        _ => false,
+    }
+}
+
+/// True for errors that end by themselves, while the stored state stays valid.
+pub fn is_retriable(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::NOT_COORDINATOR
+            | ErrorCode::OFFSET_NOT_AVAILABLE
+            | ErrorCode::REQUEST_TIMED_OUT
+    )
+}
+
+/// Translates an error of the share coordinator for a consumer, as Kafka does.
+pub fn error_for_client(code: ErrorCode) -> ErrorCode {
+    match code {
+        _ if is_retriable(code) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::FENCED_STATE_EPOCH => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        | ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::KAFKA_STORAGE_ERROR => code,
+        _ => ErrorCode::UNKNOWN_SERVER_ERROR,
+    }
+}
