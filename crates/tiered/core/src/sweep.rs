@@ -1,5 +1,6 @@
 //! Decides when objects leave the bucket: only on evidence, and after a grace period (docs/adr/0040).
 
+mod segments;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -9,7 +10,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_replica_core::{Lineage, retention::RetentionLimits};
 use ottla_types::{LeaderEpoch, Millis};
 
-pub use self::topics::{Fate, Notice, NoticeKind, Notices, Presence};
+pub use self::{
+    segments::{Expiry, Leftovers, MAX_SEGMENTS, Sweep, retirements},
+    topics::{Fate, Notice, NoticeKind, Notices, Presence},
+};
 use crate::{RemoteSegment, SegmentId, SegmentState, Segments};
 
 /// The time for which deleted objects stay. Only the store's clock counts, because a node's may be wrong.
@@ -77,7 +81,7 @@ impl Markers {
 impl Segments {
     /// Returns the finished copies, and those that began before `abandoned_before`. The catalog must name the
     /// objects of other copies until no write of them can arrive any more.
-    pub fn settled(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {
+    fn settled(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {
         self.finished().chain(self.copying().filter(move |segment| segment.started < abandoned_before))
     }
 

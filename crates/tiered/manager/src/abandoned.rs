@@ -5,10 +5,8 @@
 
 use std::{mem, sync::Arc};
 
-use ottla_replica_core::Lineage;
 use ottla_replica_manager::Replica;
 use ottla_tiered_core::{RemoteSegment, Segments};
-use ottla_types::LeaderEpoch;
 use tracing::info;
 
 use crate::{
@@ -17,19 +15,6 @@ use crate::{
     shared::JobContext,
     verify::{VerifyError, verify},
 };
-
-/// Returns [`Segments::obsolete`] without the copies that [`spare_whole`] has spared.
-pub(crate) fn obsolete(
-    shared: &JobContext,
-    segments: &Segments,
-    log: &Lineage,
-    leader_epoch: LeaderEpoch,
-) -> Vec<Arc<RemoteSegment>> {
-    let all = segments.obsolete(log, leader_epoch, shared.abandoned_before(shared.clock.earliest()));
-    let whole = shared.whole_copies.lock();
-    let is_spared = |one: &RemoteSegment| whole.contains(&one.id) && segments.stays_if_whole(log, one);
-    all.into_iter().map(|(segment, _)| segment).filter(|segment| !is_spared(segment)).collect()
-}
 
 /// Removes the copies from `obsolete` that must stay.
 ///

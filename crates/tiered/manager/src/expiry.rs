@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_net::blocking::block_in_place;
-use ottla_replica_core::Lineage;
 use ottla_replica_manager::LeaderLog;
-use ottla_tiered_core::{Record, RemoteSegment, SegmentState, Segments, names::ObjectNames};
-use ottla_types::{Millis, Offset};
+use ottla_tiered_core::{
+    Record, RemoteSegment, SegmentState, Segments,
+    names::ObjectNames,
+    sweep::{Expiry, MAX_SEGMENTS, Sweep, retirements},
+};
+use ottla_types::{LeaderEpoch, Millis};
 use tracing::{info, warn};
 
 use crate::{
@@ -16,32 +19,26 @@ use crate::{
     shared::{JobContext, Leadership, NO_DISK, local},
 };
 
-/// Maximum number of a partition's segments that one job deletes. The next job takes the rest.
-pub(crate) const MAX_SEGMENTS: usize = 100;
-
-/// The work of an expiry.
-pub(crate) struct Expiry {
-    /// The log start after retention.
-    pub(crate) log_start: Offset,
-    /// The segments to mark or delete once that log start is on disk.
-    pub(crate) obsolete: Vec<Arc<RemoteSegment>>,
+/// Applies a rule of the sweep for the leader of `leader_epoch`.
+pub(crate) fn decide<T>(
+    shared: &JobContext,
+    segments: &Segments,
+    leader_epoch: LeaderEpoch,
+    rule: impl FnOnce(Sweep<'_>) -> T,
+) -> T {
+    let abandoned_before = shared.abandoned_before(shared.clock.earliest());
+    let is_whole = &|id| shared.whole_copies.lock().contains(&id);
+    rule(Sweep { segments, leader_epoch, abandoned_before, is_whole })
 }
 
-impl Expiry {
-    /// Applies the rules at the wall clock `now`.
-    pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog, now: Millis) -> Self {
-        let retention = shared.grace().retention(log.retention, shared.owner.restored_at());
-        let log_start = segments.retained_start(&local(log), retention, now);
-        let lineage = Lineage { log_start, ..log.lineage.clone() };
-        let mut obsolete = abandoned::obsolete(shared, segments, &lineage, log.leader_epoch);
-        if retention.ms >= 0 {
-            let abandoned_before = shared.abandoned_before(now);
-            let expired_before = now.plus(-retention.ms);
-            obsolete.extend(segments.outlived(&lineage, log.leader_epoch, abandoned_before, expired_before));
-        }
-        obsolete.extend(due(shared, segments));
-        Self { log_start, obsolete }
-    }
+/// Returns the work of an expiry, with the started deletions that are due.
+pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog) -> Expiry {
+    let limits = shared.grace().retention(log.retention, shared.owner.restored_at());
+    let now = shared.clock.earliest();
+    let mut expiry =
+        decide(shared, segments, log.leader_epoch, |sweep| sweep.expiry(&local(log), limits, now));
+    expiry.obsolete.extend(due(shared, segments));
+    expiry
 }
 
 /// Returns the started deletions that need a marker, or whose grace period is over.
@@ -61,17 +58,14 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     leadership.run(shared.owner.confirm_deletions()).await?;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
         let log = leadership.log()?;
-        let now = shared.clock.earliest();
-        let plan = shared.metadata.with(replica.id(), |segments| Expiry::plan(shared, segments, &log, now));
+        let plan = shared.metadata.with(replica.id(), |segments| plan(shared, segments, &log));
         let Expiry { log_start, obsolete } = plan.ok_or(NOT_READY)?;
         // An unchanged log start may not be on disk yet either.
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
     let checked = leadership.run(abandoned::spare_whole(shared, replica, &mut obsolete)).await;
-    let log_start = replica.view().log_start;
-    let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
-    let mut retired: Vec<_> = unpassed.map(|it| Record::retirement(it, shared.clock.wall())).collect();
+    let mut retired = retirements(&obsolete, replica.view().log_start, shared.clock.wall());
     retired.retain(|record| !shared.metadata.has(record));
     leadership.run(shared.metadata.write(&retired, &|| leadership.lasts())).await?;
     leadership

@@ -16,8 +16,9 @@ use ottla_replica_core::{
 };
 use ottla_tiered_core::{
     Catalog, CopyLag, LocalLog, Record, RemoteSegment, SegmentId, SegmentState, Segments,
+    sweep::{Expiry, Sweep, retirements},
 };
-use ottla_types::{Millis, Offset, TopicPartitionId, is_internal_topic};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, is_internal_topic};
 use uuid::Uuid;
 
 use super::{Broker, deletion::retention_bytes};
@@ -132,12 +133,11 @@ impl Broker {
             }
             let limits =
                 RetentionLimits { ms: -1, bytes: retention_bytes(&self.image, tp.topic).unwrap_or(-1) };
-            let start = segments.retained_start(&local, limits, env.wall);
+            let (start, requests) = expire(env, segments, &local, replica.epoch(), limits);
             if start > lineage.log_start {
                 replica.delete_before(env, log, start, &mut self.done);
             }
-            let requests = deletions(env, segments, replica);
-            if !requests.is_empty() {
+            if !requests.is_empty() && replica.partition.log_start() >= start {
                 tiers.deletions.entry(tp).or_insert_with(|| Job::of(requests));
             }
         }
@@ -220,21 +220,26 @@ fn copy_job(
     Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])
 }
 
-/// Returns the requests that delete a leader's expired segments and failed copies.
-fn deletions(env: &Env<'_>, segments: &Segments, replica: &Replica) -> Vec<Request> {
+/// Returns a leader's next log start, and the requests that then delete expired segments and failed copies.
+fn expire(
+    env: &Env<'_>,
+    segments: &Segments,
+    log: &LocalLog<'_>,
+    leader_epoch: LeaderEpoch,
+    limits: RetentionLimits,
+) -> (Offset, Vec<Request>) {
     let abandoned_before =
         if env.has(PlantedFault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
-    let mut obsolete = segments.obsolete(&replica.partition.lineage(), replica.epoch(), abandoned_before);
+    let sweep = Sweep { segments, leader_epoch, abandoned_before, is_whole: &|_| false };
+    let Expiry { log_start, mut obsolete } = sweep.expiry(log, limits, env.wall);
     if env.has(PlantedFault::SweepUncovered) {
-        let started = segments.all().filter(|(_, state)| *state == SegmentState::CopyStarted);
-        let old = started.filter(|(segment, _)| segment.started < abandoned_before);
-        obsolete.extend(old);
+        obsolete.extend(segments.copying().filter(|segment| segment.started < abandoned_before));
     }
+    let mut records = retirements(&obsolete, log_start, env.wall);
+    records.extend(obsolete.iter().map(|segment| change(env, segment, SegmentState::DeleteStarted)));
     let mut requests = sweep::started_deletions(env, segments);
-    for (segment, _) in obsolete {
-        requests.push(Request::Write(change(env, &segment, SegmentState::DeleteStarted)));
-    }
-    requests
+    requests.extend(records.into_iter().map(Request::Write));
+    (log_start, requests)
 }
 
 fn change(env: &Env<'_>, segment: &RemoteSegment, state: SegmentState) -> Record {

@@ -4,7 +4,7 @@ use ottla_replica_core::LeaderEpochs;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::*;
-use crate::{Catalog, Record};
+use crate::{Catalog, LocalLog, Record};
 
 const OFF: Grace = Grace { ms: 0, store_now: None };
 const PARTITION: TopicPartitionId = TopicPartitionId { topic: TopicId::METADATA, partition: 0 };
@@ -100,4 +100,74 @@ fn reports_earlier_gap_when_segment_is_retired() {
     let log = Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 10, log_end: 20 };
     assert_eq!(catalog.of(PARTITION).state(segment.id), Some(SegmentState::DeleteStarted));
     assert_eq!(catalog.of(PARTITION).undeleted_gap(&log), Some(0..10));
+}
+
+fn sweep(catalog: &Catalog) -> Sweep<'_> {
+    Sweep {
+        segments: catalog.of(PARTITION),
+        leader_epoch: 2,
+        abandoned_before: Millis(1),
+        is_whole: &|_| false,
+    }
+}
+
+/// Returns a log that has the offsets 20 to 29 on disk.
+fn log_from(log_start: i64) -> Lineage {
+    Lineage { epochs: LeaderEpochs::new(vec![(1, log_start)]), log_start, local_start: 20, log_end: 30 }
+}
+
+#[test]
+fn deletes_untiered_records_only_when_topic_consents() {
+    let decide = |state, log_start, has_consent| {
+        let left = sweep(&catalog(&[state])).leftovers(&log_from(log_start), has_consent);
+        (left.obsolete.len(), left.is_by_consent, left.are_kept)
+    };
+    assert_eq!(decide(SegmentState::CopyFinished, 19, false), (0, false, true));
+    assert_eq!(decide(SegmentState::CopyFinished, 20, false), (1, false, false));
+    assert_eq!(decide(SegmentState::CopyFinished, 10, true), (1, true, false));
+    assert_eq!(decide(SegmentState::DeleteStarted, 10, true), (0, true, false), "the log start must move");
+    assert_eq!(decide(SegmentState::DeleteStarted, 20, true), (0, false, false));
+}
+
+#[test]
+fn deletes_segment_when_retention_moves_the_log_start() {
+    let catalog = catalog(&[SegmentState::CopyFinished]);
+    let log = LocalLog { lineage: &log_from(10), segments: &[], last_stable_offset: 30 };
+    let expire = |ms| sweep(&catalog).expiry(&log, RetentionLimits { ms, bytes: -1 }, Millis(100));
+    assert_eq!(
+        [-1, 50, 49].map(expire).map(|it| (it.log_start, it.obsolete.len())),
+        [(10, 0), (10, 0), (20, 1)]
+    );
+    assert_eq!([19, 20].map(|start| retirements(&expire(49).obsolete, start, Millis(0)).len()), [1, 0]);
+}
+
+#[test]
+fn spares_replaced_copy_when_it_is_whole_and_live() {
+    let mut catalog = catalog(&[SegmentState::CopyFinished]);
+    let finished = catalog.of(PARTITION).finished().next().expect("is finished");
+    let id = SegmentId(uuid::Uuid::from_u128(7));
+    catalog.apply(Record::Added(RemoteSegment { id, ..RemoteSegment::clone(&finished) }));
+    let goes = |log_start, is_whole: bool| {
+        let sweep = Sweep { is_whole: &|_| is_whole, ..sweep(&catalog) };
+        sweep.leftovers(&log_from(log_start), false).obsolete.iter().any(|segment| segment.id == id)
+    };
+    assert_eq!([goes(10, false), goes(10, true), goes(20, true)], [true, false, true]);
+}
+
+#[test]
+fn purges_unfinished_copy_only_when_it_is_abandoned() {
+    let count = |state, before| catalog(&[state]).of(PARTITION).next_purged(Millis(before)).len();
+    assert_eq!([0, 1].map(|before| count(SegmentState::CopyStarted, before)), [0, 1]);
+    assert_eq!(
+        [SegmentState::CopyFinished, SegmentState::DeleteStarted].map(|state| count(state, 0)),
+        [1, 1]
+    );
+}
+
+#[test]
+fn decides_again_when_notices_change_or_grace_ends() {
+    let waits = Fate::Wait(Millis(1000));
+    assert_eq!([1099, 1100].map(|now| waits.still_holds(&[NoticeKind::Deleted], at(now))), [true, false]);
+    assert!(!waits.still_holds(&[NoticeKind::Deleted, NoticeKind::Purged], at(1000)));
+    assert!(Fate::Orphaned.still_holds(&[], OFF) && !Fate::Orphaned.still_holds(&[NoticeKind::Purged], OFF));
 }

@@ -3,6 +3,7 @@
 //! A topic that is brought back keeps its id, and gets higher epochs. So an epoch tells which of its
 //! deletions a piece of evidence belongs to.
 
+use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Millis, TopicId};
 
 use super::Grace;
@@ -72,6 +73,16 @@ pub enum Presence {
     Unknown,
 }
 
+impl Presence {
+    /// Looks a topic up.
+    pub fn of(image: &Image, topic: TopicId) -> Self {
+        match image.topic_by_id(topic) {
+            Some(_) => Self::Exists,
+            None => image.removed_topics.get(topic).map_or(Self::Unknown, Self::Removed),
+        }
+    }
+}
+
 /// The next step for a topic's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -87,6 +98,17 @@ pub enum Fate {
     Wait(Millis),
     /// The broker deletes the objects.
     Purge,
+}
+
+impl Fate {
+    /// True if this decision needs no new look at the `listed` notices, as long as the presence is the same.
+    pub fn still_holds(self, listed: &[NoticeKind], grace: Grace) -> bool {
+        match self {
+            Self::Wait(since) => listed == [NoticeKind::Deleted] && !grace.is_over(since),
+            Self::Orphaned => listed.is_empty(),
+            _ => false,
+        }
+    }
 }
 
 impl Notices {

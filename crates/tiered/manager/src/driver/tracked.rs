@@ -5,13 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_config::TopicTiering;
 use ottla_replica_core::retention::StoredSegment;
 use ottla_replica_manager::{LeaderLog, Replica};
-use ottla_tiered_core::{CopyLag, LocalLog, Segments};
+use ottla_tiered_core::{CopyLag, LocalLog, Segments, sweep::Expiry};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{TICK_MS, last_tick};
 use crate::{
-    Amount, Progress,
-    expiry::Expiry,
+    Amount, Progress, expiry,
     repair::scrub,
     shared::{JobContext, local},
 };
@@ -220,7 +219,7 @@ impl Tracked {
         let if_stable = LocalLog { last_stable_offset: Offset::MAX, ..local };
         let is_behind = tiering.copies && segments.next_copy(&if_stable, lag, wall).is_some();
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
-        let Expiry { log_start, obsolete } = Expiry::plan(shared, segments, log, shared.clock.earliest());
+        let Expiry { log_start, obsolete } = expiry::plan(shared, segments, log);
         let amounts = Progress {
             copy_lag: Amount::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
             delete_lag: Amount::of(obsolete.iter().map(|segment| u64::from(segment.size))),

@@ -1,20 +1,16 @@
 //! Deletes all objects of a topic, after its grace period.
 
-use std::sync::Arc;
-
 use futures::FutureExt;
 use ottla_bucket::BucketError;
-use ottla_tiered_core::{RemoteSegment, Segments, description, names, sweep::NoticeKind};
+use ottla_tiered_core::{
+    Segments, description, names,
+    sweep::{MAX_SEGMENTS, NoticeKind},
+};
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
 use tracing::info;
 
 use super::run_all;
-use crate::{
-    expiry::{self, MAX_SEGMENTS},
-    metadata::NOT_READY,
-    notices, scan,
-    shared::JobContext,
-};
+use crate::{expiry, metadata::NOT_READY, notices, scan, shared::JobContext};
 
 /// Deletes the first segments of each partition. After the last segment, deletes all other objects.
 ///
@@ -38,10 +34,7 @@ pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), Str
 
 async fn delete_first(shared: &JobContext, id: TopicPartitionId) -> Result<(), String> {
     let abandoned_before = shared.abandoned_before(shared.clock.earliest());
-    let first = shared
-        .metadata
-        .with(id, |all| all.deleting().chain(all.settled(abandoned_before)).take(MAX_SEGMENTS).collect());
-    let segments: Vec<Arc<RemoteSegment>> = first.unwrap_or_default();
+    let segments = shared.metadata.with(id, |all| all.next_purged(abandoned_before)).unwrap_or_default();
     let Some(first) = segments.first() else { return Ok(()) };
     let deleted = async {
         shared.owner.confirm_deletions().await?;

@@ -91,12 +91,7 @@ impl Topics {
     /// True if the last decision about a topic still holds. That saves the requests for its notices.
     fn is_unchanged(&self, shared: &JobContext, id: TopicId, kinds: &[NoticeKind]) -> bool {
         let Some((seen, fate)) = self.decided.get(&id) else { return false };
-        let holds = match fate {
-            Fate::Wait(since) => kinds == [NoticeKind::Deleted] && !shared.grace().is_over(*since),
-            Fate::Orphaned => kinds.is_empty(),
-            _ => false,
-        };
-        holds && *seen == presence(shared, id)
+        fate.still_holds(kinds, shared.grace()) && *seen == presence(shared, id)
     }
 
     /// Advances the topics whose deletion is certain, and then the others. No topic holds back another.
@@ -218,9 +213,5 @@ fn is_responsible(shared: &JobContext, topic: TopicId) -> bool {
 }
 
 fn presence(shared: &JobContext, id: TopicId) -> Presence {
-    let image = shared.image.load();
-    match image.topic_by_id(id) {
-        Some(_) => Presence::Exists,
-        None => image.removed_topics.get(id).map_or(Presence::Unknown, Presence::Removed),
-    }
+    Presence::of(&shared.image.load(), id)
 }

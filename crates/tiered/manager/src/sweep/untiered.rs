@@ -1,28 +1,27 @@
 //! Looks after the remote segments of partitions that this broker leads, and that are not tiered any more.
-//!
-//! Outdated metadata can lack `remote.storage.enable=true`. So only `remote.log.delete.on.disable=true` is an
-//! order to delete. Without it, segments go only when the log start has passed them.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::FutureExt;
 use ottla_net::blocking::{TimeSlice, block_in_place};
 use ottla_replica_manager::Replica;
-use ottla_tiered_core::{RemoteSegment, SegmentState, Segments};
+use ottla_tiered_core::{
+    RemoteSegment, SegmentState, Segments,
+    sweep::{Leftovers, MAX_SEGMENTS},
+};
 use ottla_types::TopicPartitionId;
 use tracing::warn;
 
 use super::{confirm_image, run_all};
 use crate::{
-    abandoned,
-    expiry::{self, MAX_SEGMENTS},
+    abandoned, expiry,
     shared::{JobContext, NO_DISK},
 };
 
 /// Segments of one partition. Without any, only the log start moves.
 struct Deletion {
     replica: Arc<Replica>,
-    /// True if the topic's settings are the only reason. Otherwise the log has given up the segments before.
+    /// See [`Leftovers::is_by_consent`].
     is_by_consent: bool,
     segments: Vec<Arc<RemoteSegment>>,
 }
@@ -76,17 +75,14 @@ impl Untiered {
         all: &Segments,
     ) -> Option<Deletion> {
         self.has_work |= !all.is_empty();
-        let mut segments: Vec<_> = if has_consent {
-            all.settled(shared.abandoned_before(shared.clock.earliest())).take(MAX_SEGMENTS).collect()
-        } else {
-            let log = replica.lineage();
-            if all.ending_after(log.log_start).next().is_some() {
-                self.kept.insert(Arc::clone(&replica.name().topic));
-            }
-            abandoned::obsolete(shared, all, &log, replica.view().leader_epoch)
-        };
-        let view = replica.view();
-        let is_by_consent = has_consent && (!segments.is_empty() || view.log_start < view.local_start);
+        let log = replica.lineage();
+        let Leftovers { is_by_consent, are_kept, obsolete: mut segments } =
+            expiry::decide(shared, all, replica.view().leader_epoch, |sweep| {
+                sweep.leftovers(&log, has_consent)
+            });
+        if are_kept {
+            self.kept.insert(Arc::clone(&replica.name().topic));
+        }
         segments.extend(expiry::due(shared, all));
         segments.truncate(MAX_SEGMENTS);
         (is_by_consent || !segments.is_empty()).then_some(Deletion { replica, is_by_consent, segments })

@@ -40,18 +40,13 @@ impl Tiers {
     /// Takes the next step for the topics that the image lacks. All brokers do, however old their image is.
     pub(super) fn sweep_topics(&mut self, env: &Env<'_>, image: &Image) {
         for (tp, segments) in self.catalog.partitions().filter(|(_, segments)| !segments.is_empty()) {
-            let presence = match image.topic_by_id(tp.topic) {
-                Some(_) => continue,
-                None => image.removed_topics.get(tp.topic).map_or(Presence::Unknown, Presence::Removed),
-            };
             let notices = env.remote.notices.get(&tp.topic).copied().unwrap_or_default();
-            let requests = match notices.fate(presence, grace(env)) {
+            let requests = match notices.fate(Presence::of(image, tp.topic), grace(env)) {
                 Fate::Write(kind, epoch) => vec![Request::Notice(tp, kind, epoch)],
                 Fate::Purge => {
-                    let settled = segments.settled(env.remote.now.plus(-GRACE_MS));
-                    let starts =
-                        settled.map(|it| Request::Write(change(env, &it, SegmentState::DeleteStarted)));
-                    segments.deleting().flat_map(|segment| finish(env, &segment)).chain(starts).collect()
+                    let purged = segments.next_purged(env.remote.now.plus(-GRACE_MS));
+                    let starts = purged.iter().map(|it| change(env, it, SegmentState::DeleteStarted));
+                    starts.map(Request::Write).chain(purged.iter().flat_map(|it| finish(env, it))).collect()
                 }
                 _ => continue,
             };

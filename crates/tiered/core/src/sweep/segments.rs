@@ -1,0 +1,97 @@
+//! The segments of one partition whose deletion its leader starts.
+
+use std::sync::Arc;
+
+use ottla_replica_core::{Lineage, retention::RetentionLimits};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use crate::{LocalLog, Record, RemoteSegment, SegmentId, Segments};
+
+/// Maximum number of a partition's segments that one job deletes. The next job takes the rest.
+pub const MAX_SEGMENTS: usize = 100;
+
+/// The facts with which a leader looks for segments to delete.
+pub struct Sweep<'a> {
+    /// The partition's remote segments.
+    pub segments: &'a Segments,
+    /// The leader's epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// An unfinished copy that began before this time counts as failed.
+    pub abandoned_before: Millis,
+    /// True if the leader has found the objects of an unfinished copy whole.
+    pub is_whole: &'a dyn Fn(SegmentId) -> bool,
+}
+
+/// The result of retention in a tiered partition.
+pub struct Expiry {
+    /// The log start after retention.
+    pub log_start: Offset,
+    /// The segments to mark or delete once that log start is on disk.
+    pub obsolete: Vec<Arc<RemoteSegment>>,
+}
+
+/// The work for a partition that is not tiered any more.
+pub struct Leftovers {
+    /// True if the topic's settings are the only reason, so the broker must confirm its metadata first. The
+    /// log start then moves to the local start. Otherwise the log has given up the segments before.
+    pub is_by_consent: bool,
+    /// True if remote records stay for lack of consent.
+    pub are_kept: bool,
+    /// The segments to delete once the log start is on disk.
+    pub obsolete: Vec<Arc<RemoteSegment>>,
+}
+
+impl Sweep<'_> {
+    /// Applies retention at the wall clock `now`.
+    pub fn expiry(&self, log: &LocalLog<'_>, limits: RetentionLimits, now: Millis) -> Expiry {
+        let Self { segments, leader_epoch, abandoned_before, .. } = *self;
+        let log_start = segments.retained_start(log, limits, now);
+        let lineage = Lineage { log_start, ..log.lineage.clone() };
+        let mut obsolete = self.obsolete(&lineage);
+        if limits.ms >= 0 {
+            obsolete.extend(segments.outlived(
+                &lineage,
+                leader_epoch,
+                abandoned_before,
+                now.plus(-limits.ms),
+            ));
+        }
+        Expiry { log_start, obsolete }
+    }
+
+    /// Decides about a partition that is not tiered any more.
+    ///
+    /// Outdated metadata can lack `remote.storage.enable=true`. So only `remote.log.delete.on.disable=true`
+    /// is a consent to delete. Without it, segments go only when the log start has passed them.
+    pub fn leftovers(&self, log: &Lineage, has_consent: bool) -> Leftovers {
+        if !has_consent {
+            let are_kept = self.segments.ending_after(log.log_start).next().is_some();
+            return Leftovers { is_by_consent: false, are_kept, obsolete: self.obsolete(log) };
+        }
+        let obsolete: Vec<_> = self.segments.settled(self.abandoned_before).take(MAX_SEGMENTS).collect();
+        let is_by_consent = !obsolete.is_empty() || log.log_start < log.local_start;
+        Leftovers { is_by_consent, are_kept: false, obsolete }
+    }
+
+    /// Returns [`Segments::obsolete`] without the whole copies that must stay.
+    fn obsolete(&self, log: &Lineage) -> Vec<Arc<RemoteSegment>> {
+        let all = self.segments.obsolete(log, self.leader_epoch, self.abandoned_before);
+        let is_spared =
+            |one: &RemoteSegment| (self.is_whole)(one.id) && self.segments.stays_if_whole(log, one);
+        all.into_iter().map(|(segment, _)| segment).filter(|segment| !is_spared(segment)).collect()
+    }
+}
+
+/// Returns the records that must precede the deletion of `obsolete`. Without them, a later leader would
+/// move its log start past segments that have not expired.
+pub fn retirements(obsolete: &[Arc<RemoteSegment>], log_start: Offset, wall: Millis) -> Vec<Record> {
+    let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
+    unpassed.map(|segment| Record::retirement(segment, wall)).collect()
+}
+
+impl Segments {
+    /// Returns the segments that the purge of their topic deletes next.
+    pub fn next_purged(&self, abandoned_before: Millis) -> Vec<Arc<RemoteSegment>> {
+        self.deleting().chain(self.settled(abandoned_before)).take(MAX_SEGMENTS).collect()
+    }
+}
