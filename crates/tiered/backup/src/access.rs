@@ -16,17 +16,17 @@ use ottla_config::BrokerConfig;
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::{Image, ImageCell, Security};
 use ottla_net::blocking::block_in_place;
-use ottla_tiered_core::owner::is_drill;
+use ottla_tiered_core::{
+    backup::object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
+    owner::is_drill,
+};
 use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId};
 use tokio::{
     sync::Mutex,
     time::{sleep, timeout},
 };
 
-use crate::{
-    contents,
-    object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
-};
+use crate::contents;
 
 /// Longest wait for the backup. Then the client gets an error, before its usual timeout of 30 s.
 const PATIENCE: Duration = Duration::from_secs(20);

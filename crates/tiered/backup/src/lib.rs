@@ -12,7 +12,6 @@ mod contents;
 mod counts;
 mod health;
 mod logs;
-mod object;
 mod positions;
 pub mod restore;
 mod writer;

@@ -1,30 +1,25 @@
 //! Backups of compacted topics, which tiered storage cannot take (ADR 0042).
 //!
 //! The leader of a partition stores its committed batches in *chunks*. A *series* of chunks begins with a
-//! copy of the whole log, and continues with the new batches of each round.
+//! copy of the whole log, and continues with the new batches of each round. The rules and formats are in
+//! [`ottla_tiered_core::backup`].
 //!
 //! | Part | Task |
 //! |---|---|
-//! | `chunk` | pure: names and bytes of the objects |
-//! | `series` | pure: finds the series in a listing, and those that can be deleted |
-//! | `plan` | pure: decides whether a leader continues a series, or begins a new one |
 //! | `task`, `leader`, `source` | run the rounds, back up one partition, and read its log |
 //! | `unused` | deletes the backups of topics that are no longer compacted |
 //! | `restore` | chooses intact chunks, and writes them into a new log, or into a held replica |
 
-mod chunk;
 mod counts;
 mod leader;
-mod plan;
 mod restore;
-mod series;
 mod source;
 mod task;
-#[cfg(test)]
-mod tests;
 mod unused;
 
+use ottla_bucket::Listed;
 use ottla_config::TopicConfig;
+use ottla_tiered_core::backup::series::Series;
 use ottla_types::is_protected_topic;
 
 pub(crate) use self::restore::Logs;
@@ -33,6 +28,12 @@ pub use self::{
     restore::Refills,
     task::{CompactedParts, start_compacted},
 };
+
+/// Returns the series in the listing of a partition's `directory`, the oldest first.
+fn find_series(directory: &str, listed: &[Listed]) -> Vec<Series> {
+    let objects = listed.iter().map(|object| (object.name.as_str(), object.size, object.modified));
+    Series::find(directory, &objects.collect::<Vec<_>>())
+}
 
 /// True if the leaders of this topic back up its records. A tiered topic is never compacted.
 pub(crate) fn is_backed_up(topic: &str, config: &TopicConfig) -> bool {

@@ -12,7 +12,6 @@ mod choose;
 mod collect;
 mod ends;
 mod first;
-mod history;
 mod read;
 mod records;
 mod snapshot;
@@ -29,7 +28,6 @@ use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 use self::snapshot::Snapshot;
 pub(crate) use self::{
     collect::{collect_ends, collect_groups, collect_sources},
-    history::{has_history, thinned_out},
     read::Stored,
 };
 

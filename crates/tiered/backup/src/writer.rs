@@ -14,6 +14,10 @@ use ottla_metadata::{Image, ImageCell, Security};
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::ReplicaManager;
 use ottla_service::{Task, run_while};
+use ottla_tiered_core::backup::{
+    generations::Generations,
+    object::{Name, Part, one_backup},
+};
 use ottla_tiered_manager::owner::Owner;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
 
@@ -21,7 +25,6 @@ use crate::{
     BackupCounts,
     contents::{self, Starts},
     health::{Health, Outcome},
-    object::{Name, Part, one_backup},
     positions,
 };
 
@@ -122,9 +125,9 @@ async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<O
     memory.written.clear();
     let outcome = round.write_all(memory).await;
     memory.has_metadata =
-        round.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
+        round.listed.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
     // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
-    let replaced = generations::replaced(&round.listed, &memory.written);
+    let replaced = round.listed.replaced(&|part| Some(memory.written.get(&part)?.0));
     let replaced: Vec<String> = replaced.iter().map(|old| round.path(old)).collect();
     let replaced: Vec<&str> = replaced.iter().map(String::as_str).collect();
     let deleted = parts.bucket.delete(&replaced).await;
@@ -148,7 +151,7 @@ struct Round<'a> {
     parts: &'a BackupParts,
     dir: String,
     /// The objects of the backup before this round.
-    listed: Vec<Name>,
+    listed: Generations,
     at: Millis,
     number: u64,
     /// The objects that were up to date in the previous round.
@@ -161,8 +164,8 @@ impl<'a> Round<'a> {
         parts.owner.confirm().await?;
         let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
         let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
-        let listed =
-            objects.iter().filter_map(|it| Name::parse(it.name.strip_prefix(dir.as_str())?)).collect();
+        let names = objects.iter().filter_map(|it| Name::parse(it.name.strip_prefix(dir.as_str())?));
+        let listed = Generations(names.collect());
         Ok(Self { parts, dir, listed, at, number: memory.rounds, before: memory.written.clone() })
     }
 
@@ -209,7 +212,7 @@ impl<'a> Round<'a> {
     /// Reads the log starts that this broker's previous process has written, from the newest intact object.
     async fn earlier_starts(&self) -> Result<Starts, String> {
         let part = Part::Starts(self.parts.replicas.node());
-        let mut names: Vec<Name> = self.listed.iter().copied().filter(|name| name.part == part).collect();
+        let mut names: Vec<Name> = self.listed.0.iter().copied().filter(|name| name.part == part).collect();
         names.sort();
         while let Some(name) = names.pop() {
             if let Some(entries) = self.read(name).await?
@@ -256,7 +259,7 @@ impl<'a> Round<'a> {
         if let Some(entries) = positions::collect_sources(self.parts) {
             memory.written.insert(Part::Sources(node), self.store(Part::Sources(node), 0, entries).await?);
         }
-        let mut known = self.listed.clone();
+        let mut known = self.listed.0.clone();
         known.extend(memory.written.values().map(|(name, _)| *name));
         let Some(entries) = positions::collect_ends(self.parts, &known).await else {
             let why = "no controller confirms this broker's metadata. Check the controllers. With an \
@@ -293,10 +296,6 @@ impl<'a> Round<'a> {
         }
         memory.security = Arc::clone(&image.security);
         Ok(())
-    }
-
-    fn newest(&self, part: Part) -> Option<Name> {
-        self.listed.iter().copied().filter(|name| name.part == part).max()
     }
 
     fn path(&self, name: &Name) -> String {

@@ -6,6 +6,7 @@
 //!
 //! This crate has no files, no clock and no tasks. `ottla-tiered-manager` is its driver.
 
+pub mod backup;
 mod catalog;
 pub mod description;
 pub mod indexes;

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::Replica;
-use ottla_tiered_core::owner::Generation;
+use ottla_tiered_core::{
+    backup::{
+        chunk::{Chunk, SeriesId, directory},
+        plan::{LogState, Step, Tip},
+        series::{Series, Stored, obsolete},
+    },
+    owner::Generation,
+};
 use ottla_types::{LeaderEpoch, Millis};
 use tracing::{debug, warn};
 
-use super::{
-    CompactedParts,
-    chunk::{Chunk, SeriesId, directory},
-    plan::{LogState, Step, Tip},
-    restore::download,
-    series::{Series, Stored, obsolete},
-    source,
-};
+use super::{CompactedParts, find_series, restore::download, source};
 
 /// Number of rounds between two checks of the objects. The first ones come sooner, because a replaced leader
 /// may still write.
@@ -162,7 +162,7 @@ impl Leader {
         let bucket = parts.tiering.bucket();
         let directory = directory(bucket.prefix(), self.replica.id());
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
-        let all = Series::find(&directory, &listed);
+        let all = find_series(&directory, &listed);
         self.tip = None;
         // A fenced owner may still write to its series, so each owner begins its own.
         let Some(newest) = all.last().filter(|series| series.id.generation == self.generation) else {

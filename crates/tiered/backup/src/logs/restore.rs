@@ -14,13 +14,15 @@ use std::{
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
 use ottla_metadata::Topic;
-use ottla_tiered_core::owner::History;
+use ottla_tiered_core::{
+    backup::{chunk::Chunk, series::Stored},
+    owner::History,
+};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use self::connect::Connectors;
 pub use self::refill::Refills;
 pub(super) use self::verify::download;
-use super::{chunk::Chunk, series::Stored};
 
 /// Number of partitions that are verified at a time, and of chunks that each downloads at a time.
 const PARALLEL: usize = 4;

@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use ottla_replica_manager::{ReadAs, Replica};
+use ottla_tiered_core::backup::chunk::TRAILER_BYTES;
 use ottla_types::{ErrorCode, Offset};
-
-use super::chunk::TRAILER_BYTES;
 
 /// Bytes of the log after which a chunk ends, unless its first batch is larger.
 const CHUNK_BYTES: usize = 4 << 20;

@@ -1,16 +1,20 @@
 //! Deletes the backups of topics that are no longer compacted.
-//!
-//! The changed policy is no evidence, because the metadata may be outdated. A backup goes once the log start
-//! has passed all its records, and the grace period is over.
 
 use std::collections::HashMap;
 
 use ottla_replica_manager::Replica;
-use ottla_tiered_core::{names::all_compacted_prefix, sweep::Grace};
-use ottla_types::{Millis, TopicPartitionId};
+use ottla_tiered_core::{
+    backup::{
+        chunk::directory,
+        series::{self, UnusedSince},
+    },
+    names::all_compacted_prefix,
+    sweep::Grace,
+};
+use ottla_types::TopicPartitionId;
 use tracing::info;
 
-use super::{CompactedParts, chunk::directory, series::Series, task::DELETIONS};
+use super::{CompactedParts, find_series, task::DELETIONS};
 
 /// Number of rounds between two searches. Unused backups wait that long.
 const SEARCH_ROUNDS: u64 = 32;
@@ -19,8 +23,7 @@ const SEARCH_ROUNDS: u64 = 32;
 #[derive(Default)]
 pub(super) struct Unused {
     rounds: u64,
-    /// The store's clock at which each backup was first found unused. A new leader waits again.
-    since: HashMap<TopicPartitionId, Millis>,
+    since: UnusedSince,
 }
 
 impl Unused {
@@ -32,15 +35,10 @@ impl Unused {
             return Ok(());
         }
         let unused = find(parts).await?;
-        self.since.retain(|id, _| unused.contains_key(id));
         let grace =
             Grace { ms: parts.replicas.config().remote.delete_grace_ms, store_now: owner.store_now() };
-        for (id, paths) in unused {
-            match self.since.get(&id) {
-                Some(since) if grace.is_over(*since) => delete(parts, id, &paths).await?,
-                Some(_) => {}
-                None => self.since.extend(grace.store_now.map(|now| (id, now))),
-            }
+        for id in self.since.due(&Vec::from_iter(unused.keys().copied()), grace) {
+            delete(parts, id, &unused[&id]).await?;
         }
         Ok(())
     }
@@ -69,12 +67,8 @@ async fn unused_objects(parts: &CompactedParts, replica: &Replica) -> Result<Opt
     let bucket = parts.tiering.bucket();
     let directory = directory(bucket.prefix(), replica.id());
     let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
-    let all = Series::find(&directory, &listed);
-    let chunks = || all.iter().flat_map(|series| &series.all).map(|stored| stored.chunk);
-    let is_passed = chunks().map(|chunk| chunk.end).max().is_some_and(|end| end <= replica.view().log_start);
-    let markers = all.iter().filter(|series| series.is_kept).map(|series| series.id.keep_marker(&directory));
-    Ok(is_passed
-        .then(|| markers.chain(chunks().map(|chunk| chunk.path(bucket.prefix(), replica.id()))).collect()))
+    let all = find_series(&directory, &listed);
+    Ok(series::unused_objects(&all, &directory, replica.view().log_start))
 }
 
 async fn delete(parts: &CompactedParts, id: TopicPartitionId, paths: &[String]) -> Result<(), String> {

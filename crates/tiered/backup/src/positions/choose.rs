@@ -6,6 +6,7 @@ use std::{
 };
 
 use ottla_metadata::{Image, Topic};
+use ottla_tiered_core::backup::object::Name;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     ends::{AllEnds, Cover, Offsets},
     snapshot::{Group, Position, Snapshot},
 };
-use crate::object::Name;
 
 /// Endings of the topics through which a Streams application sends records to itself. Their names begin with
 /// the group's id. The last two belong to joins by foreign keys.

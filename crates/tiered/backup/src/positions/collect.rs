@@ -8,6 +8,7 @@ use ottla_groups::{GroupType, ListGroups, Positions, share::InitializedPartition
 use ottla_metadata::Image;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_share_core::ShareKey;
+use ottla_tiered_core::backup::object::{Name, Part};
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicPartitionId, is_internal_topic};
 use tokio::time::timeout;
 
@@ -15,10 +16,7 @@ use super::{
     ends::{Ends, Offsets, encode_offsets},
     snapshot::{self, Group, Position, Snapshot},
 };
-use crate::{
-    BackupParts,
-    object::{Name, Part},
-};
+use crate::BackupParts;
 
 /// Longest wait for the coordinators or the controller. Afterwards, the round leaves the part out.
 const PATIENCE: Duration = Duration::from_secs(10);

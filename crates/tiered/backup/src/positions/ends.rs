@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use ottla_tiered_core::backup::object::{Name, Part};
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
-
-use crate::object::{Name, Part};
 
 /// One offset for each partition.
 pub(super) type Offsets = BTreeMap<TopicPartitionId, Offset>;

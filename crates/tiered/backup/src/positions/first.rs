@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use ottla_metadata::Image;
+use ottla_tiered_core::backup::object::{Name, Part};
 use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, partition_for_key};
 
 use super::{
@@ -12,7 +13,6 @@ use super::{
     ends::{Ends, encode_offsets},
     snapshot::{self, Snapshot},
 };
-use crate::object::{Name, Part};
 
 impl Positions {
     /// Returns the names and entries of objects with these positions, and with the ends that cover them.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use ottla_bucket::Bucket;
 use ottla_metadata::Image;
+use ottla_tiered_core::backup::object::{MAX_OBJECT_BYTES, Name, Part};
 use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
     ends::{AllEnds, Ends, decode_offsets},
     snapshot::{self, Snapshot},
 };
-use crate::object::{MAX_OBJECT_BYTES, Name, Part};
 
 /// Number of objects that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 16;

@@ -1,6 +1,7 @@
 //! Tests of the choice among positions. The group `app` reads the first topic.
 
 use ottla_metadata::Image;
+use ottla_tiered_core::backup::object::{Name, Part};
 use ottla_types::{Millis, TopicId};
 use uuid::Uuid;
 
@@ -10,10 +11,7 @@ use super::{
     snapshot::{Group, Position},
     *,
 };
-use crate::{
-    contents::tests::{image, topic},
-    object::{Name, Part},
-};
+use crate::contents::tests::{image, topic};
 
 fn id(topic: usize) -> TopicPartitionId {
     TopicPartitionId { topic: TopicId(Uuid::from_u128(10 + topic as u128)), partition: 0 }

@@ -6,15 +6,16 @@ use bytes::Bytes;
 use ottla_bucket::Bucket;
 use ottla_config::kept::Values;
 use ottla_metadata::Image;
-use ottla_tiered_core::{description::Description, owner::History};
+use ottla_tiered_core::{
+    backup::object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
+    description::Description,
+    owner::History,
+};
 use ottla_tiered_manager::owner::read_claims;
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 
 use super::{show_time, topics};
-use crate::{
-    contents::{self, Settings, Starts},
-    object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
-};
+use crate::contents::{self, Settings, Starts};
 
 /// The state of one incarnation of a cluster.
 #[derive(Debug, Default)]

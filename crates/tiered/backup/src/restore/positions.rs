@@ -2,13 +2,11 @@
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
+use ottla_tiered_core::backup::object::one_backup;
 use ottla_types::{Millis, Offset};
 
 use super::{Options, Plan, Target, partitions_of};
-use crate::{
-    object::one_backup,
-    positions::{Restored, RestoredLogs, Stored},
-};
+use crate::positions::{Restored, RestoredLogs, Stored};
 
 impl Plan {
     /// Chooses the positions. The plan must have its tiered and compacted logs.

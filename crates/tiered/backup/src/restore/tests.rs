@@ -4,15 +4,16 @@ use std::ops::Range;
 
 use ottla_metadata::ResourceType;
 use ottla_replica_core::{AbortedTransaction, ProducerTable};
-use ottla_tiered_core::{RemoteSegment, SegmentId, description::Description};
+use ottla_tiered_core::{
+    RemoteSegment, SegmentId,
+    backup::object::{Name, Part},
+    description::Description,
+};
 use ottla_types::{NO_LEADER, Offset, REMOTE_METADATA_TOPIC};
 use uuid::Uuid;
 
 use super::*;
-use crate::{
-    contents::tests::{config, image, topic},
-    object::{Name, Part},
-};
+use crate::contents::tests::{config, image, topic};
 
 const TIERED: TopicPartitionId = TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 0 };
 

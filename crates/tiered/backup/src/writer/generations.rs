@@ -1,23 +1,18 @@
-//! Stores the objects of a round, reads them back, and chooses the old generations that can go.
+//! Stores the objects of a round, and reads them back.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use bytes::Bytes;
 use ottla_net::blocking::block_in_place_if;
+use ottla_tiered_core::backup::{
+    generations::{Claim, may_keep},
+    object::{MAX_OBJECT_BYTES, Name, Part},
+};
 use ottla_types::LeaderEpoch;
 use tracing::warn;
 
 use super::{MANY_ENTRIES, Round};
-use crate::{
-    object::{MAX_OBJECT_BYTES, Name, Part},
-    positions,
-};
 
-/// Number of objects that a part keeps. Older ones are deleted.
-const GENERATIONS: usize = 3;
 /// Number of rounds for which an unchanged object is trusted. Then it is read back.
 const READ_BACK_ROUNDS: u64 = 10;
 /// Maximum size in bytes that an async worker checks. With more, another thread takes its tasks.
@@ -50,7 +45,7 @@ impl Round<'_> {
         let epoch = self.winning_epoch(part, epoch).await?;
         if let Some((name, known)) = before
             && known == hash
-            && self.newest_in(part, epoch) == Some(name)
+            && self.listed.newest_in(part, epoch) == Some(name)
             && (!self.number.is_multiple_of(READ_BACK_ROUNDS) || self.read(name).await?.is_some())
         {
             return Ok((name, hash));
@@ -62,23 +57,23 @@ impl Round<'_> {
         }
     }
 
-    /// Returns the epoch for the name of a part. That is the leader epoch, unless the cluster's metadata went
-    /// back. Objects from before then have higher epochs, and no broker keeps them up to date.
+    /// Returns the epoch for the name of a part. See [`Claim`].
     async fn winning_epoch(&self, part: Part, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
-        let Some(newest) = self.newest(part).filter(|newest| newest.epoch > epoch) else { return Ok(epoch) };
-        if self.before.get(&part).is_some_and(|(own, _)| *own == newest) {
-            return Ok(newest.epoch);
-        }
+        let own = self.before.get(&part).map(|(name, _)| *name);
+        let higher = match self.listed.claim(part, epoch, own) {
+            Claim::Certain(epoch) => return Ok(epoch),
+            Claim::Contested(higher) => higher,
+        };
         let brokers: Vec<_> = self.parts.replicas.image().alive_brokers().map(|broker| broker.id).collect();
         for broker in brokers {
             if broker != self.parts.replicas.node()
-                && let Some(valid) = self.newest(Part::Valid(broker))
-                && self.read(valid).await?.is_none_or(|entries| has_part(&entries, part))
+                && let Some(valid) = self.listed.newest(Part::Valid(broker))
+                && may_keep(self.read(valid).await?.as_deref(), part)
             {
                 return Ok(epoch);
             }
         }
-        Ok(newest.epoch)
+        Ok(higher)
     }
 
     /// Returns the entries of an object. `None` if it is missing or damaged. Damage is logged and counted.
@@ -103,55 +98,9 @@ impl Round<'_> {
         epoch: LeaderEpoch,
         entries: &[Bytes],
     ) -> Result<Name, String> {
-        // The name must grow, even if the clock was set back.
-        let previous = self.newest_in(part, epoch);
-        let name = Name { part, epoch, at: previous.map_or(self.at, |name| self.at.max(name.at.plus(1))) };
+        let name = self.listed.next_name(part, epoch, self.at);
         let object = block_in_place_if(entries.len() > MANY_ENTRIES, || name.encode(entries))?;
         self.parts.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;
         Ok(name)
-    }
-
-    fn newest_in(&self, part: Part, epoch: LeaderEpoch) -> Option<Name> {
-        self.listed.iter().copied().filter(|name| name.part == part && name.epoch == epoch).max()
-    }
-}
-
-/// True if the entries of a [`Part::Valid`] name an object of this part.
-fn has_part(entries: &[Bytes], part: Part) -> bool {
-    entries.iter().filter_map(|entry| Name::parse(str::from_utf8(entry).ok()?)).any(|name| name.part == part)
-}
-
-/// Returns the listed objects that can go. Only parts with a `written` object, which is whole, lose any.
-pub(super) fn replaced(listed: &[Name], written: &HashMap<Part, (Name, u64)>) -> Vec<Name> {
-    let mut parts: BTreeMap<Part, Vec<Name>> = BTreeMap::new();
-    for old in listed {
-        if let Some((newest, _)) = written.get(&old.part).filter(|(newest, _)| old < newest) {
-            parts.entry(old.part).or_insert_with(|| vec![*newest]).push(*old);
-        }
-    }
-    let mut replaced = Vec::new();
-    for (part, mut names) in parts {
-        names.sort();
-        if positions::has_history(part) {
-            replaced.extend(positions::thinned_out(&names));
-        } else {
-            replaced.extend(names.into_iter().rev().skip(GENERATIONS));
-        }
-    }
-    replaced
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_types::Millis;
-
-    use super::*;
-
-    #[test]
-    fn deletes_old_generations_only_when_a_new_one_is_whole() {
-        let name = |part, at| Name { part, epoch: 1, at: Millis(at) };
-        let listed = [Part::Metadata, Part::Starts(1)].map(|part| [9, 1, 2, 3].map(|at| name(part, at)));
-        let written = HashMap::from([(Part::Metadata, (name(Part::Metadata, 4), 0))]);
-        assert_eq!(replaced(listed.as_flattened(), &written), [name(Part::Metadata, 1)]);
     }
 }

@@ -6,18 +6,21 @@ use ottla_bucket::Bucket;
 use ottla_net::blocking::block_in_place;
 use ottla_records::{Batch, Stamped};
 use ottla_replica_manager::{Held, HeldLog};
-use ottla_tiered_core::owner::History;
+use ottla_tiered_core::{
+    backup::{
+        chunk::{Chunk, directory},
+        plan::is_behind,
+        series::Stored,
+    },
+    owner::History,
+};
 use ottla_tiered_manager::{CompactedBackups, Refill};
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::sync::Mutex;
 use tracing::warn;
 
 use super::{Verified, download, write::empty_end};
-use crate::logs::{
-    chunk::{Chunk, directory},
-    plan::is_behind,
-    series::{Series, Stored},
-};
+use crate::logs::find_series;
 
 const NO_DISK: &str = "the local log cannot be written. Check this broker's disk and its free space";
 
@@ -34,9 +37,11 @@ impl CompactedBackups for Refills {
             let directory = directory(bucket.prefix(), held.replica.id());
             let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
             let log = block_in_place(|| held.log()).ok_or(NO_DISK)?;
-            let all = Series::find(&directory, &listed);
+            let all = find_series(&directory, &listed);
             let mut chunks = all.iter().flat_map(|series| &series.all);
-            let has_more = |stored: &Stored| may_have_hole(held, &log) || is_behind(&log, &stored.chunk);
+            let has_more = |stored: &Stored| {
+                may_have_hole(held, &log) || is_behind(&log.lineage, log.is_incomplete, &stored.chunk)
+            };
             Ok(last_epoch(&log) >= held.leader_epoch || chunks.any(has_more))
         })
     }
@@ -60,7 +65,7 @@ impl CompactedBackups for Refills {
                 warn!("{name} cannot use all of its backup: {}. Check the store", backup.damage.join(", "));
             }
             let Some(last) = backup.last() else { return Ok(Refill::Needless) };
-            if !is_behind(&log, &last) {
+            if !is_behind(&log.lineage, log.is_incomplete, &last) {
                 if may_have_hole(held, &log) && !bucket.is_read_only() {
                     keep(bucket, held, &last).await?;
                 }

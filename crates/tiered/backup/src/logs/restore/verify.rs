@@ -3,14 +3,17 @@
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
 use ottla_records::Batch;
-use ottla_tiered_core::owner::History;
+use ottla_tiered_core::{
+    backup::{
+        chunk::directory,
+        series::{Series, Stored, restorable},
+    },
+    owner::History,
+};
 use ottla_types::{Millis, TopicPartition, TopicPartitionId};
 
 use super::{Connectors, PARALLEL, Verified};
-use crate::logs::{
-    chunk::directory,
-    series::{Series, Stored, restorable},
-};
+use crate::logs::find_series;
 
 /// Maximum size of a chunk in bytes, which fits the largest batch. A larger object counts as damaged.
 const MAX_CHUNK_BYTES: u64 = 2 << 30;
@@ -42,7 +45,7 @@ impl Verified {
     ) -> Result<Self, String> {
         let directory = directory(bucket.prefix(), id);
         let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
-        let mut all = Series::find(&directory, &listed);
+        let mut all = find_series(&directory, &listed);
         all.retain(|series| history.admits(Some(series.id.generation)));
         let mut log = Self {
             name,

@@ -4,10 +4,10 @@ use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
 use ottla_records::{Batch, BatchBuilder, Stamped};
 use ottla_storage::{Fault, Log};
+use ottla_tiered_core::backup::{chunk::Chunk, series::Stored};
 use ottla_types::{Offset, TopicPartitionId};
 
 use super::{Logs, PARALLEL, Verified, download};
-use crate::logs::{chunk::Chunk, series::Stored};
 
 impl Logs {
     /// True if the partition continues at an offset above 0.

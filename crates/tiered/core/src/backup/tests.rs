@@ -1,16 +1,15 @@
-//! Tests of the pure parts.
+//! Tests of the rules for backups of compacted topics.
 
-use ottla_bucket::Listed;
 use ottla_records::BatchBuilder;
 use ottla_replica_core::{LeaderEpochs, Lineage};
-use ottla_replica_manager::HeldLog;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
     chunk::Chunk,
     plan::{LogState, MAX_AGE_MS, Step, Tip, is_behind},
-    series::{Series, Stored, obsolete, restorable},
+    series::{Series, Stored, UnusedSince, obsolete, restorable, unused_objects},
 };
+use crate::sweep::Grace;
 
 const ID: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
 /// The first chunk of series 0, with offsets 0 to 9 of leader epoch 3.
@@ -18,12 +17,8 @@ const FIRST: &str = "1.0.3.0.3.0.10.0.whole";
 
 /// Returns the series of chunks that were written one per second, from time 0.
 fn series(names: &[&str]) -> Vec<Series> {
-    let listed = |(name, second): (&&str, i64)| Listed {
-        name: (*name).into(),
-        size: 100,
-        modified: Millis(1000 * second),
-    };
-    Series::find("", &names.iter().zip(0..).map(listed).collect::<Vec<_>>())
+    let listed = names.iter().zip(0..).map(|(name, second)| (*name, 100, Millis(1000 * second)));
+    Series::find("", &listed.collect::<Vec<_>>())
 }
 
 fn ends(chain: &[Stored]) -> Vec<Offset> {
@@ -131,8 +126,7 @@ fn refills_log_only_when_backup_has_more() {
         (log(0, 5, &[(4, 0)]), false, false),
         (log(10, 20, &[(2, 10)]), false, false),
     ] {
-        let log = HeldLog { lineage: log.lineage, is_incomplete };
-        assert_eq!(is_behind(&log, &tip(FIRST).last), expected, "{log:?}");
+        assert_eq!(is_behind(&log.lineage, is_incomplete, &tip(FIRST).last), expected, "{log:?}");
     }
 }
 
@@ -151,4 +145,22 @@ fn distrusts_series_when_tombstones_may_have_expired() {
     assert!(!tip(FIRST).may_miss_tombstones(2 * hour, Millis(hour)));
     assert!(tip(FIRST).may_miss_tombstones(hour, Millis(hour)));
     assert!(!tip("1.0.3.0.3.0.10.0.part").may_miss_tombstones(0, Millis(hour)));
+}
+
+#[test]
+fn finds_backup_unused_only_when_log_start_has_passed_it() {
+    let all = series(&[FIRST, "1.0.3.keep"]);
+    assert_eq!(unused_objects(&all, "d/", 9), None);
+    assert_eq!(unused_objects(&all, "d/", 10), Some(vec!["d/1.0.3.keep".into(), format!("d/{FIRST}")]));
+}
+
+#[test]
+fn waits_another_grace_period_when_backup_was_used_again() {
+    let mut since = UnusedSince::default();
+    let mut due =
+        |unused: &[_], now| since.due(unused, Grace { ms: 100, store_now: Some(Millis(now)) }).len();
+    assert_eq!(
+        [due(&[ID], 0), due(&[], 50), due(&[ID], 100), due(&[ID], 199), due(&[ID], 200)],
+        [0, 0, 0, 0, 1]
+    );
 }

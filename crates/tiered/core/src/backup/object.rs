@@ -11,13 +11,13 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicId};
 
 /// Maximum size of an object in bytes. A larger one is neither written nor read.
-pub(crate) const MAX_OBJECT_BYTES: u64 = 1 << 30;
+pub const MAX_OBJECT_BYTES: u64 = 1 << 30;
 
 const VERSION: u8 = 1;
 
 /// A part of a backup. It has one writer at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Part {
+pub enum Part {
     /// The cluster's metadata, from the leader of `__remote_log_metadata-0`.
     Metadata,
     /// The same metadata once more.
@@ -38,19 +38,20 @@ pub(crate) enum Part {
 
 impl Part {
     /// True if the part has the cluster's metadata.
-    pub(crate) fn is_metadata(self) -> bool {
+    pub fn is_metadata(self) -> bool {
         matches!(self, Self::Metadata | Self::MetadataCopy)
     }
 }
 
 /// Name of an object within its backup. Newer objects of a part have greater names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Name {
-    pub(crate) part: Part,
+pub struct Name {
+    /// The part that the object belongs to.
+    pub part: Part,
     /// Leader epoch of the writer. 0 for parts that belong to one broker.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
     /// Wall clock before the contents were collected.
-    pub(crate) at: Millis,
+    pub at: Millis,
 }
 
 impl fmt::Display for Name {
@@ -71,7 +72,7 @@ impl fmt::Display for Name {
 
 impl Name {
     /// Parses a name. `None` for other objects.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (part, rest) = text.split_once('.')?;
         let (epoch, at) = rest.split_once('.')?;
         let part = match part.split_once('-') {
@@ -90,7 +91,7 @@ impl Name {
     }
 
     /// Returns the object with these entries.
-    pub(crate) fn encode(&self, entries: &[Bytes]) -> Result<Bytes, String> {
+    pub fn encode(&self, entries: &[Bytes]) -> Result<Bytes, String> {
         let size = 5 + entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
         if size as u64 > MAX_OBJECT_BYTES {
             return Err(format!("{self} would have {size} bytes, and the limit is {MAX_OBJECT_BYTES}"));
@@ -107,7 +108,7 @@ impl Name {
     }
 
     /// Returns the entries of an object, or the reason why it cannot be used.
-    pub(crate) fn decode(&self, mut object: Bytes) -> Result<Vec<Bytes>, String> {
+    pub fn decode(&self, mut object: Bytes) -> Result<Vec<Bytes>, String> {
         let end = object.len().checked_sub(4).filter(|end| *end > 0).ok_or("it is too short")?;
         let checksum = object.split_off(end).get_u32();
         if checksum != self.checksum(&object) {
@@ -132,12 +133,12 @@ impl Name {
 }
 
 /// Returns the common beginning of the names of all backups, with the final slash.
-pub(crate) fn all_backups(prefix: &str) -> String {
+pub fn all_backups(prefix: &str) -> String {
     format!("{prefix}ottla-backup/")
 }
 
 /// Returns the common beginning of the names of one backup's objects, with the final slash.
-pub(crate) fn one_backup(prefix: &str, incarnation: TopicId) -> String {
+pub fn one_backup(prefix: &str, incarnation: TopicId) -> String {
     format!("{}{incarnation}/", all_backups(prefix))
 }
 

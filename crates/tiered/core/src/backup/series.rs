@@ -2,47 +2,49 @@
 
 use std::collections::HashMap;
 
-use ottla_bucket::Listed;
-use ottla_types::{Millis, Offset};
+use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use super::chunk::{Chunk, SeriesId};
+use crate::sweep::Grace;
 
 /// A chunk in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stored {
-    pub(super) chunk: Chunk,
+pub struct Stored {
+    /// The name.
+    pub chunk: Chunk,
     /// Size in bytes.
-    pub(super) size: u64,
+    pub size: u64,
     /// Time of the write, by the store's clock.
-    pub(super) modified: Millis,
+    pub modified: Millis,
 }
 
 /// The chunks with one series id.
 #[derive(Debug)]
-pub(super) struct Series {
-    pub(super) id: SeriesId,
+pub struct Series {
+    /// The id that all chunks have.
+    pub id: SeriesId,
     /// All chunks. Late writes and replaced leaders leave several chunks with the same index.
-    pub(super) all: Vec<Stored>,
+    pub all: Vec<Stored>,
     /// The chunks that follow each other, from the first one to the newest one that can be reached.
-    pub(super) chain: Vec<Stored>,
+    pub chain: Vec<Stored>,
     /// True if the predecessor of a chunk is missing.
-    pub(super) has_gap: bool,
+    pub has_gap: bool,
     /// True if a marker says that later series may lack records of this one.
-    pub(super) is_kept: bool,
+    pub is_kept: bool,
 }
 
 impl Series {
-    /// Returns the series in the listing of a partition's `directory`, the oldest first.
-    pub(super) fn find(directory: &str, listed: &[Listed]) -> Vec<Self> {
-        let parse = |object: &Listed| {
-            let chunk = Chunk::parse(object.name.strip_prefix(directory)?)?;
-            Some(Stored { chunk, size: object.size, modified: object.modified })
+    /// Returns the series in the listing of a partition's `directory`, the oldest first. Each entry has an
+    /// object's whole name, its size, and the time of its write.
+    pub fn find(directory: &str, listed: &[(&str, u64, Millis)]) -> Vec<Self> {
+        let parse = |&(name, size, modified): &(&str, u64, Millis)| {
+            Some(Stored { chunk: Chunk::parse(name.strip_prefix(directory)?)?, size, modified })
         };
         let mut all: Vec<Stored> = listed.iter().filter_map(parse).collect();
         all.sort_unstable_by_key(|stored| stored.chunk);
         let link = |chunks: &[Stored]| {
             let marker = chunks[0].chunk.series.keep_marker(directory);
-            Self::link(chunks, listed.iter().any(|object| object.name == marker))
+            Self::link(chunks, listed.iter().any(|(name, ..)| *name == marker))
         };
         all.chunk_by(|a, b| a.chunk.series == b.chunk.series).map(link).collect()
     }
@@ -68,7 +70,7 @@ impl Series {
     }
 
     /// Returns the end of the newest whole chunk, even if a gap is before it. `None` if there is none.
-    pub(super) fn written_end(&self) -> Option<Offset> {
+    pub fn written_end(&self) -> Option<Offset> {
         self.all.iter().filter(|stored| stored.chunk.is_whole).map(|stored| stored.chunk.end).max()
     }
 
@@ -79,7 +81,7 @@ impl Series {
 }
 
 /// Returns the beginning of a chain that ends with its last whole chunk.
-pub(super) fn restorable(chain: &[Stored]) -> &[Stored] {
+pub fn restorable(chain: &[Stored]) -> &[Stored] {
     &chain[..chain.iter().rposition(|stored| stored.chunk.is_whole).map_or(0, |last| last + 1)]
 }
 
@@ -87,7 +89,7 @@ pub(super) fn restorable(chain: &[Stored]) -> &[Stored] {
 ///
 /// A series goes once it has two usable successors, and one of them is older than the grace period. A series
 /// with later offsets than the newest one, or with a marker, stays: it has records that the cluster has lost.
-pub(super) fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk> {
+pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk> {
     let mut usable = all.iter().rev().filter_map(|series| Some((series, series.usable_since()?)));
     let Some((newest, _)) = usable.next() else { return Vec::new() };
     let Some((kept, _)) = usable.find(|(_, since)| now >= since.plus(grace_ms)) else { return Vec::new() };
@@ -95,4 +97,30 @@ pub(super) fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk>
     let replaced =
         all.iter().filter(|series| series.id < kept.id && !series.is_kept && series.written_end() <= end);
     replaced.flat_map(|series| series.all.iter().map(|stored| stored.chunk)).collect()
+}
+
+/// Returns the whole names of a backup's objects, for a partition that is no longer compacted. `None` if
+/// there are none, or the log still has some of their records.
+///
+/// The changed policy alone is no evidence, because the metadata may be outdated.
+pub fn unused_objects(all: &[Series], directory: &str, log_start: Offset) -> Option<Vec<String>> {
+    let chunks = || all.iter().flat_map(|series| &series.all).map(|stored| stored.chunk);
+    let is_passed = chunks().map(|chunk| chunk.end).max()? <= log_start;
+    let markers = all.iter().filter(|series| series.is_kept).map(|series| series.id.keep_marker(directory));
+    is_passed.then(|| markers.chain(chunks().map(|chunk| format!("{directory}{chunk}"))).collect())
+}
+
+/// The store's clock at which each backup was first found unused. A new leader waits again.
+#[derive(Default)]
+pub struct UnusedSince(HashMap<TopicPartitionId, Millis>);
+
+impl UnusedSince {
+    /// Takes the result of a search. Returns the backups that were unused for a whole grace period.
+    pub fn due(&mut self, unused: &[TopicPartitionId], grace: Grace) -> Vec<TopicPartitionId> {
+        let known = std::mem::take(&mut self.0);
+        for id in unused {
+            self.0.extend(known.get(id).copied().or(grace.store_now).map(|since| (*id, since)));
+        }
+        unused.iter().copied().filter(|id| known.get(id).is_some_and(|since| grace.is_over(*since))).collect()
+    }
 }

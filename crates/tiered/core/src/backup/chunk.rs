@@ -7,47 +7,52 @@ use std::fmt;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use ottla_records::Batch;
-use ottla_tiered_core::{names::compacted_prefix, owner::Generation};
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
+
+use crate::{names::compacted_prefix, owner::Generation};
 
 const VERSION: u8 = 1;
 /// Size in bytes of the version and the checksum.
-pub(super) const TRAILER_BYTES: usize = 5;
+pub const TRAILER_BYTES: usize = 5;
 /// Greatest offset in a name. Objects with greater ones are ignored, so that no sum overflows.
 const MAX_OFFSET: Offset = Offset::MAX / 2;
 
 /// Identifies a series of a partition. Later series have greater ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SeriesId {
+pub struct SeriesId {
     /// Generation of the bucket's owner.
-    pub(super) generation: Generation,
-    pub(super) number: u32,
+    pub generation: Generation,
+    /// Position among the owner's series, from 0.
+    pub number: u32,
     /// Epoch of the leader that began the series. A replaced leader may choose the same number.
-    pub(super) leader_epoch: LeaderEpoch,
+    pub leader_epoch: LeaderEpoch,
 }
 
 impl SeriesId {
     /// Returns the whole name of the empty object that keeps later series from replacing this one.
-    pub(super) fn keep_marker(&self, directory: &str) -> String {
+    pub fn keep_marker(&self, directory: &str) -> String {
         format!("{directory}{}.{}.{}.keep", self.generation, self.number, self.leader_epoch)
     }
 }
 
 /// The name of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Chunk {
-    pub(super) series: SeriesId,
+pub struct Chunk {
+    /// The series that the chunk belongs to.
+    pub series: SeriesId,
     /// Position in the series, from 0.
-    pub(super) index: u32,
+    pub index: u32,
     /// Leader epoch of the offset before `end`. -1 if the log has no such offset.
-    pub(super) last_epoch: LeaderEpoch,
+    pub last_epoch: LeaderEpoch,
     /// End of the previous chunk, or the log start.
-    pub(super) from: Offset,
-    pub(super) end: Offset,
-    pub(super) log_start: Offset,
+    pub from: Offset,
+    /// The offset after the chunk's records.
+    pub end: Offset,
+    /// The log start when the chunk was written.
+    pub log_start: Offset,
     /// True if `end` was the last stable offset. Only there may a restored log end: compaction may have
     /// removed earlier values of the keys that follow.
-    pub(super) is_whole: bool,
+    pub is_whole: bool,
 }
 
 impl fmt::Display for Chunk {
@@ -60,13 +65,13 @@ impl fmt::Display for Chunk {
 }
 
 /// Returns the common beginning of the names of a partition's chunks, with the final slash.
-pub(super) fn directory(prefix: &str, id: TopicPartitionId) -> String {
+pub fn directory(prefix: &str, id: TopicPartitionId) -> String {
     format!("{}{}/", compacted_prefix(prefix, id.topic), id.partition)
 }
 
 impl Chunk {
     /// Parses a name without its directory. `None` for other objects.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split('.');
         let chunk = Self {
             series: SeriesId {
@@ -86,12 +91,12 @@ impl Chunk {
     }
 
     /// Returns the whole name of the object.
-    pub(super) fn path(&self, prefix: &str, id: TopicPartitionId) -> String {
+    pub fn path(&self, prefix: &str, id: TopicPartitionId) -> String {
         format!("{}{self}", directory(prefix, id))
     }
 
     /// Returns the object with these batches.
-    pub(super) fn encode(&self, id: TopicPartitionId, mut batches: Vec<u8>) -> Bytes {
+    pub fn encode(&self, id: TopicPartitionId, mut batches: Vec<u8>) -> Bytes {
         batches.reserve_exact(TRAILER_BYTES);
         batches.put_u8(VERSION);
         let checksum = self.checksum(id, &batches);
@@ -100,7 +105,7 @@ impl Chunk {
     }
 
     /// Returns the batches of an object, or the reason why it cannot be used.
-    pub(super) fn decode(&self, id: TopicPartitionId, mut object: Bytes) -> Result<Vec<Batch>, String> {
+    pub fn decode(&self, id: TopicPartitionId, mut object: Bytes) -> Result<Vec<Batch>, String> {
         let size = object.len().checked_sub(TRAILER_BYTES).ok_or("it is too short")?;
         if object.split_off(size + 1).get_u32() != self.checksum(id, &object) {
             return Err("its checksum is wrong".into());

@@ -3,7 +3,7 @@
 //! Time is divided into cells, which get wider with their age. Each cell keeps its last object. So a year of
 //! changes every minute leaves about 80 objects. A wrong clock can only make a restore repeat more input.
 
-use crate::object::{Name, Part};
+use super::object::{Name, Part};
 
 /// Number of newest objects that always stay, as replacements for a damaged one.
 const NEWEST_KEPT: usize = 3;
@@ -11,12 +11,12 @@ const NEWEST_KEPT: usize = 3;
 const AGE_PER_WIDTH: u64 = 4;
 
 /// True if the backup keeps a history of the part.
-pub(crate) fn has_history(part: Part) -> bool {
+pub(super) fn has_history(part: Part) -> bool {
     matches!(part, Part::Offsets(_) | Part::Sources(_) | Part::Ends(_))
 }
 
 /// Returns the objects to delete. `names` are those of one part, in ascending order. The oldest one stays.
-pub(crate) fn thinned_out(names: &[Name]) -> Vec<Name> {
+pub(super) fn thinned_out(names: &[Name]) -> Vec<Name> {
     let Some(newest) = names.last() else { return Vec::new() };
     let is_spare = |index: &usize| {
         let name = names[*index];

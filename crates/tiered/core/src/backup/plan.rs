@@ -1,7 +1,6 @@
 //! Decides whether a leader continues the newest series of its partition, or begins a new one.
 
 use ottla_replica_core::Lineage;
-use ottla_replica_manager::HeldLog;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{chunk::Chunk, series::Stored};
@@ -18,34 +17,36 @@ const UPLOAD_MS: i64 = 600_000;
 
 /// The state of a leader's log.
 #[derive(Debug)]
-pub(super) struct LogState {
-    pub(super) lineage: Lineage,
-    pub(super) last_stable_offset: Offset,
+pub struct LogState {
+    /// The offsets and epochs.
+    pub lineage: Lineage,
+    /// Only records before this offset are backed up.
+    pub last_stable_offset: Offset,
     /// Size in bytes.
-    pub(super) size: u64,
+    pub size: u64,
 }
 
 impl LogState {
     /// Returns the leader epoch of the offset before `end`. -1 if the log starts later.
-    pub(super) fn epoch_before(&self, end: Offset) -> LeaderEpoch {
+    pub fn epoch_before(&self, end: Offset) -> LeaderEpoch {
         if end > self.lineage.log_start { self.lineage.epochs.epoch_of(end - 1).unwrap_or(-1) } else { -1 }
     }
 }
 
 /// True if a backup that ends with `last` has records that the log lacks. A later leader wins over a longer
-/// log.
-pub(super) fn is_behind(log: &HeldLog, last: &Chunk) -> bool {
-    let Lineage { log_start, log_end, .. } = log.lineage;
-    let order = match log.lineage.epochs.epoch_of(log_end - 1) {
+/// log. `is_incomplete` is true if the log has lost files.
+pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &Chunk) -> bool {
+    let Lineage { log_start, log_end, .. } = *log;
+    let order = match log.epochs.epoch_of(log_end - 1) {
         Some(epoch) if last.last_epoch >= 0 => (epoch, log_end).cmp(&(last.last_epoch, last.end)),
         _ => log_end.cmp(&last.end),
     };
-    last.is_whole && last.end > log_start && (order.is_lt() || (order.is_eq() && log.is_incomplete))
+    last.is_whole && last.end > log_start && (order.is_lt() || (order.is_eq() && is_incomplete))
 }
 
 /// The next step of a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
     /// The backup is up to date.
     Rest,
     /// Add a chunk to the series.
@@ -60,8 +61,9 @@ pub(super) enum Step {
 
 /// The facts about a series that its leader keeps in memory. Times are by the store's clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tip {
-    pub(super) last: Chunk,
+pub struct Tip {
+    /// The newest chunk.
+    pub last: Chunk,
     weight: u64,
     begun: Millis,
     /// Time of the last whole chunk.
@@ -70,12 +72,12 @@ pub(super) struct Tip {
 
 impl Tip {
     /// Returns the tip of a chain. `None` if the chain is empty.
-    pub(super) fn of(chain: &[Stored]) -> Option<Self> {
+    pub fn of(chain: &[Stored]) -> Option<Self> {
         chain.iter().fold(None, |tip, stored| Some(Self::after(tip, stored)))
     }
 
     /// Returns the tip after one more chunk.
-    pub(super) fn after(before: Option<Self>, stored: &Stored) -> Self {
+    pub fn after(before: Option<Self>, stored: &Stored) -> Self {
         let Stored { chunk, size, modified } = *stored;
         let before = before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, whole_at: None });
         Self {
@@ -87,7 +89,7 @@ impl Tip {
     }
 
     /// Returns the next step of the leader with this log.
-    pub(super) fn step(&self, log: &LogState, now: Millis) -> Step {
+    pub fn step(&self, log: &LogState, now: Millis) -> Step {
         let Lineage { log_start, log_end, .. } = log.lineage;
         let last = &self.last;
         let has_new_start = log_start > last.log_start;
@@ -112,7 +114,7 @@ impl Tip {
 
     /// True if compaction may have removed a tombstone after the tip. The series would then bring back a
     /// deleted key. The first copy always gets a day, because it would never end otherwise.
-    pub(super) fn may_miss_tombstones(&self, delete_retention_ms: i64, now: Millis) -> bool {
+    pub fn may_miss_tombstones(&self, delete_retention_ms: i64, now: Millis) -> bool {
         match self.whole_at {
             Some(at) => now.since(at).max(0) >= delete_retention_ms - UPLOAD_MS,
             None => now.since(self.begun) >= delete_retention_ms.max(DAY_MS) - UPLOAD_MS,

@@ -1,0 +1,114 @@
+//! Decides which writer of a part wins, and which old objects go.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_types::{LeaderEpoch, Millis};
+
+use super::{
+    history::{has_history, thinned_out},
+    object::{Name, Part},
+};
+
+/// Number of objects that a part without a history keeps. Older ones are deleted.
+const GENERATIONS: usize = 3;
+
+/// The objects of a backup, from one listing.
+pub struct Generations(pub Vec<Name>);
+
+/// The epoch in the name of a writer's next object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// The writer uses this epoch.
+    Certain(LeaderEpoch),
+    /// An object has this higher epoch. If another live broker [`may_keep`] it up to date, this writer is
+    /// replaced, and stays with its leader epoch. Otherwise the metadata went back, and it takes this epoch.
+    Contested(LeaderEpoch),
+}
+
+impl Generations {
+    /// Returns the object of a part that counts.
+    pub fn newest(&self, part: Part) -> Option<Name> {
+        self.0.iter().copied().filter(|name| name.part == part).max()
+    }
+
+    /// Returns the last object of a part with this epoch.
+    pub fn newest_in(&self, part: Part, epoch: LeaderEpoch) -> Option<Name> {
+        self.0.iter().copied().filter(|name| name.part == part && name.epoch == epoch).max()
+    }
+
+    /// Returns the name for a new object. It grows, even if the wall clock `at` was set back.
+    pub fn next_name(&self, part: Part, epoch: LeaderEpoch, at: Millis) -> Name {
+        Name { part, epoch, at: self.newest_in(part, epoch).map_or(at, |name| at.max(name.at.plus(1))) }
+    }
+
+    /// Returns the claim of the leader of `epoch`. `own` is the last object that it has written.
+    pub fn claim(&self, part: Part, epoch: LeaderEpoch, own: Option<Name>) -> Claim {
+        match self.newest(part).filter(|newest| newest.epoch > epoch) {
+            None => Claim::Certain(epoch),
+            Some(newest) if own == Some(newest) => Claim::Certain(newest.epoch),
+            Some(newest) => Claim::Contested(newest.epoch),
+        }
+    }
+
+    /// Returns the objects that can go. Only parts with a `written` object, which is whole, lose any.
+    pub fn replaced(&self, written: &dyn Fn(Part) -> Option<Name>) -> Vec<Name> {
+        let mut parts: BTreeMap<Part, Vec<Name>> = BTreeMap::new();
+        for old in &self.0 {
+            if let Some(newest) = written(old.part).filter(|newest| old < newest) {
+                parts.entry(old.part).or_insert_with(|| vec![newest]).push(*old);
+            }
+        }
+        let mut replaced = Vec::new();
+        for (part, mut names) in parts {
+            names.sort();
+            if has_history(part) {
+                replaced.extend(thinned_out(&names));
+            } else {
+                replaced.extend(names.into_iter().rev().skip(GENERATIONS));
+            }
+        }
+        debug_assert!(replaced.iter().all(|old| Some(*old) < written(old.part)), "a newer object stays");
+        replaced
+    }
+}
+
+/// True if a broker may keep a part up to date. `valid` has the entries of its [`Part::Valid`], if readable.
+pub fn may_keep(valid: Option<&[Bytes]>, part: Part) -> bool {
+    let parse = |entry: &Bytes| Name::parse(str::from_utf8(entry).ok()?);
+    valid.is_none_or(|entries| entries.iter().filter_map(parse).any(|name| name.part == part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(part: Part, at: i64) -> Name {
+        Name { part, epoch: 1, at: Millis(at) }
+    }
+
+    #[test]
+    fn deletes_old_generations_only_when_a_new_one_is_whole() {
+        let listed = [Part::Metadata, Part::Starts(1)].map(|part| [9, 1, 2, 3].map(|at| name(part, at)));
+        let written = |part| (part == Part::Metadata).then_some(name(part, 4));
+        assert_eq!(Generations(listed.concat()).replaced(&written), [name(Part::Metadata, 1)]);
+    }
+
+    #[test]
+    fn takes_higher_epoch_only_when_no_broker_keeps_it() {
+        let part = Part::Metadata;
+        let listed = Generations(vec![name(part, 5)]);
+        assert_eq!(listed.claim(part, 2, None), Claim::Certain(2));
+        assert_eq!(listed.claim(part, 0, Some(name(part, 5))), Claim::Certain(1));
+        assert_eq!(listed.claim(part, 0, Some(name(part, 4))), Claim::Contested(1));
+        let valid = [Bytes::from(name(part, 5).to_string())];
+        assert!(may_keep(None, part) && may_keep(Some(&valid), part));
+        assert!(!may_keep(Some(&valid), Part::Offsets(0)));
+    }
+
+    #[test]
+    fn names_object_higher_when_the_clock_was_set_back() {
+        let listed = Generations(vec![name(Part::Metadata, 5)]);
+        assert_eq!([2, 9].map(|at| listed.next_name(Part::Metadata, 1, Millis(at)).at.0), [6, 9]);
+    }
+}
