@@ -42,6 +42,7 @@ mod controllers;
 mod directories;
 mod elections;
 mod features;
+mod invariants;
 mod leadership;
 mod no_op;
 mod partitions;

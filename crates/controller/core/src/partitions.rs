@@ -10,6 +10,7 @@ use ottla_types::{NodeId, TopicId, TopicPartitionId};
 use crate::{
     DecisionBuilder, State,
     bootstrap::MIN_ISR,
+    invariants::broken_by,
     leadership::{Change, Rules},
 };
 
@@ -158,6 +159,7 @@ impl DecisionBuilder<'_, '_> {
         change.crashed = reports.crashed_in_sync(&old, rules.min_isr);
         intent(&mut change);
         let record = change.record(topic.id, index)?;
+        debug_assert_eq!(broken_by(&old, &record), None, "{old:?} gets {record:?}");
         let mut after = Partition::clone(&old);
         after.apply(&record);
         self.facts.push(state.fact(record));
@@ -198,6 +200,7 @@ impl DecisionBuilder<'_, '_> {
                 change.isr.retain(|node| Some(*node) != affected.without);
                 change.unclean = if (affected.unclean)(partition) { affected.without } else { None };
                 if let Some(record) = change.record(topic.id, index) {
+                    debug_assert_eq!(broken_by(partition, &record), None, "{partition:?} gets {record:?}");
                     made += 1;
                     self.facts.push(state.fact(record));
                 }

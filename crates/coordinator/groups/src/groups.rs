@@ -114,6 +114,12 @@ impl Groups {
         });
         let before = group.expiry_inputs();
         let has_succeeded = rule(group, &mut turn);
+        if cfg!(debug_assertions)
+            && let Members::Classic(group) = &group.members
+            && group.is_small()
+        {
+            group.check();
+        }
         if group.expiry_inputs() != before || group.is_new() {
             group.schedule_expiry(&mut turn);
         }

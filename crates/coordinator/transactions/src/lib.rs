@@ -22,6 +22,7 @@
 mod command;
 mod end;
 mod init_producer_id;
+mod invariants;
 mod markers;
 mod producer_ids;
 mod query;

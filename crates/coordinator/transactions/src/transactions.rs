@@ -8,7 +8,7 @@ use ottla_types::{ErrorCode, Millis, ProducerId, TopicPartition};
 
 use crate::{
     AddPartitions, Answer, Command, EndTxn, Markers, Producer, ProducerIds, Record, State, Transaction,
-    VerifyPartitions, query,
+    VerifyPartitions, invariants::broken_by, query,
 };
 
 /// A decision of the transaction coordinator.
@@ -153,10 +153,12 @@ impl Core for Transactions {
             match record {
                 Record::Transaction { transactional_id, value, .. } => {
                     self.write_markers(transactional_id, value);
-                    self.by_id.insert(transactional_id.clone(), value.clone());
+                    let old = self.by_id.insert(transactional_id.clone(), value.clone());
+                    debug_assert_eq!(broken_by(old.as_ref(), Some(value)), None, "{old:?} becomes {value:?}");
                 }
                 Record::Tombstone { transactional_id } => {
-                    self.by_id.remove(transactional_id);
+                    let old = self.by_id.remove(transactional_id);
+                    debug_assert_eq!(broken_by(old.as_ref(), None), None, "{old:?} is deleted");
                     self.timeouts.remove(transactional_id);
                     self.timers.cancel(transactional_id);
                 }

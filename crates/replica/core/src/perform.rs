@@ -56,5 +56,10 @@ impl Partition {
         if std::mem::take(&mut effects.store_loss) {
             log.store_loss(self);
         }
+        debug_assert!(self.offsets().is_sorted(), "the offsets are out of order: {:?}", self.offsets());
+    }
+
+    fn offsets(&self) -> [Offset; 4] {
+        [self.log_start(), self.local_start(), self.high_watermark(), self.log_end()]
     }
 }

@@ -126,6 +126,7 @@ impl Segments {
             self.ends.insert(segment.id.0.as_u128(), segment.offsets.end);
             self.lists[CopyStarted as usize].insert(Entry::pack(segment, offset));
         }
+        debug_assert!(self.is_counted(), "each segment has one state");
     }
 
     fn change(&mut self, Change { id, state, custom, broker, .. }: Change) {
@@ -144,6 +145,11 @@ impl Segments {
             entry.set_custom(&custom);
         }
         self.lists[state as usize].insert(entry);
+        debug_assert!(self.is_counted(), "each segment has one state");
+    }
+
+    fn is_counted(&self) -> bool {
+        self.lists.iter().map(|list| list.count).sum::<usize>() == self.ends.len()
     }
 
     fn in_state(&self, state: SegmentState) -> &Entries {

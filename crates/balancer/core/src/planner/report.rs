@@ -43,6 +43,8 @@ fn change(model: &Model<'_>, part: &Part<'_>) -> Option<Move> {
     if !model.is_held(part.slots.start) {
         to.sort_by_key(|&id| (id != leader, from.iter().position(|&old| old == id).unwrap_or(usize::MAX)));
     }
+    debug_assert_eq!(to.len(), from.len(), "a move keeps the replication factor");
+    debug_assert!((1..to.len()).all(|at| !to[..at].contains(&to[at])), "a broker is named twice: {to:?}");
     let dirs = copies.iter().filter_map(|&slot| {
         let node = &model.nodes[model.slots[slot].node];
         let (dir, _) = model.bins[model.slots[slot].dir?].dir?;

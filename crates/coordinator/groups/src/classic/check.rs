@@ -2,14 +2,21 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use ottla_state_machine::TimerQueue;
-
 use super::ClassicGroup;
-use crate::{ClassicTimer, State, Timer};
+use crate::State;
+
+/// Maximum number of members, and of each member's protocols, with which debug builds check a group.
+const MAX_CHECKED: usize = 8;
 
 impl ClassicGroup {
+    /// True if [`check`](Self::check) is cheap enough for each decision.
+    pub(crate) fn is_small(&self) -> bool {
+        self.members.len() + self.pending_joins.len() <= MAX_CHECKED
+            && self.members.values().all(|member| member.protocols.len() <= MAX_CHECKED)
+    }
+
     /// Panics if an invariant is broken, and names it.
-    pub(crate) fn check(&self, timers: &TimerQueue<Timer>) {
+    pub(crate) fn check(&self) {
         let joining = self.members.values().filter(|member| member.join.is_some()).count();
         assert_eq!(self.joining, joining, "waiting joins are counted");
         let mut offers: HashMap<_, usize> = HashMap::new();
@@ -41,21 +48,28 @@ impl ClassicGroup {
             let leader = self.leader.as_ref().expect("a group with members has a leader");
             assert!(self.members.contains_key(leader), "the leader is a member");
         }
-        self.check_waiting(timers);
+        self.check_waiting();
     }
 
-    fn check_waiting(&self, timers: &TimerQueue<Timer>) {
+    fn check_waiting(&self) {
         let joins = self.members.values().any(|member| member.join.is_some());
         let syncs = self.members.values().any(|member| member.sync.is_some());
+        assert!(!joins || self.state == State::PreparingRebalance, "joins wait only in the join phase");
+        assert!(!syncs || self.state == State::CompletingRebalance, "syncs wait only in the sync phase");
+    }
+
+    /// Panics if a wait has no end. This holds only after the commands of all due timers are decided.
+    #[cfg(test)]
+    pub(crate) fn check_timers(&self, timers: &ottla_state_machine::TimerQueue<crate::Timer>) {
+        use crate::ClassicTimer;
+
         let waits = |timer| timers.get(&timer).is_some();
         match self.state {
-            State::Empty | State::Stable => assert!(!joins && !syncs, "nobody waits in {:?}", self.state),
+            State::Empty | State::Stable => {}
             State::PreparingRebalance => {
-                assert!(!syncs, "nobody waits for an assignment in the join phase");
                 assert!(waits(self.timer(ClassicTimer::Join)), "the join phase has a deadline");
             }
             State::CompletingRebalance => {
-                assert!(!joins, "nobody waits for a generation in the sync phase");
                 assert!(waits(self.timer(ClassicTimer::Sync)), "the sync phase has a deadline");
             }
         }

@@ -13,7 +13,6 @@
 //! [`presence`] (heartbeats, sessions, leaving). This file has the data and the functions that they share.
 
 mod change;
-#[cfg(test)]
 mod check;
 mod join;
 mod member;

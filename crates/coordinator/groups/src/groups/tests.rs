@@ -166,7 +166,8 @@ impl World {
 
     fn check(&self) {
         for group in self.groups.groups.values() {
-            classic(group).check(&self.groups.shared.timers);
+            classic(group).check();
+            classic(group).check_timers(&self.groups.shared.timers);
         }
     }
 

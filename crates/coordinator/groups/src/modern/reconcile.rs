@@ -50,6 +50,7 @@ impl<K: Rules> ModernGroup<K> {
             Some(step.next())
         };
         let Some(next) = next.filter(|next| *next != *current) else { return false };
+        debug_assert!(step.takes_only_free(&next), "member {id} gets a partition that another one still has");
         if K::classic_session_ms(profile).is_none() {
             self.cancel_rebalance_timer(turn, id);
             if !next.revoking.is_empty() {
@@ -89,6 +90,16 @@ impl<K: Rules> Step<'_, K> {
         let has_old_copy =
             |item| K::other_copies(item).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
         revoking.keys().any(|item| owned.contains(item) || has_old_copy(item))
+    }
+
+    /// True if no other member has an exclusive partition that is new in `next`.
+    fn takes_only_free(&self, next: &Current<K>) -> bool {
+        let is_new =
+            |item: &&K::Assignable| K::is_exclusive(item) && !self.current.assigned.contains_key(item);
+        next.assigned
+            .keys()
+            .filter(is_new)
+            .all(|item| self.group.other_holders(self.id, item).next().is_none())
     }
 
     fn wants(&self, item: &K::Assignable) -> bool {

@@ -8,6 +8,9 @@ use rangemap::RangeMap;
 use super::{Cause, Numbers};
 use crate::RecordState;
 
+/// Maximum number of ranges with which debug builds count the records again.
+const MAX_CHECKED: usize = 16;
+
 /// The state of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -178,6 +181,17 @@ impl Records {
             self.start = first.end;
             self.map.remove(first.clone());
         }
+        debug_assert!(self.map.len() > MAX_CHECKED || self.is_counted(), "the counts are wrong: {self:?}");
+    }
+
+    /// True if each offset has an entry, and the counts agree with the entries.
+    fn is_counted(&self) -> bool {
+        let count = |counts: fn(&Entry) -> bool| -> i64 {
+            self.iter().filter(|(_, entry)| counts(entry)).map(|(offsets, _)| length(offsets)).sum()
+        };
+        count(|_| true) == self.end - self.start
+            && count(Entry::is_open) == self.open
+            && count(|entry| matches!(entry.state, State::Archiving(_))) == self.archiving
     }
 }
 

@@ -60,6 +60,7 @@ impl SharePartition {
         self.set_storage(Storage::Changed, Storage::Writing);
         self.has_changes = false;
         self.writing = Some(start);
+        debug_assert!(start >= self.sent_start, "a finished record never opens again");
         self.sent_start = start;
         self.has_sent_finished = finished > 0;
         let finished = i32::try_from(finished).unwrap_or(i32::MAX);

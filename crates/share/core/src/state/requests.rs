@@ -108,6 +108,8 @@ impl ShareStates {
 
     /// Returns the record of a change: an update, or a snapshot after enough updates.
     fn record(&self, key: ShareKey, stored: &Stored, update: Update, wall: Millis) -> Record {
+        debug_assert!(update.start >= stored.start, "only a new state moves the start back");
+        debug_assert!(update.leader_epoch >= stored.leader_epoch, "earlier leaders are fenced");
         if stored.updates < self.config.updates_per_snapshot {
             Record::Update(key, update)
         } else {

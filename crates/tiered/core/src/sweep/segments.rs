@@ -46,6 +46,11 @@ impl Sweep<'_> {
     pub fn expiry(&self, log: &LocalLog<'_>, limits: RetentionLimits, now: Millis) -> Expiry {
         let Self { segments, leader_epoch, abandoned_before, .. } = *self;
         let log_start = segments.retained_start(log, limits, now);
+        debug_assert!(log_start >= log.lineage.log_start, "the log start never goes back");
+        debug_assert!(
+            log_start <= log.last_stable_offset.max(log.lineage.local_start),
+            "only stable records expire"
+        );
         let lineage = Lineage { log_start, ..log.lineage.clone() };
         let mut obsolete = self.obsolete(&lineage);
         if limits.ms >= 0 {
