@@ -10,7 +10,9 @@ use ottla_codec::{
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
-use ottla_replica_manager::{OtherBroker, ReachReport, ReplicaManager, STANDING_TAG, SharedStanding};
+use ottla_replica_manager::{
+    OtherBroker, ReachReport, ReplicaManager, STANDING_TAG, SharedStanding, is_left_out,
+};
 use ottla_service::Task;
 use ottla_types::{NodeId, Offset, millis};
 use tokio::time::{MissedTickBehavior, interval};
@@ -194,9 +196,4 @@ async fn probe(peer: Peer, node: NodeId, newer_than: Offset) -> Probed {
     }
     let cluster = peer.ask(0..=0, |_| DescribeClusterRequest::default()).await;
     Ok(cluster.is_ok_and(|(_, it)| is_left_out(node, it.brokers.iter().map(|one| one.broker_id.0).collect())))
-}
-
-/// True if clients can go to unfenced brokers, and `node` is none of them.
-fn is_left_out(node: NodeId, unfenced: Vec<NodeId>) -> bool {
-    !unfenced.is_empty() && !unfenced.contains(&node)
 }

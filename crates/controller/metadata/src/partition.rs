@@ -98,9 +98,54 @@ impl Partition {
         self.isr.contains(&node)
     }
 
+    /// True if `node` may withdraw its replica from a hung disk, because another replica is in sync.
+    pub fn can_do_without(&self, node: NodeId) -> bool {
+        self.isr.iter().any(|other| *other != node)
+    }
+
+    /// True if `node` has won an election among several replicas after `known_epoch`. It must store that
+    /// before it leads. The first epoch comes from no election.
+    pub fn has_elected(&self, node: NodeId, known_epoch: LeaderEpoch) -> bool {
+        self.leader == node && self.leader_epoch > known_epoch.max(0) && self.replicas.len() > 1
+    }
+
     /// Returns the directory id of `node`'s replica; `None` if the node has no replica.
     pub fn directory_of(&self, node: NodeId) -> Option<Uuid> {
         let at = self.replicas.iter().position(|replica| *replica == node)?;
         Some(self.directories.get(at).copied().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a partition whose leader 1 is the only in-sync replica.
+    fn partition(replicas: &[NodeId], leader_epoch: LeaderEpoch) -> Partition {
+        Partition {
+            replicas: replicas.to_vec(),
+            directories: Vec::new(),
+            isr: vec![1],
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            elr: Vec::new(),
+            last_known_elr: Vec::new(),
+            leader: 1,
+            leader_recovery_state: LeaderRecoveryState::Recovered,
+            leader_epoch,
+            partition_epoch: 0,
+        }
+    }
+
+    #[test]
+    fn needs_a_replica_when_no_other_is_in_sync() {
+        assert_eq!([1, 2].map(|node| partition(&[1, 2], 0).can_do_without(node)), [false, true]);
+    }
+
+    #[test]
+    fn sees_an_election_only_when_it_is_new_and_had_a_choice() {
+        let elected = partition(&[1, 2], 3);
+        assert!(elected.has_elected(1, 2) && !elected.has_elected(1, 3) && !elected.has_elected(2, 2));
+        assert!(!partition(&[1], 3).has_elected(1, 2) && !partition(&[1, 2], 0).has_elected(1, -1));
     }
 }

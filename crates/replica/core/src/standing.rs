@@ -88,6 +88,11 @@ pub struct Standing {
     other_voters: Option<Vec<NodeId>>,
 }
 
+/// True if clients can go to unfenced brokers, and `node` is none of them.
+pub fn is_left_out(node: NodeId, unfenced: Vec<NodeId>) -> bool {
+    !unfenced.is_empty() && !unfenced.contains(&node)
+}
+
 impl Standing {
     /// Creates the standing of a broker that starts.
     pub fn new(settings: StandingSettings, now: Millis) -> Self {

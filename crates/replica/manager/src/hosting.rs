@@ -282,9 +282,7 @@ impl Hosting {
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
                 let leader_epoch = assigned.leader_epoch;
-                let is_elected =
-                    assigned.leader == registry.node && leader_epoch > replica.view().leader_epoch.max(0);
-                if is_elected && assigned.replicas.len() > 1 {
+                if assigned.has_elected(registry.node, replica.view().leader_epoch) {
                     replica.on(Event::PrepareToLead { leader_epoch });
                     self.elected.push((Arc::clone(replica), Arc::clone(assigned), Arc::clone(&settings)));
                 } else {

@@ -89,7 +89,7 @@ pub use ottla_replica_core::{
     AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
     ProducerState, RemoteReplica, TransactionEnd, View,
     recovery::{REPORTS_TAG, encode_reports},
-    standing::{OtherBroker, ReachReport, STANDING_TAG, SessionGrant},
+    standing::{OtherBroker, ReachReport, STANDING_TAG, SessionGrant, is_left_out},
 };
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};

@@ -78,7 +78,7 @@ fn withdraw(parts: &Parts, dir: &Dir) -> usize {
     let mut count = 0;
     let is_replaceable = |replica: &Replica| {
         let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
-        partition.is_some_and(|partition| partition.isr.iter().any(|other| *other != node))
+        partition.is_some_and(|partition| partition.can_do_without(node))
     };
     parts.registry.each_in(dir, |replica| {
         if is_replaceable(replica) {

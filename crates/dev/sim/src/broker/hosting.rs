@@ -153,8 +153,7 @@ impl Broker {
             let follows_anew =
                 replica.epoch() != assigned.leader_epoch && assigned.leader != replica.partition.node();
             let leader_epoch = assigned.leader_epoch;
-            let is_elected = matches!(event, Event::Lead(_)) && leader_epoch > replica.epoch().max(0);
-            if is_elected && assigned.replicas.len() > 1 {
+            if assigned.has_elected(replica.partition.node(), replica.epoch()) {
                 replica.on(env, log, Event::PrepareToLead { leader_epoch }, done);
             }
             let event = match event {

@@ -2,7 +2,9 @@
 
 use ottla_codec::messages::BrokerHeartbeatResponse;
 use ottla_metadata::Image;
-use ottla_replica_core::standing::{OtherBroker, STANDING_TAG, SessionGrant, Standing, StandingSettings};
+use ottla_replica_core::standing::{
+    OtherBroker, STANDING_TAG, SessionGrant, Standing, StandingSettings, is_left_out,
+};
 use ottla_types::{Millis, NodeId};
 
 use super::{Broker, fetch::Fetcher};
@@ -63,15 +65,15 @@ impl Broker {
             let id = env.id();
             env.send(broker, Message::Metadata { id });
         }
+        if is_left_out(self.id, self.image.alive_brokers().map(|broker| broker.id).collect()) {
+            self.standing.seen_fenced(self.id);
+        }
     }
 
     pub(super) fn probe_answered(&mut self, from: NodeId, image: &Image) {
         self.standing.answered(from);
-        let is_fenced = image.broker(self.id).is_none_or(|own| own.fenced);
-        if is_fenced
-            && image.position.offset >= self.image.position.offset
-            && image.alive_brokers().count() > 0
-        {
+        let unfenced = image.alive_brokers().map(|broker| broker.id).collect();
+        if image.position.offset > self.image.position.offset && is_left_out(self.id, unfenced) {
             self.standing.seen_fenced(from);
         }
     }

@@ -44,7 +44,7 @@ impl Broker {
             if hang.timeout.take_if(|at| *at <= env.now).is_some() {
                 hang.withdrawn.extend(self.replicas.keys().filter(|tp| {
                     let partition = self.image.partition_by_id(tp.topic, tp.partition);
-                    partition.is_some_and(|it| it.isr.iter().any(|other| *other != self.id))
+                    partition.is_some_and(|it| it.can_do_without(self.id))
                 }));
                 self.assignments.queued.extend(&hang.withdrawn);
             }

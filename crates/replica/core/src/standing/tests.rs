@@ -190,3 +190,8 @@ fn decodes_fields_and_rejects_cut_bytes() {
     assert_eq!(SessionGrant::decode(&bytes), Some(GRANT));
     assert!((0..bytes.len()).all(|len| SessionGrant::decode(&bytes[..len]).is_none()));
 }
+
+#[test]
+fn is_left_out_only_when_clients_have_another_broker() {
+    assert_eq!([vec![], vec![1, 2], vec![2]].map(|unfenced| is_left_out(1, unfenced)), [false, false, true]);
+}

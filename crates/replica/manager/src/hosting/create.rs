@@ -112,7 +112,7 @@ impl Hosting {
         let node = self.parts.registry.node;
         let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default()) else {
             if self.parts.dirs.online().any(|dir| dir.hangs()) {
-                if assigned.isr.iter().any(|other| *other != node) {
+                if assigned.can_do_without(node) {
                     let id = TopicPartitionId { topic, partition: name.partition };
                     self.parts.assignments.assign(id, directory::WITHDRAWN);
                 }
