@@ -1,5 +1,6 @@
 """Loads with librdkafka."""
 
+import logging
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -14,6 +15,18 @@ from harness.nodes.compaction import cleaned_to
 from harness.soak.pace import SLOWED, Soak
 
 
+class _LostConnections(logging.Logger):
+    """Collects librdkafka's lines about timeouts and closed connections. It reports only some of these as errors."""
+
+    def __init__(self, found: list):
+        super().__init__("librdkafka")
+        self._found = found
+
+    def handle(self, record: logging.LogRecord) -> None:
+        if record.getMessage().startswith(("REQTMOUT", "FAIL")):
+            self._found.append(record.getMessage())
+
+
 class Librdkafka:
     """A load with real clients, which must neither lose a connection nor fail a record."""
 
@@ -21,7 +34,8 @@ class Librdkafka:
         self._soak = soak
         self._broker = soak.broker
         self._topic = rdkafka.create_topic(soak.broker.bootstrap, topic, partitions, config)
-        self._errors: list[KafkaError] = []
+        self._errors: list[KafkaError | str] = []
+        self._reports = {"error_cb": self._errors.append, "logger": _LostConnections(self._errors)}
 
     def _check(self) -> None:
         self._soak.rest()
@@ -31,7 +45,7 @@ class Librdkafka:
         """Produces the records of each step, and waits until all are acknowledged."""
         failures = {"on_delivery": lambda error, _: self._errors.append(error), "delivery.report.only.error": True}
         options = {"bootstrap.servers": self._broker.bootstrap, "enable.idempotence": True, "compression.type": "lz4"}
-        producer = Producer(options | failures | {"client.id": self._topic, "error_cb": self._errors.append})
+        producer = Producer(options | failures | self._reports | {"client.id": self._topic})
         for step in self._soak.steps(steps):
             while len(producer) > 50_000:
                 producer.poll(0.1)
@@ -45,7 +59,7 @@ class Librdkafka:
         self._check()
 
     def _consumer(self, group: str, **config):
-        options = {"client_id": group, "error_cb": self._errors.append, "fetch_wait_max_ms": 500}
+        options = self._reports | {"client_id": group, "fetch_wait_max_ms": 500}
         return closing(rdkafka.consumer(self._broker.bootstrap, group, **options, **config))
 
     def _poll(self, consumer) -> list[Message]:

@@ -91,6 +91,27 @@ def test_serves_a_burst_of_producers_in_a_small_container(new_broker, memory_lim
     assert limit.kills == 0
 
 
+@pytest.mark.long
+@pytest.mark.root("mounts a file system")
+def test_lets_a_medium_request_pass_when_large_ones_wait(new_broker, slow_disk):
+    """The offset of the medium request tells how many large ones were served before it."""
+    broker = new_broker({"ottla.memory.bytes": 128 * MIB})
+    slow_disk(broker).limit(mb_per_s=20)
+    topic = create_topic(broker.start().bootstrap, "crowded", 1, {"flush.messages": "1"})
+    large, medium = (requests.produce(8, topic, build_batch([bytes(size)])) for size in (1_000_000, 100_000))
+
+    def produce(request) -> tuple[int, int]:
+        with Connection(broker, 5 * settings.PATIENCE) as client:
+            return written(client.ask(*request), topic)
+
+    with ThreadPoolExecutor(200) as pool:
+        burst = [pool.submit(produce, large) for _ in range(200)]
+        served = until("the first large requests", lambda: sum(request.done() for request in burst))
+        error, offset = produce(medium)
+    assert {error} | {request.result()[0] for request in burst} == {0}
+    assert offset < (served + len(burst)) / 2
+
+
 @IN_CGROUP
 @pytest.mark.long
 def test_survives_consumers_that_stall_at_the_log_end(new_broker, memory_limit):

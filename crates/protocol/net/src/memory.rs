@@ -42,6 +42,8 @@ const GROWTH: usize = 4;
 const SCARCE_GROWTH: usize = 64;
 /// Maximum size in bytes of a frame that is finished from a shared reserve. Larger ones take turns.
 const FINISHED_MAX: usize = 8 << 20;
+/// Maximum size in bytes of a medium frame. Larger ones wait in line with the largest batches.
+const MEDIUM_MAX: usize = 256 << 10;
 /// Minimum size in bytes of a frame's first buffer while much memory is free.
 const FIRST_BUFFER: usize = 256 << 10;
 
@@ -55,6 +57,9 @@ pub(crate) struct Memory {
     finishing: Reserve,
     /// Replaces `finishing` for Fetch requests. Produce requests keep memory until followers have fetched.
     fetches: Reserve,
+    /// Replaces `finishing` for medium frames. Each reserve serves in order of arrival, so they would otherwise
+    /// wait until a whole burst of large requests has reached the disk.
+    medium: Reserve,
     /// Replaces `finishing` for larger frames. As in Kafka, one such frame at a time may exceed the budget.
     oversized: Reserve,
     /// Further budget for unfinished TLS handshakes. So they take nothing from requests.
@@ -93,13 +98,14 @@ impl Memory {
     pub(crate) fn new(pool: Arc<BufferPool>, queued_max_bytes: usize) -> Self {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
         let sixteenth = all / 16;
-        let total = all - 4 * sixteenth;
+        let total = all - 5 * sixteenth;
         Self {
             pool,
             budget: Arc::new(Semaphore::new(total)),
             total,
             finishing: Reserve::new(3 * sixteenth),
             fetches: Reserve::new(sixteenth),
+            medium: Reserve::new(sixteenth),
             oversized: Reserve::new(2 * sixteenth),
             handshakes: Reserve::new(2 * sixteenth),
             events: Events {
@@ -113,7 +119,8 @@ impl Memory {
 
     /// Returns the bytes that requests have reserved, without an oversized one.
     pub(crate) fn used(&self) -> usize {
-        self.total - self.budget.available_permits() + self.finishing.used() + self.fetches.used()
+        let of_reserves = self.finishing.used() + self.fetches.used() + self.medium.used();
+        self.total - self.budget.available_permits() + of_reserves
     }
 
     /// True if the log may name this client now, because of memory.
@@ -165,6 +172,8 @@ impl Memory {
         let more = size.min(self.total).saturating_sub(held.num_permits());
         let (reserve, whole) = if start.starts_with(&FETCH.to_be_bytes()) && len <= self.fetches.total / 2 {
             (&self.fetches, len)
+        } else if len <= MEDIUM_MAX.min(self.medium.total / 4) {
+            (&self.medium, len)
         } else if len <= self.finished_max() {
             (&self.finishing, len)
         } else {
@@ -186,7 +195,7 @@ impl Memory {
     }
 
     fn is_finishing(&self, held: &OwnedSemaphorePermit) -> bool {
-        let reserves = [&self.finishing, &self.fetches, &self.oversized];
+        let reserves = [&self.finishing, &self.fetches, &self.medium, &self.oversized];
         reserves.iter().any(|reserve| Arc::ptr_eq(held.semaphore(), &reserve.free))
     }
 

@@ -51,6 +51,17 @@ async fn serves_a_large_fetch_when_waiting_requests_hold_all() {
     passes(&world, waiting, &[&[0, 1][..], &[b'x'; 30_000]].concat()).await;
 }
 
+#[tokio::test]
+async fn serves_a_medium_request_when_large_ones_wait_in_line() {
+    let memory = Memory::new(BufferPool::new(0), 16 << 20);
+    let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
+    let mut large = [(); 10].map(|()| memory.nothing());
+    let line = large.iter_mut().map(|held| memory.extend(held, 1 << 20, 1 << 20, &[]));
+    let mut line = futures::future::join_all(line);
+    assert_eq!((&mut line).now_or_never(), None);
+    assert_eq!(memory.extend(&mut memory.nothing(), 200_000, 200_000, &[]).now_or_never(), Some(Some(())));
+}
+
 #[tokio::test(start_paused = true)]
 async fn gives_up_only_when_slow_senders_hold_the_reserve() {
     let memory = Memory::new(BufferPool::new(0), 16 << 20);
