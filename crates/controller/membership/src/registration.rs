@@ -13,7 +13,7 @@ use ottla_codec::{
 };
 use ottla_config::BrokerConfig;
 use ottla_controller_core::supported_features;
-use ottla_metadata::{Endpoint, ImageCell, directory, feature};
+use ottla_metadata::{Endpoint, Image, ImageCell, directory, feature};
 use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, STANDING_TAG, SessionGrant, encode_reports};
 use ottla_service::{Task, halt};
 use ottla_storage::LogDir;
@@ -24,8 +24,6 @@ use uuid::Uuid;
 
 use crate::{JOIN_REMEDY, controller::ActiveController, failed_dirs::DirWatch};
 
-/// First `metadata.version` (4.3-IV0) whose controllers know cordoned log dirs.
-const CORDONED: i16 = 30;
 /// Wait before the next attempt to register.
 const BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
 /// Time between heartbeats of a broker that waits for the controller: to be unfenced, or to shut down.
@@ -255,7 +253,7 @@ impl Registration {
                     Err(code) => code,
                 };
                 if code == ErrorCode::NONE {
-                    return info!("[BrokerLifecycleManager id={id}] Advertised the changed listeners");
+                    return info!("[BrokerLifecycleManager id={id}] Advertised the listeners and log dirs");
                 }
                 if is_final(code) {
                     return warn!(
@@ -267,13 +265,25 @@ impl Registration {
         })
     }
 
+    /// Waits until the cluster records log dirs, but lacks those of this broker. That follows an upgrade of
+    /// `metadata.version`, and [`advertise`](Self::advertise) mends it.
+    pub fn until_dirs_are_missing(&self) -> BoxFuture<'_, ()> {
+        let lacks_dirs = |image: &Image| {
+            image.feature_level(feature::METADATA_VERSION) >= directory::LEVEL
+                && image.broker(self.node_id).is_some_and(|own| own.log_dirs.is_empty())
+        };
+        Box::pin(async move {
+            self.links.image.watch().until(lacks_dirs).await;
+        })
+    }
+
     async fn heartbeat(&self, shut_down: bool) -> Result<BrokerHeartbeatResponse> {
         let Links { controller, image, replicas } = &self.links;
         let image = image.load();
         let level = image.feature_level(feature::METADATA_VERSION);
         // Controllers of older releases do not know these fields.
         let offline = if level >= directory::LEVEL { replicas.offline_dir_ids() } else { Vec::new() };
-        let cordoned = (level >= CORDONED).then(|| replicas.cordoned_dir_ids());
+        let cordoned = (level >= directory::CORDON_LEVEL).then(|| replicas.cordoned_dir_ids());
         let mut request = BrokerHeartbeatRequest::default()
             .with_broker_id(BrokerId(self.node_id))
             .with_broker_epoch(self.epoch)
@@ -357,6 +367,8 @@ impl Registration {
         Box::pin(async move {
             let began = Instant::now();
             let mut answered = began;
+            // The first heartbeat moves the leaders. Without other brokers, the second one ends the shutdown.
+            let mut pause = Duration::ZERO;
             loop {
                 // A controller whose disk is full may not answer.
                 let answer = timeout(UNANSWERED_SHUTDOWN, self.heartbeat(true)).await;
@@ -378,7 +390,8 @@ impl Registration {
                     );
                     return;
                 }
-                sleep(WAITING_INTERVAL).await;
+                sleep(pause).await;
+                pause = WAITING_INTERVAL;
             }
         })
     }
