@@ -12,6 +12,7 @@ from bench import client
 from bench.rows import compaction
 from bench.rows.node import EAGER, VERIFY_INTERVAL
 from bench.run import Brokers, Run
+from harness.checks import metrics
 from harness.nodes import view
 from harness.nodes.cluster import Cluster
 
@@ -20,6 +21,7 @@ _PARTITIONS = 100
 _BACKLOG = 1_000_000
 _LZ4 = {"compression.type": "lz4", "enable.idempotence": "true", "acks": "all", "size": 1024}
 _TABLE_SEGMENT = 16 << 20
+_SCRUBBED = "ottla_log_dir_scrubbed_bytes_total"
 
 
 def mix(run: Run) -> None:
@@ -71,6 +73,7 @@ def _measure_mix(run: Run, nodes: Brokers) -> None:
     command = client.command("mix", nodes.access | load)
     with subprocess.Popen(command, stdout=subprocess.PIPE) as mixed, ThreadPoolExecutor() as pool:
         assert mixed.stdout.readline(), "the mixed load has ended before its window"
+        scrubbed = _scrubbed(run, nodes)
         used = nodes.cpu()
         for disk in nodes.disks:
             disk.take()
@@ -87,7 +90,15 @@ def _measure_mix(run: Run, nodes: Brokers) -> None:
     run.record("mix: compaction ends after, s", compacted)
     run.record("mix: CPU-s/GB written or read", used / (result["bytes"] + backlog["bytes"]) * 1e9)
     run.record("mix: read from the disks, MB", sum(disk.take().read_bytes for disk in nodes.disks) / 1e6)
+    if not run.is_kafka:
+        run.record("mix: of that, read by the scrub, MB", (_scrubbed(run, nodes) - scrubbed) / 1e6)
     run.record("mix: RSS afterwards, MB", nodes.rss() / 1e6)
+
+
+def _scrubbed(run: Run, nodes: Brokers) -> float:
+    """Returns the bytes that the scrubs of all nodes have read. Kafka has no scrub."""
+    pages = [] if run.is_kafka else [metrics.parse(node.page("/metrics")[1]) for node in nodes.nodes]
+    return sum(value for page in pages for (name, _), value in page.items() if name == _SCRUBBED)
 
 
 def _compact(run: Run, nodes: Brokers) -> float:

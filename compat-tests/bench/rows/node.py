@@ -81,9 +81,12 @@ def throughput(run: Run) -> None:
 
 
 def first_read(run: Run, cloud: bool = False) -> None:
-    """Measures a consumer that begins 2 s after the producer has ended. A first topic warms up the JVM."""
+    """Measures a consumer that begins 2 s after the producer has ended. A first topic warms up the JVM.
+
+    The scrub is off, because its reads from the disk would count as the consumer's.
+    """
     records = dict(size=1024, count=run.scaled(500_000))
-    with run.single(cloud=cloud) as node:
+    with run.single({"ottla.log.scrub.bytes.per.second": "0"}, cloud=cloud) as node:
         for topic in ("warm", "fresh"):
             node.load("produce", topic=topic, acks=1, **records)
             time.sleep(2)
