@@ -294,6 +294,8 @@ def test_clients_with_quotas_show_their_use(monitored):
     # The rate falls to zero within seconds, and reading Kafka's MBeans takes longer.
     assert sample("kafka_server_quota_byte_rate", **labels) in found
     assert found[sample("kafka_server_quota_throttle_time", **labels)] > 0
+    longest = sample("kafka_network_requestmetrics_throttletimems", request="Produce", quantile="0.999")
+    until("the delay among the times of requests", lambda: monitored.samples()[longest] > 0)
     administrator.ask(
         "AlterClientQuotas", 1, {"Entries": [quota | {"Ops": [{"Key": "producer_byte_rate", "Remove": True}]}]}
     )

@@ -1,8 +1,11 @@
 """The rules of a connection with SASL, over plain sockets."""
 
+from collections import Counter
+
 import pytest
 
 from harness import settings
+from harness.checks.metrics import Monitored
 from harness.nodes import sasl
 from harness.waiting import until
 from harness.wire.connection import Connection, Request
@@ -152,6 +155,43 @@ def test_sessions_expire(secured, tmp_path):
             assert metadata(lasting)
     finally:
         brief.kill()
+
+
+def test_metrics_count_authentications(tmp_path, java):
+    broker = sasl.SaslBroker(tmp_path, {"listener.name.sasl.plain.connections.max.reauth.ms": str(BRIEF)})
+    right = token(broker)
+    wrong = right + b"?"
+    expected = {
+        "successful_authentication_total": 5,
+        "failed_authentication_total": 4,
+        "successful_reauthentication_total": 3,
+        "failed_reauthentication_total": 2,
+        "expired_connections_killed_count": 1,
+    }
+
+    def counts() -> dict[str, float]:
+        found = Counter()
+        for (name, labels), value in monitored.samples().items():
+            if ("listener", "SASL") in labels:
+                found[name.removeprefix("kafka_server_socket_server_metrics_")] += value
+        return {name: found[name] for name in expected}
+
+    def log_in(connection: Connection, tokens: list[bytes]) -> None:
+        for text in tokens:
+            handshake(connection)
+            assert authenticate(connection, text)[0] == (0 if text == right else FAILED)
+
+    try:
+        monitored = Monitored(broker, java)
+        for tokens in 4 * [[wrong]] + 2 * [[right, wrong], [right, right]]:
+            with Connection(broker.secure) as connection:
+                log_in(connection, tokens)
+        with Connection(broker.secure) as connection:
+            log_in(connection, [right, right])
+            until("the end of the session", lambda: metadata(connection) is None)
+        until(f"the counts {expected}", lambda: counts() == expected)
+    finally:
+        broker.kill()
 
 
 def test_authentication_again(secured):

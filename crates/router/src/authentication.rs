@@ -142,6 +142,7 @@ impl Authenticator {
         let rules = self.rules(&session.listener);
         let Some(sasl) = session.sasl.as_deref_mut() else { return Outcome::Close };
         let again = if sasl.principal().is_some() { "re-" } else { "" };
+        let attempts = if again.is_empty() { &session.logins.first } else { &session.logins.repeated };
         let answer = match sasl.stage() {
             Stage::RawToken => self.raw_token(sasl, &rules, &frame),
             stage => {
@@ -155,12 +156,14 @@ impl Authenticator {
         match answer {
             Ok(answer) => {
                 if sasl.stage() == Stage::Requests {
+                    attempts.successful.add(1);
                     session.principal = sasl.principal().cloned();
                     debug!("Authenticated {} as {:?}", session.peer, session.principal);
                 }
                 Outcome::Now(answer.into())
             }
             Err(Refused { message, response }) => {
+                attempts.failed.add(1);
                 info!("Failed {again}authentication with {} ({message})", session.peer);
                 self.last(response)
             }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use ottla_codec::StrBytes;
 use ottla_config::Creator;
-use ottla_metrics::SoftwareCounts;
+use ottla_metrics::{LoginCounts, SoftwareCounts};
 use ottla_net::{ConnectionInfo, SecurityProtocol};
 use ottla_security_core::{
     Principal,
@@ -39,6 +39,8 @@ pub struct Session {
     pub(crate) remote_client: Option<Box<RemoteClient>>,
     /// Authentication of the client. `None` on a listener without SASL.
     pub(crate) sasl: Option<Box<Authentication>>,
+    /// Counters of the listener.
+    pub(crate) logins: Arc<LoginCounts>,
     /// Quotas of the client's last request. `None` if there were none.
     pub(crate) quotas: Option<Arc<MeteredClient>>,
     /// Refusals that send the client to another broker. `None` on the listeners of a controller.
@@ -50,6 +52,7 @@ impl Session {
     #[must_use]
     pub fn new(connection: ConnectionInfo, anonymous: &Principal, software: &Arc<SoftwareCounts>) -> Self {
         let uses_sasl = connection.protocol.sasl();
+        connection.logins.first.successful.add(u64::from(!uses_sasl));
         let certified = connection.certified.unwrap_or_else(|| anonymous.clone());
         let principal = (!uses_sasl).then_some(certified);
         Self {
@@ -61,6 +64,7 @@ impl Session {
             principal,
             remote_client: None,
             sasl: uses_sasl.then(Box::default),
+            logins: connection.logins,
             quotas: None,
             refusals: None,
         }

@@ -116,6 +116,7 @@ impl Router {
                 let now = self.clock.ticks();
                 let restarts = key() == api::SASL_HANDSHAKE && sasl.restart(now);
                 if !restarts && sasl.is_expired(now) {
+                    session.logins.expired.add(1);
                     return Err("the session has expired, and the client has not authenticated again".into());
                 }
                 Ok(restarts)

@@ -167,7 +167,8 @@ impl Entry {
     ) -> Result<Reply<Encoded>, DecodeError> {
         let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
         let metrics = Arc::clone(&self.metrics);
-        self.serve_throttled(ctx, body, move |response| {
+        self.serve_throttled(ctx, body, move |mut response| {
+            metrics.throttled(response.throttle_time_ms().map_or(0, |ms| *ms));
             let mut refusal = None;
             metrics.count_errors(|each| {
                 response.error_codes(api_version, &mut |code| {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use ottla_metrics::{
-    FetchSessionCounts, Histogram, Labels, QUANTILES, RequestMetrics, SoftwareCounts, Text, Times,
+    Counter, FetchSessionCounts, Histogram, Labels, LoginCounts, QUANTILES, RequestMetrics, SoftwareCounts,
+    Text, Times,
 };
 use ottla_net::Admission;
 use ottla_types::ErrorCode;
@@ -15,6 +16,17 @@ const TIMES: [(&str, &str, TimeOf); 3] = [
     ("totaltimems", "Milliseconds from the arrival of a request to its response", |times| &times.total),
     ("localtimems", "Milliseconds in the handler of a request", |times| &times.local),
     ("remotetimems", "Milliseconds of waiting for records, disks or other brokers", |times| &times.remote),
+];
+
+type CounterOf = fn(&LoginCounts) -> &Counter;
+
+/// Counters of authentications: the end of the metric's name, its help text, and the counter.
+const LOGINS: [(&str, &str, CounterOf); 5] = [
+    ("successful_authentication_total", "Accepted clients", |logins| &logins.first.successful),
+    ("failed_authentication_total", "Failed logins and TLS handshakes", |logins| &logins.first.failed),
+    ("successful_reauthentication_total", "Renewed sessions", |logins| &logins.repeated.successful),
+    ("failed_reauthentication_total", "Refused renewals of sessions", |logins| &logins.repeated.failed),
+    ("expired_connections_killed_count", "Connections that outlived their session", |logins| &logins.expired),
 ];
 
 /// Requests that Kafka lets wait in a "purgatory", for records or for other replicas.
@@ -35,6 +47,13 @@ pub(crate) fn write(text: &mut Text, requests: &RequestMetrics) {
         for (code, count) in api.errors() {
             let labels = Labels::new(&[("request", request), ("error", &ErrorCode(code).name())]);
             family.sample(&labels, count);
+        }
+    }
+    let help = "Milliseconds that responses have told clients to wait";
+    let mut family = text.gauge("kafka_network_requestmetrics_throttletimems", help);
+    for (request, api) in &used {
+        for ((quantile, _), ms) in QUANTILES.into_iter().zip(api.throttle_times()) {
+            family.sample(&Labels::new(&[("request", request), ("quantile", &quantile)]), ms);
         }
     }
     for (kind, help, time) in TIMES {
@@ -71,6 +90,16 @@ pub(crate) fn write_connections<'a>(text: &mut Text, admissions: impl Iterator<I
     for (listener, count) in &listeners {
         family.sample(&labels(listener), count.accepted);
     }
+    for (kind, help, counter) in LOGINS {
+        let name = format!("kafka_server_socket_server_metrics_{kind}");
+        let mut family = text.counter(&name, help);
+        for (listener, count) in &listeners {
+            family.sample(&labels(listener), counter(&count.logins).get());
+        }
+    }
+    let expired: u64 = listeners.iter().map(|(_, count)| count.logins.expired.get()).sum();
+    let name = "kafka_network_socketserver_expiredconnectionskilledcount";
+    text.gauge(name, "Connections that outlived their session, on all listeners").value(expired);
 }
 
 /// Writes the number of requests with a version that this node does not serve.

@@ -6,6 +6,7 @@
 
 mod decisions;
 mod histogram;
+mod logins;
 mod memory;
 mod rates;
 mod recent;
@@ -25,6 +26,7 @@ use std::{
 
 pub use decisions::{Decision, Decisions};
 pub use histogram::{Histogram, QUANTILES};
+pub use logins::{Attempts, LoginCounts};
 pub use memory::MemoryUse;
 pub use rates::Rates;
 pub use recent::RecentTimes;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{Counter, Gauge, Histogram};
+use crate::{Counter, Gauge, Histogram, QUANTILES};
 
 /// Number of versions per API that are counted separately. Kafka's highest version is 18.
 const VERSIONS: usize = 32;
@@ -26,6 +26,8 @@ pub struct ApiMetrics {
     waiting: Gauge,
     /// Created by the first request, because most APIs are never used.
     times: OnceLock<Times>,
+    /// Throttle times in milliseconds. Created by the first response that has one.
+    throttles: OnceLock<Histogram>,
     /// Error codes in responses, from -1 on. Created by the first response.
     errors: OnceLock<Box<[Counter; CODES]>>,
 }
@@ -68,8 +70,9 @@ impl RequestMetrics {
 
     /// Rotates the histograms of all APIs. See [`Histogram::rotate`].
     pub fn rotate(&self) {
-        for times in self.used().iter().filter_map(|(_, api)| api.times()) {
-            [&times.total, &times.local, &times.remote].into_iter().for_each(Histogram::rotate);
+        for (_, api) in self.used() {
+            let times = api.times().into_iter().flat_map(|times| [&times.total, &times.local, &times.remote]);
+            times.chain(api.throttles.get()).for_each(Histogram::rotate);
         }
     }
 
@@ -91,6 +94,19 @@ impl ApiMetrics {
         times.total.record(micros(local + remote));
         times.local.record(micros(local));
         times.remote.record(micros(remote));
+    }
+
+    /// Records the throttle time of a response, in milliseconds.
+    pub fn throttled(&self, ms: i32) {
+        if ms > 0 || self.throttles.get().is_some() {
+            self.throttles.get_or_init(Histogram::default).record(u64::try_from(ms).unwrap_or(0));
+        }
+    }
+
+    /// Returns the [`QUANTILES`] of the throttle times, in milliseconds.
+    #[must_use]
+    pub fn throttle_times(&self) -> [u64; QUANTILES.len()] {
+        self.throttles.get().and_then(Histogram::quantiles).unwrap_or_default()
     }
 
     /// Counts the error codes in a response. `visit` calls its argument with each of them. Nearly always they

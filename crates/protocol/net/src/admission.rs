@@ -10,6 +10,7 @@ use std::{
     },
 };
 
+use ottla_metrics::LoginCounts;
 use ottla_types::{Millis, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
@@ -52,12 +53,14 @@ pub struct Admission {
 }
 
 /// Number of connections of a listener.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct ConnectionCount {
     /// Open connections.
     pub open: usize,
     /// Connections that were accepted since the start.
     pub accepted: u64,
+    /// Authentications of these connections.
+    pub logins: Arc<LoginCounts>,
 }
 
 #[derive(Debug)]
@@ -83,6 +86,7 @@ pub(crate) struct Admitted {
     room: Room,
     ip: IpAddr,
     pub(crate) id: u64,
+    pub(crate) logins: Arc<LoginCounts>,
 }
 
 impl Admission {
@@ -121,7 +125,7 @@ impl Admission {
     /// Returns the number of connections of each listener.
     pub fn connections(&self) -> Vec<(Arc<str>, ConnectionCount)> {
         let counts = self.counts.lock();
-        counts.connections.iter().map(|(listener, count)| (Arc::clone(listener), *count)).collect()
+        counts.connections.iter().map(|(listener, count)| (Arc::clone(listener), count.clone())).collect()
     }
 
     /// Returns the number of connections of all listeners, with the reserved places.
@@ -187,9 +191,10 @@ impl Admission {
         let connections = counts.connections.entry(Arc::clone(&room.listener)).or_default();
         connections.open += 1;
         connections.accepted += 1;
+        let logins = Arc::clone(&connections.logins);
         counts.total += usize::from(!std::mem::replace(&mut room.in_total, true));
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        Some(Admitted { room, ip, id })
+        Some(Admitted { room, ip, id, logins })
     }
 }
 

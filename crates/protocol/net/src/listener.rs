@@ -245,6 +245,7 @@ fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerS
         protocol: bound.protocol,
         peer,
         certified: None,
+        logins: admitted.logins.clone(),
     };
     let tls = bound.tls.clone();
     spawn_job(async move {
@@ -262,6 +263,9 @@ fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerS
                 Err(end) => end,
             },
         };
+        if matches!(end, End::Handshake(_)) {
+            admitted.logins.first.failed.add(1);
+        }
         (shared.on_close)(admitted.id);
         end.log(peer, &shared.memory);
         drop(admitted);

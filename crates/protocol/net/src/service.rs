@@ -5,6 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use ottla_metrics::LoginCounts;
 use ottla_security_core::Principal;
 
 use crate::{Crowding, Frame, SecurityProtocol};
@@ -22,6 +23,8 @@ pub struct ConnectionInfo {
     pub peer: SocketAddr,
     /// Identity from the client's TLS certificate. `None` if the client has sent none.
     pub certified: Option<Principal>,
+    /// Counters of the listener.
+    pub logins: Arc<LoginCounts>,
 }
 
 /// The time at which the next request of the same connection is served.

@@ -56,6 +56,7 @@ fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcom
         sasl: Some(sasl),
         quotas: None,
         refusals: None,
+        logins: Default::default(),
     };
     let (mut client, mut token) = Client::with_password(login, &[7; 32]);
     loop {
