@@ -1,5 +1,6 @@
 """A disk that does not answer stops only its own replicas. They return by themselves. Nodes have two worker threads."""
 
+import socket
 import time
 from collections import defaultdict
 
@@ -50,8 +51,8 @@ class Scene:
         self.follows = [self.other.number, victim.number, third.number]
         self.topics: set[str] = set()
         self.values: dict[Partition, list[bytes]] = defaultdict(list)
-        #: Requests that were sent to the hung disk, each with its route, its node and its connection.
-        self.stuck: list[tuple[tuple, Request, Node, Connection]] = []
+        #: Requests that were sent to the hung disk, each with its route and its connection.
+        self.stuck: list[tuple[tuple, Request, Connection]] = []
         self.client.create(OFFSETS, [self.leads] * 2, {"cleanup.policy": "compact"})
         self.create("hung", [self.leads] * 3 + [self.follows])
         self.create("doomed", [self.leads])
@@ -99,7 +100,14 @@ class Scene:
     def _send(self, node: Node, route: tuple, request: Request) -> None:
         connection = Connection(node)
         connection.send(request)
-        self.stuck.append((route, request, node, connection))
+        self.stuck.append((route, request, connection))
+
+    def assert_released(self) -> None:
+        """Each waiting client must get a response or lose its connection, while the disk still hangs."""
+        for *_, connection in self.stuck:
+            with connection:
+                connection.receive()
+        self.stuck.clear()
 
     def repeat_stuck_requests(self) -> None:
         """Sends them to the new leaders, as clients do after a timeout."""
@@ -133,11 +141,9 @@ class Scene:
     def assert_recovered(self) -> None:
         """All replicas must be in sync and have each value once. No node may have ended."""
         machines, victim = self.machines, self.victim
-        for *_, node, connection in self.stuck:
+        for *_, connection in self.stuck:
             with connection:
-                # A broker that steps aside closes the connections with waiting requests. Others must answer.
-                may_close = STEPS_ASIDE in node.log
-                assert connection.receive() is not None or may_close
+                assert connection.receive() is not None
         machines.until("the node to be ready", lambda: machines.status(victim, "/health/ready") == 200)
         assert machines.flagged(victim, "ottla_log_dir_hung") == set()
         partitions = checks.until_in_sync(machines, self.client, self.topics)
@@ -153,6 +159,12 @@ class Scene:
         pattern = "*/{}-{}/*.log".format(*partition)
         first, *others = (logs.read(sorted(node.directory.glob(pattern))) for node in self.machines.brokers)
         return others == [first, first]
+
+
+def has_failed(connection: Connection) -> bool:
+    """Waits for the end of a write. A task that is stuck in the kernel cannot respond, so its connection is closed."""
+    is_closed = not connection.socket.recv(1, socket.MSG_PEEK)
+    return is_closed or error_in(connection.response()) == KAFKA_STORAGE_ERROR
 
 
 def two_dirs(new_watched, times: dict[str, str]) -> Scene:
@@ -171,6 +183,7 @@ def test_moves_only_its_leaders_when_second_dir_hangs(new_watched, times):
         scene.until_withdrawn(began)
         scene.assert_reported()
         scene.repeat_stuck_requests()
+        scene.assert_released()
 
         scene.client.delete("doomed")
         scene.topics.remove("doomed")
@@ -260,6 +273,7 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
         scene.until_withdrawn(began)
         scene.assert_reported()
         scene.repeat_stuck_requests()
+        scene.assert_released()
         creation = requests.create_topic(4, "new", [scene.follows])
         assert error_in(scene.client.ask(scene.other, *creation)) == 0
         scene.topics.add("new")
@@ -270,21 +284,38 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
     assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
 
 
-def test_refuses_requests_when_a_single_node_hangs(new_watched):
-    machines = new_watched("1", overrides=SHORT)
+@pytest.mark.parametrize("disk", [Disk, pytest.param(LayeredDisk, marks=pytest.mark.long)], ids=["write", "sync"])
+def test_refuses_requests_when_a_single_node_hangs(new_watched, disk):
+    machines = new_watched("1", overrides=SHORT, disk=disk)
     node, client, partition = machines.nodes[1], Client(machines), HUNG[0]
     client.create("hung", [[1]])
     client.produce(partition, build_batch([b"before"]))
-    with Connection(node) as stuck:
-        with machines.disks[node].frozen():
-            stuck.send(requests.produce(8, "hung", build_batch([b"stuck"])))
-            machines.until("a line about the hung dir", lambda: HANGS in node.log)
-            for request in (requests.produce(8, "hung", build_batch([b"refused"])), requests.fetch(11, "hung")):
-                assert error_in(client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
-        is_acknowledged = error_in(stuck.response()) == 0
+    with Connection(node) as stuck, machines.disks[node].frozen():
+        stuck.send(requests.produce(8, "hung", build_batch([b"stuck"])))
+        machines.until("a line about the hung dir", lambda: HANGS in node.log)
+        for request in (requests.produce(8, "hung", build_batch([b"refused"])), requests.fetch(11, "hung")):
+            assert error_in(client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
+        assert has_failed(stuck)
     end = client.produce(partition, build_batch([b"after"])) + 1
     values = [record.value for record in checks.read_to(machines, client, partition, end).records]
-    assert values == [b"before", b"stuck", b"after"] or (values == [b"before", b"after"] and not is_acknowledged)
+    assert values in ([b"before", b"stuck", b"after"], [b"before", b"after"])
+
+
+@pytest.mark.long
+def test_fails_wait_for_a_follower_when_the_disk_hangs(new_watched):
+    hour = 3_600_000
+    times = {HANG_TIMEOUT: "2000", SESSION: str(hour), "replica.lag.time.max.ms": str(hour)}
+    machines = new_watched("1+2", overrides=times)
+    (leader, follower), client = machines.brokers, Client(machines)
+    client.create("hung", [[leader.number, follower.number]])
+    client.produce(HUNG[0], build_batch([b"before"]))
+    follower.pause()
+    with Connection(leader) as waiting, Connection(leader) as stuck:
+        waiting.send(requests.produce(8, "hung", build_batch([b"waits"]), TimeoutMs=hour))
+        machines.until("the append", lambda: len(logs.surviving(leader.segments("hung"))) == 2)
+        with machines.disks[leader].frozen():
+            stuck.send(requests.produce(8, "hung", build_batch([b"stuck"])))
+            assert error_in(waiting.response()) == KAFKA_STORAGE_ERROR
 
 
 @pytest.mark.long

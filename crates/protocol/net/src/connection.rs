@@ -28,6 +28,7 @@ use crate::{
     response_memory::ResponseKind,
     shared::{ServerState, Turn, drain_begins, interruption},
     transport::Transport,
+    writers::SOCKET,
 };
 
 /// Maximum bytes of finished responses queued behind an unfinished one, per connection. Above this, no more
@@ -75,7 +76,7 @@ pub(crate) async fn serve(
         }
         // Boxed, so that an idle connection does not reserve the space that an active one needs.
         let active = ActiveConnection::new(shared, &transport, login_ends);
-        let active = active.run(&mut *session, &mut draining).boxed();
+        let active = SOCKET.scope(transport.socket(), active.run(&mut *session, &mut draining)).boxed();
         if let Err(end) = active.await {
             return end;
         }

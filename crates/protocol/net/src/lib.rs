@@ -29,6 +29,7 @@ mod service;
 mod shared;
 mod tls;
 mod transport;
+pub mod writers;
 
 pub use accept_rate::AcceptRates;
 pub use admission::{Admission, ConnectionCount, ConnectionLimits};

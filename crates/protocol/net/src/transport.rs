@@ -48,7 +48,7 @@ pub(crate) struct WriteLimits<'a> {
 
 /// The socket of one connection.
 pub(crate) struct Transport {
-    stream: TcpStream,
+    stream: Arc<TcpStream>,
     /// `None` for plaintext.
     encrypted: Option<Box<Encrypted>>,
 }
@@ -69,7 +69,12 @@ const IOVECS: usize = 64;
 impl Transport {
     /// Returns a connection without TLS.
     pub(crate) fn plaintext(stream: TcpStream) -> Self {
-        Self { stream, encrypted: None }
+        Self { stream: Arc::new(stream), encrypted: None }
+    }
+
+    /// Returns the socket, so that another thread can close the connection.
+    pub(crate) fn socket(&self) -> Arc<TcpStream> {
+        Arc::clone(&self.stream)
     }
 
     /// Returns the address of the peer, unless the connection is broken.

@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_net::blocking::{block_in_place, on_disk};
+use ottla_net::{
+    blocking::{block_in_place, on_disk},
+    writers,
+};
 use parking_lot::{Condvar, Mutex};
 
 use crate::slow_calls::{DiskCall, SlowCalls};
@@ -80,9 +83,18 @@ impl Activity {
         let running = &self.running[self.turn.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);
         self.note_use();
-        let result = self.slow.measure(call, work);
+        let result = writers::writing_to(self.address(), || self.slow.measure(call, work));
         running.fetch_sub(1, Ordering::Relaxed);
         result
+    }
+
+    /// Closes the connections whose tasks are inside [`run`](Self::run) or [`sync`](Self::sync).
+    pub(crate) fn disconnect_writers(&self) {
+        writers::disconnect(self.address());
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 
     /// Runs a read that may take long on a healthy disk, too. Only the probe then tells whether the disk

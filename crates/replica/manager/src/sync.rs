@@ -37,6 +37,8 @@ struct Queue {
     due: VecDeque<Arc<LogReader>>,
     /// The jobs of each log that is due or being synced, by the address of the log.
     jobs: HashMap<usize, Vec<Job>>,
+    /// The jobs that threads have taken, by the address of the log.
+    taken: HashMap<usize, Arc<[Job]>>,
     threads: Vec<Thread>,
     /// Number of threads that wait and are not notified yet.
     idle: usize,
@@ -111,6 +113,18 @@ impl Syncer {
         }
     }
 
+    /// Fails all acknowledgements, because the disk hangs. Their logs are still synced if it returns.
+    pub(crate) fn fail_waiting(&self) {
+        let fail = |job: &Job| job.pending.fail(ErrorCode::KAFKA_STORAGE_ERROR);
+        let mut queue = self.shared.queue.lock();
+        queue.taken.values().for_each(|jobs| jobs.iter().for_each(fail));
+        for jobs in queue.jobs.values_mut() {
+            // Callers retry, so the list would grow. The furthest job stands for all.
+            let furthest = jobs.drain(..).inspect(fail).max_by_key(|job| job.up_to);
+            jobs.extend(furthest);
+        }
+    }
+
     /// Completes the queued jobs, then ends the threads.
     pub(crate) fn stop(&self) {
         let threads = {
@@ -143,8 +157,9 @@ impl SyncState {
     fn work(self: &Arc<Self>) {
         let mut next = self.next(&mut self.queue.lock());
         while let Some((log, jobs)) = next {
-            let took = self.complete(&log, jobs);
+            let took = self.complete(&log, &jobs);
             let mut queue = self.queue.lock();
+            queue.taken.remove(&address(&log));
             queue.last_sync = took.unwrap_or(queue.last_sync);
             if queue.jobs.get(&address(&log)).is_some_and(|jobs| !jobs.is_empty()) {
                 queue.due.push_back(log);
@@ -159,7 +174,7 @@ impl SyncState {
 
     /// Syncs a log and completes its jobs. Returns the duration of the sync. `None` if an earlier sync has
     /// covered the records.
-    fn complete(&self, log: &Arc<LogReader>, jobs: Vec<Job>) -> Option<Duration> {
+    fn complete(&self, log: &Arc<LogReader>, jobs: &[Job]) -> Option<Duration> {
         let is_due = jobs.iter().any(|job| job.up_to > log.recovery_point());
         let started = self.clock.monotonic();
         let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.failed).is_ok();
@@ -176,14 +191,16 @@ impl SyncState {
 
     /// Waits for a log that is due, and takes its jobs. Returns `None` once the syncer is stopped and the
     /// queue is empty.
-    fn next(self: &Arc<Self>, queue: &mut MutexGuard<'_, Queue>) -> Option<(Arc<LogReader>, Vec<Job>)> {
+    fn next(self: &Arc<Self>, queue: &mut MutexGuard<'_, Queue>) -> Option<(Arc<LogReader>, Arc<[Job]>)> {
         loop {
             if queue.busy() <= self.allowed_threads(queue)
                 && let Some(log) = queue.due.pop_front()
             {
                 self.call_for_help(queue);
                 let jobs = queue.jobs.get_mut(&address(&log)).map(std::mem::take);
-                return Some((log, jobs.unwrap_or_default()));
+                let jobs = Arc::from(jobs.unwrap_or_default());
+                queue.taken.insert(address(&log), Arc::clone(&jobs));
+                return Some((log, jobs));
             }
             if queue.stopped {
                 return None;

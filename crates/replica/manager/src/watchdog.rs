@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use ottla_metadata::directory;
 use ottla_service::Worker;
-use ottla_types::millis;
+use ottla_types::{ErrorCode, millis};
 
 use crate::{
     Replica,
@@ -68,7 +68,17 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, passed: i64) {
         }
         DiskState::Hangs | DiskState::Stalls => {}
     }
+    if state == DiskState::Hangs {
+        fail_writes(parts, dir);
+    }
     parts.replication.replace_fetchers_in(dir.number);
+}
+
+/// Ends the waits of all clients that write to a hung dir. Their records may still reach the log.
+fn fail_writes(parts: &Parts, dir: &Dir) {
+    dir.syncer.fail_waiting();
+    parts.registry.each_in(dir, |replica| replica.try_fail_waiting(ErrorCode::KAFKA_STORAGE_ERROR));
+    dir.activity.disconnect_writers();
 }
 
 /// Withdraws the replicas of a dir that other replicas can replace. Returns their number.

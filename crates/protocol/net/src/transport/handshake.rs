@@ -84,7 +84,7 @@ impl Transport {
         let session = Mutex::new(session);
         let pool = memory.pool.clone();
         let encrypted = Encrypted { session, pool, threshold, kernel };
-        Ok((Self { stream, encrypted: Some(Box::new(encrypted)) }, certificate))
+        Ok((Self { stream: stream.into(), encrypted: Some(Box::new(encrypted)) }, certificate))
     }
 }
 

@@ -5,6 +5,7 @@
 
 use ottla_net::blocking;
 use ottla_storage::Log;
+use ottla_types::ErrorCode;
 use parking_lot::MutexGuard;
 
 use super::{Owned, Replica};
@@ -56,6 +57,13 @@ impl Replica {
     /// Same as [`peek`](Self::peek). Returns `None` instead of waiting while the disk is in `state` or worse.
     pub(crate) fn peek_unless<T>(&self, state: DiskState, f: impl FnOnce(&Owned) -> T) -> Option<T> {
         blocking::lock_unless(&self.owned, || self.has_reached(state)).map(|owned| f(&owned))
+    }
+
+    /// Fails the requests that wait for other replicas, unless the state is locked.
+    pub(crate) fn try_fail_waiting(&self, code: ErrorCode) {
+        if let Some(mut owned) = self.owned.try_lock() {
+            owned.fail_waiting(code);
+        }
     }
 
     /// True if the disk hangs. If the replica is locked, waits until it is not, or until the disk hangs.
