@@ -1,16 +1,23 @@
-"""No available replica is known to have all records. The controller waits, or elects a leader. This needs no root.
+"""No available replica is known to have all records. The controller waits, or elects a leader.
 
 Node 1 is the controller. Node 2 is the first leader."""
 
+import shutil
+
 import pytest
 
+from harness.disks.calls import failing_calls
 from harness.disks.logs import DAMAGES
 from harness.disks.machines import QUICK
-from harness.disks.numbers import FIVE_PER_SEGMENT, TOPIC, Numbers
+from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
+from harness.nodes import view
+from harness.wire import requests
+from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka's controllers do not compare logs")
 
 TIMEOUT = "ottla.unclean.recovery.timeout.ms"
+STORE = "__cluster_metadata-2147483647"
 
 
 def start(new_machines, replicas: int, min_isr: int = 1, timeout_ms: int = 1):
@@ -89,6 +96,48 @@ def test_keeps_later_records_when_others_are_stopped(new_machines):
     numbers.until_in_sync()
     assert numbers.read(28) == kept
     assert numbers.stored(lagging)[-8:] == kept[-8:]
+
+
+@pytest.mark.long
+@pytest.mark.root("strace attaches to the broker")
+def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
+    """With its old hole, the leader would tell the controller that its log ends at offset 15."""
+    machines, numbers = make_hole(new_machines)
+    damaged, lagging = machines.brokers
+    machines.terminate(lagging)
+    store = damaged.data / STORE
+    with failing_calls(damaged, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
+        numbers.elect_uncleanly()
+        machines.until("the election", lambda: "leads without its lost records" in damaged.log)
+    numbers.write(1)
+    # The node retries once a second.
+    machines.watch()
+    machines.kill(damaged)
+    machines.boot()
+    assert "has lost records" not in damaged.log
+    assert numbers.read(29) == [*range(15), *range(20, 29)]
+
+
+@pytest.mark.long
+def test_elects_when_only_replaced_records_precede_a_hole(new_machines):
+    """The old leader has its own records from offset 20 on, and a hole at 25. The last leader's log ends at 22."""
+    machines, numbers = start(new_machines, 2, min_isr=2, timeout_ms=3_600_000)
+    old, last = machines.brokers
+    machines.terminate(last)
+    for _ in range(12):
+        numbers.client.insist(PARTITION, *requests.produce(8, TOPIC, build_batch([b"-1".ljust(200)]), Acks=1))
+    machines.kill(old)
+    # A power cut before the first checkpoint can leave such a log.
+    old.segments(TOPIC)[5].unlink()
+    shutil.rmtree(old.data / STORE)
+    machines.boot(last)
+    machines.until("the new leader", lambda: numbers.leader(last) == last.number)
+    view.configure(last, view.TOPIC_CONFIGS, TOPIC, {"min.insync.replicas": "1"})
+    numbers.write(2)
+    machines.kill(last)
+    machines.boot()
+    assert "lacks offset 25, but has later ones" in old.log
+    numbers.assert_everywhere(22)
 
 
 # ---- the timeout ends the wait after a common crash

@@ -1,11 +1,9 @@
 """With flush.messages=1, a replica acknowledges a record only after a successful sync."""
 
-import subprocess
-from contextlib import contextmanager
-
 import pytest
 
 from harness.clients.rdkafka import create_topic
+from harness.disks.calls import failing_calls
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
@@ -19,20 +17,10 @@ KAFKA_STORAGE_ERROR = 56
 FLUSH = {"log.flush.interval.messages": "1", "ottla.acks.all.fsync": "never"}
 
 
-@contextmanager
 def failing_syncs(broker, topic: str, error: str):
     """Lets each sync of the topic's only segment fail with this error. Yields a file with the failed calls."""
     [segment] = broker.directory.glob(f"*/{topic}-0/*.log")
-    trace = broker.directory / "syncs.txt"
-    calls = ["-e", "trace=fsync,fdatasync", "-e", f"inject=fsync,fdatasync:error={error}"]
-    with trace.open("w") as out:
-        tracer = subprocess.Popen(["strace", "-f", "-p", str(broker.pid), "-P", segment, *calls], stderr=out)
-    try:
-        until("strace to attach", lambda: "attached" in trace.read_text())
-        yield trace
-    finally:
-        tracer.terminate()
-        tracer.wait()
+    return failing_calls(broker, [segment], "fsync,fdatasync", error)
 
 
 @pytest.mark.parametrize("acks", [1, -1])

@@ -72,6 +72,8 @@ struct Inner {
     db: RwLock<Option<DB>>,
     /// True if a write failed because the disk was full.
     refuses_writes: AtomicBool,
+    /// True if the last write has failed, for any reason.
+    has_failed_write: AtomicBool,
     /// True if the store was opened on a full disk. Its compactions would fail there, and stop all writes.
     is_cramped: AtomicBool,
     path: PathBuf,
@@ -98,6 +100,7 @@ impl Store {
         let inner = Inner {
             db: RwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
+            has_failed_write: AtomicBool::new(false),
             is_cramped: AtomicBool::new(is_cramped),
             path: path.to_path_buf(),
             syncs: AtomicUsize::new(0),
@@ -152,6 +155,10 @@ impl Store {
 
     /// Syncs all earlier changes, so that they survive a power cut.
     pub fn sync(&self) -> Result<(), Fault> {
+        if self.inner.has_failed_write.load(Ordering::Acquire) {
+            // Debian's RocksDB has assertions, and a plain sync would now abort the process.
+            return self.changes().commit_synced();
+        }
         self.inner.syncs.fetch_add(1, Ordering::Relaxed);
         self.with(|db| db.flush_wal(true))
     }
@@ -362,7 +369,11 @@ impl Changes<'_> {
         if self.incomplete {
             return Err(store.disk_full());
         }
-        store.with(|db| db.write_opt(self.batch, &options))
+        store.with(|db| {
+            let written = db.write_opt(self.batch, &options);
+            store.inner.has_failed_write.store(written.is_err(), Ordering::Release);
+            written
+        })
     }
 }
 

@@ -49,6 +49,7 @@ pub(crate) struct Dir {
     /// Set if this broker has tiered storage.
     pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
     pub(crate) kept: crate::kept::Kept,
+    pub(crate) unstored: crate::unstored::Unstored,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     health: Arc<Health>,
@@ -131,6 +132,7 @@ impl Dir {
             producer_memory: Arc::clone(&options.producer_memory),
             remote: std::sync::OnceLock::new(),
             kept: Default::default(),
+            unstored: Default::default(),
             suspects: Mutex::default(),
             health,
         })

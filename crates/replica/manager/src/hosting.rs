@@ -229,7 +229,7 @@ impl Hosting {
         for (replica, assigned, settings) in std::mem::take(&mut self.elected) {
             // Only the first call for a dir has work to do.
             let dir = &replica.place().dir;
-            dir.fail_on_error(dir.storage.sync_store());
+            dir.unstored.note(dir.check(dir.storage.sync_store()).is_some());
             self.apply_role(&replica, &assigned, &settings);
         }
         let mut loaded = Vec::new();

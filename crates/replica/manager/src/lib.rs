@@ -70,6 +70,7 @@ mod throttle;
 mod ticket;
 mod traffic;
 mod transactions;
+mod unstored;
 mod upkeep;
 mod watchdog;
 

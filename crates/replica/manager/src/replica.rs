@@ -13,7 +13,9 @@ use arc_swap::{ArcSwap, Guard};
 use ottla_config::{Holding, TopicConfig};
 use ottla_metrics::Traffic;
 use ottla_records::Batch;
-use ottla_replica_core::{EpochEnd, Partition, ProducerTable, RemoteReplica, View, WaitingAcks};
+use ottla_replica_core::{
+    EpochEnd, Partition, ProducerTable, RemoteReplica, View, WaitingAcks, recovery::Epochs,
+};
 use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
@@ -60,6 +62,8 @@ pub(crate) struct Owned {
     pub(crate) must_start_over: bool,
     /// True if the producers were read without some damaged batches. They are read again after the repair.
     pub(crate) lacks_producers: bool,
+    /// The history of the last election, while the store refuses it.
+    pub(crate) unstored_history: Option<Epochs>,
     /// Followers that have withdrawn. Their fetches do not count, so that they are not proposed as in sync.
     pub(crate) withdrawn: Box<[NodeId]>,
 }
@@ -166,6 +170,7 @@ impl Replica {
                 producer_memory,
                 must_start_over,
                 lacks_producers,
+                unstored_history: None,
                 withdrawn: Box::default(),
             }),
             view: Mutex::new(view),

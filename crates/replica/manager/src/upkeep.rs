@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::{
     DiskState, ReplicaOptions, dirs::Dir, disk_space, hosting::Hosting, parts::Parts, retention::Retention,
+    unstored,
 };
 
 /// Longest time between two runs, in ms. Jobs without a timer run this often.
@@ -92,6 +93,8 @@ impl Upkeep {
             return millis(TICK_MS);
         }
         in_parallel(agenda.take_due(now), dir.storage.max_threads(), |replica| replica.sync());
+        // This comes first, because the next step may let clients write again.
+        unstored::retry(dir, &self.parts.registry);
         self.check_disk_space();
         if let Some(mut hosting) = self.hosting.try_lock() {
             hosting.create_refused();

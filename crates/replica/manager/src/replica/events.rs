@@ -105,6 +105,7 @@ impl Replica {
             future,
             lacks_producers: &mut owned.lacks_producers,
             must_start_over: &mut owned.must_start_over,
+            unstored_history: &mut owned.unstored_history,
         };
         owned.partition.perform(&mut log, effects);
     }
@@ -161,6 +162,7 @@ struct DiskLog<'a> {
     future: Option<&'a FutureLog>,
     lacks_producers: &'a mut bool,
     must_start_over: &'a mut bool,
+    unstored_history: &'a mut Option<Epochs>,
 }
 
 impl DiskLog<'_> {
@@ -238,12 +240,15 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn store_history(&mut self, history: Epochs) {
-        let _ = self.replica.on_disk(|| self.log.set_history(&history));
+        let is_stored = self.replica.on_disk(|| self.log.set_history(&history)).is_some();
+        *self.unstored_history = (!is_stored).then_some(history);
+        self.replica.place().dir.unstored.note(is_stored);
     }
 
     fn store_loss(&mut self, partition: &Partition) {
         *self.must_start_over &= partition.loss().is_some();
-        let _ = self.replica.on_disk(|| self.log.set_loss(partition.loss()));
+        let is_stored = self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
+        self.replica.place().dir.unstored.note(is_stored);
         let name = &self.replica.name;
         match (partition.loss(), partition.role()) {
             (Some(_), _) => {}

@@ -1,0 +1,23 @@
+"""Lets system calls of a running broker fail. This needs root."""
+
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+
+from harness.waiting import until
+
+
+@contextmanager
+def failing_calls(broker, files: list[Path], names: str, error: str):
+    """Lets the calls with these names fail for these files. Yields a file with the failed calls."""
+    trace = broker.directory / "calls.txt"
+    calls = ["-e", f"trace={names}", "-e", f"inject={names}:error={error}"]
+    paths = [f"--trace-path={file}" for file in files]
+    with trace.open("w") as out:
+        tracer = subprocess.Popen(["strace", "-f", "-p", str(broker.pid), *paths, *calls], stderr=out)
+    try:
+        until("strace to attach", lambda: "attached" in trace.read_text())
+        yield trace
+    finally:
+        tracer.terminate()
+        tracer.wait()
