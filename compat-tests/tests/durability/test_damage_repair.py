@@ -87,6 +87,21 @@ def test_repairs_all_replicas_when_each_has_other_damage(tmp_path, fields):
         originals.until_healed(partitions)
 
 
+@pytest.mark.long
+def test_resigns_when_elected_during_its_repair(tmp_path):
+    """The follower finds its damage first. The leader has the same damage, and resigns when it is asked for a copy."""
+    with rot.Rotting(tmp_path, "1+2", ONLY_READS | {"min.insync.replicas": "1"}) as machines:
+        (leader, follower), (originals, [partition]) = machines.brokers, filled(machines, [[2, 3]])
+        state = lambda: originals.client.partitions(leader, PLAIN)[partition]
+        epoch = state()["LeaderEpoch"]
+        for node in machines.brokers:
+            spot(node, partition).flip("value")
+        assert originals.refused(follower, partition)
+        machines.until("two elections", lambda: state()["LeaderEpoch"] >= epoch + 2)
+        originals.until_in_sync()
+        assert state()["LeaderId"] == leader.number
+
+
 def test_new_follower_gets_whole_log_when_leader_is_damaged(tmp_path):
     """Only the fetches of the new follower touch the damage."""
     fields = ["value", "length", "base offset", "leader epoch"]
