@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
+use ottla_replica_core::ProducerTable;
 use ottla_types::Offset;
 
 use crate::{
@@ -23,12 +24,13 @@ const SYNCED: u8 = 1;
 
 /// Passes the snapshot to the owner, then the batches that came after it. Batches from `quiet_from` on
 /// concern no producer, and are not read a second time. `has_damage` is true if the start has seen a damaged
-/// batch.
+/// batch. `holes` are the offsets whose loss it has found.
 pub(crate) fn restore(
     reader: &LogReader,
     known: Option<&Checkpoint>,
     quiet_from: Offset,
     has_damage: bool,
+    holes: &[Range<Offset>],
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
     let log_start = reader.log_start();
@@ -37,6 +39,9 @@ pub(crate) fn restore(
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
     };
+    if !holes.is_empty() {
+        forget_lost(&mut snapshots, holes);
+    }
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
         // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at
         // the log start can have open transactions. As in Kafka, a start forgets them, unless their
@@ -60,6 +65,18 @@ pub(crate) fn restore(
     snapshots.quiet = !seen;
     reader.state.write().snapshots = snapshots;
     Ok(())
+}
+
+/// Removes lost batches from the snapshots. The checkpoint that hides the holes from later starts also stores
+/// these snapshots.
+fn forget_lost(snapshots: &mut Snapshots, holes: &[Range<Offset>]) {
+    for (_, bytes) in snapshots.latest.iter_mut().chain(&mut snapshots.synced) {
+        if let Ok(mut table) = ProducerTable::from_snapshot(bytes) {
+            table.forget_lost(holes);
+            *bytes = table.snapshot();
+        }
+    }
+    snapshots.version = 1;
 }
 
 /// Returns the checkpoint's snapshots that cover no batch after `valid_to`. After that offset, the log may

@@ -3,6 +3,7 @@
 use std::{
     fs,
     ops::ControlFlow,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -52,6 +53,8 @@ pub(crate) struct Rebuild<'a> {
     pub(crate) quiet_from: Offset,
     /// True if the verification has kept a damaged batch.
     pub(crate) has_damage: bool,
+    /// The lost offsets before the log end.
+    pub(crate) holes: Vec<Range<Offset>>,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
     /// True if the files contradict the checkpoint.
@@ -92,6 +95,7 @@ impl<'a> Rebuild<'a> {
             last_of: Vec::new(),
             quiet_from: 0,
             has_damage: false,
+            holes: Vec::new(),
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
             window: Vec::new(),
@@ -127,6 +131,7 @@ impl<'a> Rebuild<'a> {
             self.report = LoadReport { recovered: 1, ..report };
             self.stale = true;
         }
+        self.holes = recovery::holes(expected, &found[..keep]);
         Ok(loss)
     }
 

@@ -6,6 +6,7 @@
 
 mod entry;
 mod kafka;
+mod lost;
 mod map;
 mod memory;
 mod packed;
@@ -145,7 +146,7 @@ impl ProducerTable {
 
     /// True if a known producer has written in a transaction.
     pub fn has_transactions(&self) -> bool {
-        self.iter().any(|(_, known)| known.coordinator_epoch() >= 0 || known.transaction_start().is_some())
+        self.iter().any(|(_, known)| known.has_transactions())
     }
 
     /// Returns the state of one producer (DescribeProducers, KIP-664).

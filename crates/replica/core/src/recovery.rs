@@ -5,6 +5,8 @@
 
 mod report;
 
+use std::ops::Range;
+
 use ottla_types::Offset;
 
 pub use report::{
@@ -82,7 +84,8 @@ pub struct Judgement {
 
 /// Decides where a log ends. `segments` are in the order of their base offsets.
 pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
-    let (mut keep, hole) = usable(expected, segments);
+    let (mut keep, holes) = usable(expected, segments);
+    let hole = holes.first().map(|hole| hole.start);
     // A log does not end in a gap: it continues after its last record.
     while hole.is_some_and(|hole| keep > 0 && segments[keep - 1].empty && segments[keep - 1].base > hole) {
         keep -= 1;
@@ -94,11 +97,16 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
     Judgement { keep, loss: (hole.is_some() || end < synced).then_some(Loss { synced, hole }) }
 }
 
-/// Returns the number of segments before the end of the log, and the first missing offset among them.
-fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Option<Offset>) {
+/// Returns the lost offsets before the last of these segments, in ascending order.
+pub fn holes(expected: &Expected, segments: &[Segment]) -> Vec<Range<Offset>> {
+    usable(expected, segments).1
+}
+
+/// Returns the number of segments before the end of the log, and the missing offsets among them.
+fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
-    let mut hole = None;
+    let mut holes = Vec::new();
     for (place, segment) in segments.iter().enumerate() {
         // A power cut has restored a file that a truncation had removed.
         let overlaps = segment.base < end && segment.torn && segment.empty;
@@ -107,15 +115,15 @@ fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Option<Offset>) 
         let is_torn = after_torn && segment.base > expected.start;
         let may_cut = missing >= expected.synced;
         if overlaps || may_cut && (is_torn || is_gap && expected.gaps == Gaps::Known) {
-            return (place, hole);
+            return (place, holes);
         }
         if is_gap {
-            hole = hole.or(Some(missing));
+            holes.push(missing..segment.base);
         }
         end = end.max(segment.end);
         after_torn = segment.torn;
     }
-    (segments.len(), hole)
+    (segments.len(), holes)
 }
 
 fn is_normal(expected: &Expected, from: Offset, to: Offset) -> bool {

@@ -271,6 +271,10 @@ impl Replica {
                         facts.last_offset - base_offset + 1,
                     )
                 }
+                // The producer may have the only readable copy, so it must keep the batch.
+                Admitted::Duplicate { last_offset, .. } if self.is_damaged_at(last_offset) => {
+                    return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
+                }
                 Admitted::Duplicate { base_offset, last_offset, timestamp } => {
                     facts = BatchInfo { base_offset, last_offset, ..facts };
                     (timestamp.0, Default::default(), 0)
@@ -305,6 +309,10 @@ impl Replica {
         self.wake(wakeup);
         self.place().dir.agenda.appended(bytes);
         Ok(appended)
+    }
+
+    fn is_damaged_at(&self, offset: Offset) -> bool {
+        self.place().reader.damage().iter().any(|damage| damage.offsets.contains(&offset))
     }
 
     /// Returns a ticket for all records in the log of a partition that this broker leads in `epoch`. Once the

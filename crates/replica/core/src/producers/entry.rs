@@ -207,10 +207,21 @@ impl ProducerState {
     /// Returns the state as it was before the batch at `offset`, but with no open transaction. Returns `None`
     /// if all remembered batches are later.
     pub(super) fn before(&self, offset: Offset) -> Option<Self> {
-        let held = self.batches().iter().take_while(|batch| batch.last_offset < offset);
-        let mut state = Self { batches: Default::default(), held: 0, transaction_start: None, ..*self };
-        held.for_each(|batch| state.remember(*batch));
+        let state = Self { transaction_start: None, ..self.with_batches(|last| last < offset) };
         (state.held > 0 || self.held == 0).then_some(state)
+    }
+
+    /// Returns the state with only those batches whose last offsets pass `is_kept`.
+    pub(super) fn with_batches(&self, is_kept: impl Fn(Offset) -> bool) -> Self {
+        let mut state = Self { batches: Default::default(), held: 0, ..*self };
+        let kept = self.batches().iter().filter(|batch| is_kept(batch.last_offset));
+        kept.for_each(|batch| state.remember(*batch));
+        state
+    }
+
+    /// True if the producer has written in a transaction.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.coordinator_epoch >= 0 || self.transaction_start.is_some()
     }
 
     pub(super) fn end_transaction(

@@ -78,3 +78,9 @@ fn merges_losses_of_two_starts() {
     assert_eq!(Loss::merge(loss(30, Some(10)), loss(25, Some(20)), 25), loss(30, Some(10)));
     assert_eq!(Loss::merge(loss(30, Some(10)), None, 10), loss(30, None));
 }
+
+#[test]
+fn lists_all_holes_when_several_files_are_lost() {
+    let segments = [whole(5, 10), torn(10, 14), whole(20, 30), whole(40, 50)];
+    assert_eq!(holes(&known(50), &segments), [0..5, 14..20, 30..40]);
+}
