@@ -41,6 +41,11 @@ class Numbers:
             assert offset == self.count, f"record {self.count} was acknowledged at offset {offset}"
             self.count += 1
 
+    def delete_before(self, offset: int) -> None:
+        """Moves the log start of all running replicas."""
+        topics = [{"Name": TOPIC, "Partitions": [{"PartitionIndex": 0, "Offset": offset}]}]
+        self.client.insist(PARTITION, "DeleteRecords", 1, {"Topics": topics, "TimeoutMs": 30_000})
+
     def read(self, end: int = 0) -> list[int]:
         """Returns the numbers that a consumer gets, when the high watermark has reached `end`."""
         return [int(record.value) for record in checks.read_to(self.machines, self.client, PARTITION, end).records]

@@ -424,7 +424,7 @@ impl Replica {
         (batches, leader_start): (Vec<Batch>, Offset),
         done: &mut Vec<Done>,
     ) {
-        self.on(env, log, Event::LeaderAnswered, done);
+        self.on(env, log, Event::LeaderAnswered { log_start: leader_start }, done);
         for batch in batches {
             let facts = batch.facts;
             let leader_epoch = batch.leader_epoch;

@@ -425,6 +425,7 @@ impl Core {
         let Some(partition) = self.partitions.get(key) else { return Verdict::Ignore };
         let sent = self.session.remembered(key).copied();
         let Some(sent) = sent.filter(|sent| partition.fetch() == Some(*sent)) else {
+            self.session.ask_again(*key);
             return Verdict::Ignore;
         };
         let is_outside =
@@ -444,6 +445,7 @@ impl Core {
         let failures = partition.failures - 1;
         let until = now.plus(self.backoff.wait_ms(failures));
         let reason = if out_of_range { Pause::OutOfRange } else { Pause::Error };
+        self.session.ask_again(*key);
         self.enter(*key, Stage::Paused(until, reason));
     }
 
@@ -479,6 +481,9 @@ impl Core {
         } else if before != partition.position {
             self.session.touch(*key);
             self.needs_sync(*key);
+        }
+        if position.log_end < before.log_end {
+            self.session.ask_again(*key);
         }
     }
 

@@ -9,10 +9,11 @@ pub use self::{
     messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
 };
 use crate::{
-    BatchInfo, EpochEnd, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd,
-    Verdict, Verifications, fetcher::Position, on_demand::OnDemand, recovery::Loss, replication::Leader,
+    BatchInfo, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd, Verdict,
+    Verifications, on_demand::OnDemand, recovery::Loss, replication::Leader,
 };
 
+mod comparison;
 mod held;
 mod messages;
 mod queries;
@@ -44,6 +45,8 @@ pub struct Partition {
     unclean: bool,
     /// True if the replica has caught up or led since it was opened.
     is_proven: bool,
+    /// See [`matches_leader`](Self::matches_leader).
+    matches_leader: bool,
     loss: Option<Box<Loss>>,
 }
 
@@ -73,6 +76,7 @@ impl Partition {
             verifications: OnDemand::default(),
             unclean: false,
             is_proven: false,
+            matches_leader: false,
             loss: None,
         };
         partition.high_watermark_moved(high_watermark);
@@ -222,7 +226,7 @@ impl Partition {
                     self.publish_if_advanced(now, out);
                 }
             }
-            Event::LeaderAnswered => self.hole().into_iter().for_each(|hole| self.truncate(hole, out)),
+            Event::LeaderAnswered { log_start } => self.leader_answered(log_start, out),
             Event::StartOver => self.start_over(out),
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
@@ -301,21 +305,27 @@ impl Partition {
     fn follow(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
         out.resigned = self.leader().is_some();
         out.moved = true;
+        if self.role() != (Role::Follower { leader, leader_epoch }) {
+            self.begin_comparison(leader_epoch);
+        }
         self.state = State::Follower { leader, leader_epoch };
         if let Some(verifications) = self.verifications.get_mut() {
             verifications.clear();
         }
         if self.epochs.entries().is_empty() && self.log_end > self.high_watermark {
             // Logs without epochs cannot be compared. Keep only the records that are known to be replicated.
-            self.truncate(self.high_watermark, out);
+            self.cut_back(self.high_watermark, out);
         }
     }
 
     fn follower_fetched(&mut self, now: Millis, fetch: &FollowerFetch, out: &mut Effects) {
+        let may_join = !self.cannot_compare(fetch);
         let State::Leader(leader) = &mut self.state else { return };
         if leader.fetched(now, fetch, self.log_end) {
-            out.propose_isr =
-                leader.report_sync().or_else(|| leader.expand(fetch.broker, self.high_watermark));
+            out.propose_isr = leader.report_sync();
+            if may_join && out.propose_isr.is_none() {
+                out.propose_isr = leader.expand(fetch.broker, self.high_watermark);
+            }
             self.publish_if_advanced(now, out);
         }
     }
@@ -341,42 +351,6 @@ impl Partition {
         }
     }
 
-    /// Truncates to the last offset at which both logs are equal (KIP-279).
-    fn diverged(&mut self, leaders: EpochEnd, out: &mut Effects) {
-        if matches!(self.state, State::Leader(_)) {
-            return;
-        }
-        let ours = self.epochs.end_of(leaders.epoch, self.log_end);
-        let agreed = if ours == EpochEnd::UNKNOWN {
-            leaders.end_offset
-        } else {
-            ours.end_offset.min(leaders.end_offset)
-        };
-        if agreed < self.position().log_start {
-            // An unclean leader still has records that this replica has deleted. It must fetch them again.
-            out.start_over_at = Some(0);
-        } else {
-            self.truncate(agreed.min(self.complete_end()), out);
-        }
-    }
-
-    /// Handles a fetch offset outside the leader's log. Either the leader was elected uncleanly and has a
-    /// shorter log, or it has deleted the records that this replica needs next.
-    fn out_of_range(&mut self, leader_start: Offset, leader_end: Offset, out: &mut Effects) {
-        if matches!(self.state, State::Leader(_)) {
-            return;
-        }
-        let Position { log_start, log_end, .. } = self.position();
-        if leader_end < log_start {
-            // The two logs have no records in common.
-            out.start_over_at = Some(leader_start.max(0));
-        } else if leader_end < log_end {
-            self.truncate(leader_end, out);
-        } else if leader_start > log_end {
-            out.start_over_at = Some(leader_start);
-        }
-    }
-
     fn started_over(&mut self, at: Offset, out: &mut Effects) {
         self.log_start = at;
         self.local_start = at;
@@ -384,6 +358,7 @@ impl Partition {
         self.high_watermark = at;
         self.epochs = LeaderEpochs::default();
         self.producers = OnDemand::default();
+        self.matches_leader = true;
         self.close_hole(out);
         out.moved = true;
     }

@@ -158,10 +158,10 @@ impl Replica {
                 self.perform(owned, &mut effects);
                 return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
             }
-            owned.partition.on(now, Event::LeaderAnswered, &mut effects);
+            owned.partition.on(now, Event::LeaderAnswered { log_start: sent.log_start }, &mut effects);
             if effects.truncate_to.is_some() || effects.start_over_at.is_some() {
                 self.perform(owned, &mut effects);
-                if owned.partition.log_end() != sent.offset {
+                if owned.partition.log_end() != sent.offset || !owned.partition.matches_leader() {
                     return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
                 }
             }

@@ -47,6 +47,8 @@ pub(super) struct Session {
     remembered: BTreeMap<TopicPartitionId, PartitionFetch>,
     /// Partitions that may differ from `remembered`.
     changed: BTreeSet<TopicPartitionId>,
+    /// Partitions whose offsets the leader has sent in vain, since the last request.
+    unapplied: BTreeSet<TopicPartitionId>,
     /// True while a request of this session waits for its response.
     in_flight: bool,
 }
@@ -55,6 +57,12 @@ impl Session {
     /// Notes that a partition changed, or is no longer fetched.
     pub(super) fn touch(&mut self, key: TopicPartitionId) {
         self.changed.insert(key);
+    }
+
+    /// Notes that a partition needs the leader's high watermark and log start again. A session repeats them only
+    /// after a change. So the next request is a full one, unless it leaves the partition out.
+    pub(super) fn ask_again(&mut self, key: TopicPartitionId) {
+        self.unapplied.insert(key);
     }
 
     /// Returns what the leader remembers of a partition.
@@ -69,6 +77,9 @@ impl Session {
         all: impl Iterator<Item = (TopicPartitionId, PartitionFetch)>,
         current: impl Fn(&TopicPartitionId) -> Option<PartitionFetch>,
     ) -> SessionRequest {
+        if std::mem::take(&mut self.unapplied).iter().any(|key| current(key).is_some()) {
+            self.reset();
+        }
         self.in_flight = true;
         let changed = std::mem::take(&mut self.changed);
         let mut request =

@@ -266,3 +266,23 @@ fn syncs_new_records_before_it_reports_them() {
     assert!(matches!(core.next(Millis(0)), Step::Wait(Some(_))));
     assert_eq!(core.next(Millis(1000)), Step::Sync(vec![id]));
 }
+
+#[test]
+fn sends_full_request_when_offsets_were_not_applied() {
+    let truncated = |core: &mut Core| core.progressed(&key(0), 3, at(5));
+    let failed = |core: &mut Core| core.stuck(&key(0), 3, at(10), Millis(0));
+    let outdated = |core: &mut Core| {
+        core.assign(key(0), 4, at(10));
+        core.check(&key(0), ErrorCode::NONE, Millis(0));
+    };
+    let cases: [fn(&mut Core); 3] = [truncated, failed, outdated];
+    for case in cases {
+        let mut core = core(2);
+        fetch(&mut core, 0);
+        core.answered(Millis(0), ErrorCode::NONE, 7);
+        case(&mut core);
+        assert_eq!(fetch(&mut core, 100).session_epoch, 0);
+        core.answered(Millis(100), ErrorCode::NONE, 8);
+        assert_eq!(fetch(&mut core, 100).session_epoch, 1);
+    }
+}

@@ -66,7 +66,10 @@ pub enum Event {
         answer: IsrAnswer,
     },
     /// The leader has accepted this follower's position. Send this event before the response's records.
-    LeaderAnswered,
+    LeaderAnswered {
+        /// Log start of the leader.
+        log_start: Offset,
+    },
     /// A Fetch response contained the leader's high watermark and log start.
     LeaderProgress {
         /// High watermark of the leader.

@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(on(&mut partition, diverged).truncate_to, Some(10));
         let deleted = Event::OutOfRange { leader_start: 15, leader_end: 40 };
         assert_eq!(on(&mut partition, deleted).start_over_at, Some(15));
-        assert_eq!(on(&mut partition, Event::LeaderAnswered).truncate_to, Some(10));
+        assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start: 0 }).truncate_to, Some(10));
         assert!(on(&mut partition, Event::Truncated { end: 10, producers: Box::default() }).store_loss);
         assert_eq!(partition.loss(), Some(Loss { synced: 30, hole: None }));
     }

@@ -1,0 +1,164 @@
+//! Compares a follower's log with that of its leader (docs/adr/0024).
+//!
+//! The leader checks the epoch of the follower's last record. If the leader has deleted that offset, it accepts
+//! each older epoch. The follower may then have records of a replaced leader, with their producers and
+//! transactions.
+
+use ottla_types::{LeaderEpoch, Offset};
+
+use super::{Effects, Partition};
+use crate::{EpochEnd, FollowerFetch, fetcher::Position};
+
+impl Partition {
+    /// True if this follower's records are committed, or come from its leader, or were compared with that
+    /// leader's. Otherwise, the follower must not append.
+    pub fn matches_leader(&self) -> bool {
+        self.matches_leader
+    }
+
+    pub(super) fn begin_comparison(&mut self, leader_epoch: LeaderEpoch) {
+        let Position { log_end, last_epoch, .. } = self.position();
+        self.matches_leader = log_end <= self.high_watermark || last_epoch == leader_epoch;
+    }
+
+    /// Gives up all records if the leader could not compare them. The leader has deleted all their offsets.
+    pub(super) fn leader_answered(&mut self, leader_start: Offset, out: &mut Effects) {
+        let Position { log_start, log_end, .. } = self.position();
+        self.matches_leader |= leader_start < log_end || log_start == log_end;
+        if !self.matches_leader {
+            out.start_over_at = Some(log_end);
+        } else if let Some(hole) = self.hole() {
+            self.truncate(hole, out);
+        }
+    }
+
+    /// True if a follower has records, and this leader has deleted all their offsets. That follower must not be
+    /// elected before it has applied a response.
+    pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
+        fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start)
+    }
+
+    /// Truncates to the last offset at which both logs are equal (KIP-279).
+    pub(super) fn diverged(&mut self, leaders: EpochEnd, out: &mut Effects) {
+        if self.leader().is_some() {
+            return;
+        }
+        let ours = self.epochs.end_of(leaders.epoch, self.log_end);
+        let agreed = if ours == EpochEnd::UNKNOWN {
+            leaders.end_offset
+        } else {
+            ours.end_offset.min(leaders.end_offset)
+        };
+        if agreed < self.position().log_start {
+            // An unclean leader still has records that this replica has deleted. It must fetch them again.
+            out.start_over_at = Some(0);
+        } else {
+            self.cut_back(agreed.min(self.complete_end()), out);
+        }
+    }
+
+    /// Handles a fetch offset outside the leader's log. Either the leader was elected uncleanly and has a
+    /// shorter log, or it has deleted the records that this replica needs next.
+    pub(super) fn out_of_range(&mut self, leader_start: Offset, leader_end: Offset, out: &mut Effects) {
+        if self.leader().is_some() {
+            return;
+        }
+        let Position { log_start, log_end, .. } = self.position();
+        if leader_end < log_start {
+            // The two logs have no records in common.
+            out.start_over_at = Some(leader_start.max(0));
+        } else if leader_end < log_end {
+            self.cut_back(leader_end, out);
+        } else if leader_start > log_end {
+            out.start_over_at = Some(leader_start);
+        }
+    }
+
+    /// Removes records that the leader may lack. A cut below the high watermark shows an unclean election, which
+    /// may have replaced earlier records, too.
+    pub(super) fn cut_back(&mut self, end: Offset, out: &mut Effects) {
+        self.matches_leader = end == self.high_watermark;
+        self.truncate(end, out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::Millis;
+
+    use super::*;
+    use crate::{BrokerRegistration, Brokers, Event, LeaderEpochs, LeaderTerm, Rules};
+
+    fn on(partition: &mut Partition, event: Event) -> Effects {
+        let mut effects = Effects::default();
+        partition.on(Millis(0), event, &mut effects);
+        effects
+    }
+
+    /// Returns a follower with the offsets 0 to 20 of epoch 1.
+    fn follower(high_watermark: Offset, leader_epoch: LeaderEpoch) -> Partition {
+        let epochs = LeaderEpochs::new([(1, 0)]);
+        let mut partition =
+            Partition::new(1, Rules::default(), (0, 20), high_watermark, epochs, Default::default());
+        on(&mut partition, Event::Follow { leader: 2, leader_epoch });
+        partition
+    }
+
+    fn starts_over(partition: &mut Partition, log_start: Offset) -> Option<Offset> {
+        on(partition, Event::LeaderAnswered { log_start }).start_over_at
+    }
+
+    #[test]
+    fn starts_over_when_the_leader_could_not_compare() {
+        let mut partition = follower(10, 2);
+        assert_eq!(starts_over(&mut partition, 20), Some(20));
+        assert!(!partition.matches_leader(), "the disk may refuse the change");
+        on(&mut partition, Event::StartedOver { at: 20 });
+        assert!(partition.matches_leader());
+    }
+
+    #[test]
+    fn starts_over_when_cut_back_to_the_leaders_start() {
+        for (high_watermark, expected) in [(10, Some(15)), (15, None), (20, Some(15))] {
+            let mut partition = follower(high_watermark, 2);
+            on(&mut partition, Event::Diverged(EpochEnd { epoch: 1, end_offset: 15 }));
+            on(&mut partition, Event::Truncated { end: 15, producers: Box::default() });
+            assert_eq!(starts_over(&mut partition, 15), expected, "{high_watermark}");
+        }
+    }
+
+    #[test]
+    fn keeps_producers_when_its_records_are_known_to_match() {
+        assert_eq!(starts_over(&mut follower(20, 2), 20), None, "they are committed");
+        assert_eq!(starts_over(&mut follower(10, 1), 20), None, "this leader has written them");
+        let mut compared = follower(10, 2);
+        assert_eq!(starts_over(&mut compared, 19), None);
+        on(&mut compared, Event::Follow { leader: 2, leader_epoch: 2 });
+        assert_eq!(starts_over(&mut compared, 20), None);
+        on(&mut compared, Event::Follow { leader: 3, leader_epoch: 3 });
+        assert_eq!(starts_over(&mut compared, 20), Some(20));
+    }
+
+    #[test]
+    fn adds_follower_only_when_it_has_dropped_old_records() {
+        let mut leader = follower(20, 1);
+        let term = LeaderTerm {
+            leader_epoch: 2,
+            partition_epoch: 0,
+            replicas: vec![1, 2],
+            isr: vec![1],
+            newcomers: Vec::new(),
+            awaits_sync: false,
+            recovering: false,
+            brokers: Brokers::new([1, 2].map(|id| (id, BrokerRegistration { epoch: 5, active: true }))),
+            rules: Rules::default(),
+        };
+        on(&mut leader, Event::Lead(term));
+        on(&mut leader, Event::LogStartMoved { to: 20 });
+        let is_proposed = |log_start| {
+            let fetch = FollowerFetch { broker: 2, broker_epoch: 5, offset: 20, log_start };
+            on(&mut leader, Event::FollowerFetched(fetch)).propose_isr.is_some()
+        };
+        assert_eq!([0, 20].map(is_proposed), [false, true]);
+    }
+}
