@@ -8,7 +8,7 @@ import pytest
 from harness.checks.chaos import reassign
 from harness.disks import logs
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
-from harness.nodes import view
+from harness.nodes import log_dirs, view
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka neither waits for syncs nor notices lost files")
 LONG = pytest.mark.long
@@ -54,6 +54,21 @@ def test_leader_has_synced_when_a_new_replica_ends_a_move(new_machines):
     machines.until("the deletion of the old replica", lambda: not removed.segments(TOPIC))
     machines.cut_power(leader)
     assert numbers.stored(leader) == list(range(10))
+
+
+@LONG
+@pytest.mark.root("mounts file systems on loop devices")
+def test_copy_is_synced_when_a_log_has_changed_its_dir(new_watched):
+    machines = new_watched("1", file_system="xfs", overrides={"ottla.acks.all.fsync": "never"}, two_dirs=(1,))
+    node, numbers = machines.nodes[1], Numbers(machines, [1], FIVE_PER_SEGMENT)
+    log_dirs.move(node, TOPIC, [0], machines.second_disks[node].place)
+    numbers.write(12)
+    numbers.delete_before(2)
+    log_dirs.move(node, TOPIC, [0], node.data)
+    # Only the first dir loses its unsynced pages, so the old log stays deleted.
+    machines.cut_power(node)
+    machines.boot()
+    assert numbers.read() == list(range(2, 12))
 
 
 @LONG

@@ -111,6 +111,8 @@ impl FutureLog {
             }
             return None;
         }
+        // The copy's log start and history must survive a power cut before the old log goes.
+        self.dir.check(self.dir.storage.sync_store())?;
         // If the old dir fails now, the log is complete in the new one.
         let aside = from.check(from.storage.put_aside(old));
         if aside.is_none() && !from.is_offline() {
@@ -273,6 +275,25 @@ mod tests {
         assert!(copied(&future, &log));
         assert_eq!(future.reader.epochs(), [(0, 0), (1, 1)]);
         assert_eq!((future.reader.log_end(), future.truncate_at.load(Ordering::Acquire)), (3, NONE));
+    }
+
+    #[test]
+    fn syncs_whole_copy_before_the_old_log_is_put_aside() {
+        let places = [(); 2].map(|()| tempfile::tempdir().expect("a dir"));
+        let [here, there] = places.each_ref().map(|place| dir(place.path()));
+        let name = TopicPartition::new("t", 0);
+        let mut log = here.storage.create_log(&name, TopicId::METADATA, Arc::default()).expect("created");
+        let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");
+        append(&mut log, 0);
+        // The last step then does nothing, as after a power cut just before it.
+        there.storage.promote(&copy).expect("renamed");
+        let before = there.storage.store().syncs();
+        let partition =
+            Partition::new(1, Default::default(), (0, 1), 1, Default::default(), Default::default());
+        let future = FutureLog::new(Arc::clone(&there), copy);
+        assert!(future.replace(&log, &here, &partition).is_some());
+        assert_eq!(future.reader.recovery_point(), 1);
+        assert_eq!(there.storage.store().syncs() - before, 1);
     }
 
     #[test]
