@@ -94,22 +94,23 @@ def test_serves_a_burst_of_producers_in_a_small_container(new_broker, memory_lim
 @pytest.mark.long
 @pytest.mark.root("mounts a file system")
 def test_lets_a_medium_request_pass_when_large_ones_wait(new_broker, slow_disk):
-    """The offset of the medium request tells how many large ones were served before it."""
-    broker = new_broker({"ottla.memory.bytes": 128 * MIB})
-    slow_disk(broker).limit(mb_per_s=20)
-    topic = create_topic(broker.start().bootstrap, "crowded", 1, {"flush.messages": "1"})
-    large, medium = (requests.produce(8, topic, build_batch([bytes(size)])) for size in (1_000_000, 100_000))
+    """The large requests sync their records, so they keep their memory while the disk holds its writes."""
+    broker = new_broker({"ottla.memory.bytes": 128 * MIB, "ottla.log.dir.hang.timeout.ms": 600_000})
+    disk = slow_disk(broker, "xfs")
+    crowded = create_topic(broker.start().bootstrap, "crowded", 1, {"flush.messages": "1"})
+    quiet = create_topic(broker.bootstrap, "quiet")
 
-    def produce(request) -> tuple[int, int]:
-        with Connection(broker, 5 * settings.PATIENCE) as client:
-            return written(client.ask(*request), topic)
+    def produce(topic: str, size: int) -> int:
+        with Connection(broker) as client:
+            return written(client.ask(*requests.produce(8, topic, build_batch([bytes(size)]), Acks=1)), topic)[0]
 
-    with ThreadPoolExecutor(200) as pool:
-        burst = [pool.submit(produce, large) for _ in range(200)]
-        served = until("the first large requests", lambda: sum(request.done() for request in burst))
-        error, offset = produce(medium)
-    assert {error} | {request.result()[0] for request in burst} == {0}
-    assert offset < (served + len(burst)) / 2
+    assert [produce(crowded, 1), produce(quiet, 1)] == [0, 0]
+    with ThreadPoolExecutor(40) as pool, disk.held(reads=False):
+        burst = [pool.submit(produce, crowded, 1_000_000) for _ in range(40)]
+        until("a line of large requests", lambda: "for memory" in broker.log)
+        assert produce(quiet, 200_000) == 0
+        assert not any(request.done() for request in burst)
+    assert {request.result() for request in burst} == {0}
 
 
 @IN_CGROUP
