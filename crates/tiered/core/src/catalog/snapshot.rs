@@ -47,6 +47,17 @@ pub struct SnapshotHead {
     pub first_skipped: Option<Offset>,
 }
 
+impl SnapshotHead {
+    /// Returns the offset before which the leader of `leader_epoch` may delete the source's records.
+    /// `first_needed` is [`Catalog::first_needed`].
+    pub fn trimmed_start(&self, first_needed: Offset, leader_epoch: LeaderEpoch) -> Option<Offset> {
+        // The last batch proves the snapshot. A later version may understand the skipped records.
+        let start = first_needed.min(self.first_skipped.unwrap_or(self.last.base));
+        // After an unclean election, the log may lack facts that came from an earlier leader.
+        (leader_epoch == self.last.epoch).then_some(start)
+    }
+}
+
 impl From<TryGetError> for FormatError {
     fn from(_: TryGetError) -> Self {
         Self("the bytes end too early".to_owned())

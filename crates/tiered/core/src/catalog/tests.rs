@@ -46,6 +46,14 @@ fn head() -> SnapshotHead {
     SnapshotHead { source: segment(0).partition, partitions: 50, last, first_skipped: Some(0) }
 }
 
+#[test]
+fn trims_only_when_records_are_known_and_unneeded() {
+    let known = SnapshotHead { first_skipped: None, ..head() };
+    assert_eq!([3, 9].map(|first_needed| known.trimmed_start(first_needed, 2)), [Some(3), Some(5)]);
+    assert_eq!(head().trimmed_start(3, 2), Some(0));
+    assert_eq!(known.trimmed_start(3, 3), None);
+}
+
 proptest! {
     #[test]
     fn keeps_order_when_blocks_are_split(numbers in prop::collection::vec(0..400_u16, 0..600), after in 0..2100_i64) {

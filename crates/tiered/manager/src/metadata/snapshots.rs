@@ -127,12 +127,9 @@ impl MetadataLog {
     /// Deletes the records before `first_needed`, if this broker leads their partition.
     fn trim(&self, head: &SnapshotHead, first_needed: Offset) {
         let Some(replica) = self.replicas.by_id(head.source) else { return };
-        // The last batch proves the snapshot. A later version may understand the skipped records.
-        let start = first_needed.min(head.first_skipped.unwrap_or(head.last.base));
         let view = replica.view();
-        // After an unclean election, this log may lack facts that came from an earlier leader.
-        let has_facts = view.is_leader && view.leader_epoch == head.last.epoch;
-        if has_facts
+        if view.is_leader
+            && let Some(start) = head.trimmed_start(first_needed, view.leader_epoch)
             && start > view.log_start
             && let Some(Err(error)) = self.replicas.delete_records(&[(&replica, start)]).pop()
         {
