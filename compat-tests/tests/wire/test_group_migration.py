@@ -54,6 +54,19 @@ def test_refuses_classic_member_while_streams_is_live(group, source):
 # ---- from classic to consumer
 
 
+def test_hands_out_id_when_subscription_is_malformed(group, source):
+    Consumer(group, "a", [source]).join()
+    old = Classic(group, source, Protocols=[{"Name": "range", "Metadata": b""}])
+    assert old.try_join() != 0
+    assert old.name, "only the second JoinGroup is refused"
+
+
+def test_omits_member_id_when_consumer_group_refuses(group, source):
+    _, old = mixed(group, source)
+    old.protocols = ("unknown",)
+    assert (old.try_join(), old.joined["MemberId"]) == (INCONSISTENT_GROUP_PROTOCOL, "")
+
+
 def test_upgrades_group_when_new_member_joins(group, source):
     old = Classic(group, source).join()
     new = Consumer(group, "~", [source]).join()

@@ -18,6 +18,13 @@ use crate::{
     turn::Turn,
 };
 
+impl JoinGroup {
+    /// True if the response only hands out a member id (KIP-394). The subscription does not count yet.
+    pub(crate) fn only_asks_for_id(&self) -> bool {
+        self.member_id.is_empty() && self.group_instance_id.is_none() && self.requires_known_member_id
+    }
+}
+
 impl ConsumerGroup {
     /// Returns the first of `protocols` that all classic members support.
     pub(crate) fn shared_protocol(&self, protocols: &[Protocol]) -> Option<Arc<str>> {
@@ -41,6 +48,7 @@ impl ConsumerGroup {
         join: JoinGroup,
         subscription: &ClassicSubscription,
     ) -> Result<JoinAnswer, ApiError> {
+        let only_asks_for_id = join.only_asks_for_id();
         let is_new = join.member_id.is_empty();
         let is_static = join.group_instance_id.is_some();
         let prefix = join.group_instance_id.as_ref().unwrap_or(&join.client_id);
@@ -59,7 +67,7 @@ impl ConsumerGroup {
             self.check_member(id, member.instance_id.as_ref())?;
         }
         self.make_room(turn, &member, Admission::Classic)?;
-        if is_new && !is_static && join.requires_known_member_id {
+        if only_asks_for_id {
             return Ok(JoinAnswer::refusal(id, ErrorCode::MEMBER_ID_REQUIRED));
         }
         let protocol_name = join.protocols.first().map(|protocol| protocol.name.clone());

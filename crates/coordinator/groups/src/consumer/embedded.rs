@@ -18,6 +18,7 @@ const VERSION: i16 = 3;
 pub(super) const NO_TOPICS: Bytes = Bytes::from_static(b"\0\0\0\0\0\0\xff\xff\xff\xff");
 
 /// A `ConsumerProtocolSubscription`.
+#[derive(Default)]
 pub(crate) struct ClassicSubscription {
     pub(crate) topics: Arc<BTreeSet<Arc<str>>>,
     pub(super) owned: BTreeSet<TopicPartitionId>,

@@ -120,8 +120,12 @@ impl Group {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
         }
         let protocol = group.shared_protocol(&join.protocols).ok_or_else(inconsistent)?;
-        let subscription = ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.cluster.image);
-        let subscription = subscription.ok_or_else(inconsistent)?;
+        let subscription = if join.only_asks_for_id() {
+            ClassicSubscription::default()
+        } else {
+            ClassicSubscription::read(join.protocols[0].metadata.clone(), &turn.cluster.image)
+                .ok_or_else(inconsistent)?
+        };
         let replaced = if join.member_id.is_empty() {
             group.static_member(join.group_instance_id.as_ref())
         } else {

@@ -35,6 +35,9 @@ impl Groups {
         let id = join.group_id.clone();
         let member_id = join.member_id.clone();
         let refuse = |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&member_id, error)));
+        // In Kafka, groups of the other types do not repeat the member id.
+        let refuse_without_id =
+            |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&Arc::default(), error)));
         let members = self.groups.get(&id).map(|group| &group.members);
         match members {
             _ if id.is_empty() => return refuse(ErrorCode::INVALID_GROUP_ID),
@@ -44,8 +47,7 @@ impl Groups {
             Some(Members::Classic(_)) => {}
             Some(Members::Consumer(group)) if !group.is_empty() => {}
             Some(other) if other.group_type() == GroupType::Share || !other.is_empty() => {
-                let refusal = JoinAnswer::refusal(&Arc::default(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-                return Decision::answer(from, Answer::Join(refusal));
+                return refuse_without_id(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
             _ if !member_id.is_empty() => return refuse(ErrorCode::UNKNOWN_MEMBER_ID),
             _ => {}
@@ -54,7 +56,7 @@ impl Groups {
         self.group_or_new(&id);
         match self.change(ctx, &id, |group, turn| group.join(turn, from, join, is_new)) {
             (decision, Ok(())) => decision,
-            (_, Err(error)) => refuse(error.code),
+            (_, Err(error)) => refuse_without_id(error.code),
         }
     }
 

@@ -157,7 +157,9 @@ impl ShareGroup {
     /// Gives the member its target, and answers. `is_full` is true if the heartbeat has named the topics.
     fn answer_member(&mut self, turn: &mut Turn<'_, '_>, to: Token, id: &Arc<str>, is_full: bool) {
         self.assign_for(turn, id);
-        let changed = self.reconcile(turn, id, Some(&BTreeSet::new()), is_full);
+        // A deleted topic leaves the member's assignment even while the next target must wait.
+        let may_lose_topics = is_full || self.target_epoch() < self.group_epoch();
+        let changed = self.reconcile(turn, id, Some(&BTreeSet::new()), may_lose_topics);
         let answer = self.confirm(turn, id, changed || is_full);
         turn.answer(to, Answer::ShareHeartbeat(Ok(answer)));
     }

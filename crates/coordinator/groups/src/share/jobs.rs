@@ -241,7 +241,8 @@ impl ShareGroup {
             // A deleted group of this id has left state behind. Double our epoch until it exceeds the stored
             // one.
             self.raise_epoch(turn, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
-        } else if has_more {
+        } else if has_more && (self.is_assigning() || !self.waits_for_interval(turn)) {
+            // An assignment that still waits will have the new partitions, and needs no further epoch.
             self.raise_epoch(turn, 1);
         }
         match errors.values().next() {
