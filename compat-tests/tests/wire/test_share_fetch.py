@@ -104,6 +104,14 @@ def test_sends_first_batch_when_it_exceeds_max_bytes(shares, jobs, session):
     assert (acquired(response), sent(response)) == (delivered(0, 9), set(range(10)))
 
 
+def test_only_acknowledges_when_max_bytes_is_zero(shares, jobs, session):
+    shares.write(jobs, 2)
+    session.take(2)
+    assert session.acknowledge(ack(0, 0, RELEASE)) == 0
+    assert acquired(session.fetch(ack(1, 1, RELEASE), MaxBytes=0)) == {}
+    assert session.take(2) == {0: 2, 1: 2}
+
+
 def test_acquires_only_sent_records_when_window_is_full(shares, jobs, session, other):
     """KAFKA-19808: the broker acquired released offsets beyond the bytes that it had read."""
     shares.configure({"share.partition.max.record.locks": "100"})

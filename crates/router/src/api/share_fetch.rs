@@ -91,7 +91,8 @@ impl ShareFetch {
         if request.share_session_epoch == CLOSE {
             parts.deliveries.close_session(&member);
         }
-        let mut partitions = if request.is_renew_ack { Vec::new() } else { selection.partitions };
+        // A request for no bytes only acknowledges. Each renewal of locks is such a request.
+        let mut partitions = if request.max_bytes == 0 { Vec::new() } else { selection.partitions };
         block_in_place_if(partitions.len() > FEW_ENTRIES as usize, || {
             partitions.retain(|id| {
                 readable.check(*id).map_err(|code| reply.partition(*id).delivered.error = code).is_ok()

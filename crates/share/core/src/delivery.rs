@@ -66,6 +66,8 @@ pub struct SharePartition {
     writing: Option<Offset>,
     /// No lock and no wait ends before this time.
     deadline: Option<Millis>,
+    /// The latest records that came near the delivery limit together. Fetches get a share of them.
+    suspected: Range<Offset>,
 }
 
 /// Numbers about a share partition, for metrics.
@@ -124,6 +126,7 @@ impl SharePartition {
             has_changes: false,
             writing: None,
             deadline: None,
+            suspected: 0..0,
         }
     }
 

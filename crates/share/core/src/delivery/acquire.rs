@@ -226,14 +226,17 @@ impl SharePartition {
 
     /// Shrinks a fetch whose records are near the delivery limit, as Kafka does. So one bad record does not
     /// take its neighbours with it. Returns false if the records at `offset` must wait for another fetch.
-    fn narrow(&self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
+    fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
         let limit = self.settings.delivery_limit;
         let threshold = (limit - limit / 2).max(2);
         let suspects = (count >= threshold).then_some(count);
         if !fetch.acquired.is_empty() || suspects.is_none() {
             return fetch.suspects == suspects;
         }
-        let neighbours = self.records.at(offset).map_or(0, |(offsets, _)| length(offsets)).max(batch_length);
+        if !self.suspected.contains(&offset) {
+            self.suspected = self.records.at(offset).map_or(0..0, |(offsets, _)| offsets.clone());
+        }
+        let neighbours = length(&self.suspected).max(batch_length);
         let most =
             if count >= limit - 1 { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
         fetch.suspects = suspects;
