@@ -76,3 +76,20 @@ def test_auto_creates_with_broker_defaults_when_set(new_cluster):
 
     assert until("the first topic", lambda: replica_counts(with_keys, "first")) == [2, 2, 2, 2]
     assert until("the second topic", lambda: replica_counts(without_keys, "second")) == [1, 1, 1]
+
+
+def test_follower_lists_offsets_when_any_replica_is_asked(new_cluster):
+    cluster = new_cluster("2").start()
+    with Connection(cluster.nodes[1]) as leader, Connection(cluster.nodes[2]) as follower:
+        for topic, replicas in [("copied", [1, 2]), ("alone", [1])]:
+            assert leader.ask(*requests.create_topic(4, topic, [replicas]))["Topics"][0]["ErrorCode"] == 0
+            view.until_whole(cluster, topic, 1)
+        until("a write", lambda: produce_v8(leader, "copied", build_batch([b"a", b"b"]))[0] == 0)
+
+        def end(topic: str, replica_id: int) -> tuple[int, int]:
+            body = requests.list_offsets(5, topic, -1).body | {"ReplicaId": replica_id}
+            found = requests.only_partition(follower.ask("ListOffsets", 5, body), topic)
+            return found["ErrorCode"], found["Offset"]
+
+        assert end("copied", -2) == (0, 2)
+        assert end("copied", -1) == end("copied", 1) == end("alone", -2) == (NOT_LEADER_OR_FOLLOWER, -1)

@@ -3,7 +3,7 @@
 import pytest
 
 from harness.waiting import until
-from harness.wire import groups
+from harness.wire import groups, requests
 from harness.wire.groups import STALE_MEMBER_EPOCH
 from harness.wire.members import pair
 from harness.wire.transactional import Client
@@ -115,3 +115,11 @@ def test_deletes_offset_only_when_topic_is_not_read(kind, group, source, unique)
     assert group.offsets() == {(source, 0): 7}
     member.leave()
     assert (group.delete_offset(source), group.offsets()) == (0, {})
+
+
+def test_lists_topic_last_when_its_id_is_unknown(group, source):
+    assert group.commit((source, 0)) == 0
+    known = group.client.ask(*requests.metadata(12, source))["Topics"][0]["TopicId"]
+    topics = [{"TopicId": one, "PartitionIndexes": [0]} for one in (known[::-1], known)]
+    [found] = group.client.ask("OffsetFetch", 10, {"Groups": [{"GroupId": group.name, "Topics": topics}]})["Groups"]
+    assert [topic["Partitions"][0]["CommittedOffset"] for topic in found["Topics"]] == [7, -1]

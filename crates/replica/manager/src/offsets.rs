@@ -17,6 +17,8 @@ pub enum Isolation {
     Committed,
     /// The log end, for replicas and tools.
     Replica,
+    /// The log end, also of a follower. Tools compare replicas with it.
+    AnyReplica,
 }
 
 /// A query for an offset, with the special timestamp of the request.
@@ -74,7 +76,7 @@ impl Replica {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
         view.check_epoch(current_leader_epoch)?;
-        if !view.is_leader {
+        if !view.is_leader && isolation != Isolation::AnyReplica {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         if self.is_offline() {
@@ -83,11 +85,12 @@ impl Replica {
         let end = match isolation {
             Isolation::Uncommitted => ReadAs::Uncommitted.bound(&view),
             Isolation::Committed => ReadAs::Committed.bound(&view),
-            Isolation::Replica => view.log_end,
+            Isolation::Replica | Isolation::AnyReplica => view.log_end,
         };
         // A new leader does not know the high watermark yet. Its answer could be lower than the previous
         // leader's (KIP-207).
-        let unknown_end = view.high_watermark < view.epoch_start && isolation != Isolation::Replica;
+        let unknown_end = view.high_watermark < view.epoch_start
+            && matches!(isolation, Isolation::Uncommitted | Isolation::Committed);
         let position = |offset| {
             let epoch = LeaderEpochs::new(self.place().reader.epochs()).epoch_of(offset);
             FoundOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(view.leader_epoch) }

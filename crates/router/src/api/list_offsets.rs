@@ -11,7 +11,7 @@
 //!   find nothing.
 //!
 //! A negative timestamp that the version lacks gets UNSUPPORTED_VERSION. A partition that is named twice gets
-//! INVALID_REQUEST.
+//! INVALID_REQUEST. With the replica id -2, a follower answers from its own log.
 //!
 //! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7,
 //! 8, 9 and 11 add
@@ -144,6 +144,7 @@ impl ListOffsets {
         let isolation = match (request.replica_id.0, request.isolation_level) {
             (-1, 1) => Isolation::Committed,
             (-1, _) => Isolation::Uncommitted,
+            (-2, _) => Isolation::AnyReplica,
             _ => Isolation::Replica,
         };
         let twice = named_twice(&request);

@@ -265,12 +265,10 @@ impl Wanted {
                 wanted.iter().map(|(topic, _)| failed(topic, answer.error)).collect()
             }
             Some(wanted) => {
-                let mut found = answer.topics.into_iter();
-                let each = wanted.iter().map(|(topic, known)| match known {
-                    true => found.next().expect("the coordinator answers every topic"),
-                    false => failed(topic, ErrorCode::UNKNOWN_TOPIC_ID),
-                });
-                each.collect()
+                // As in Kafka, unknown topics come last.
+                let unknown = wanted.iter().filter(|(_, known)| !known);
+                answer.topics.extend(unknown.map(|(topic, _)| failed(topic, ErrorCode::UNKNOWN_TOPIC_ID)));
+                answer.topics
             }
             None if has_topic_ids(version) => {
                 // A deleted topic has no id, so the response cannot contain it.
