@@ -1,7 +1,11 @@
 //! Levels of loggers (KIP-412). Kafka's loggers have the names of its packages and classes. Here, each stands
 //! for the modules that do the same work.
 
+mod names;
+
 use std::collections::{BTreeMap, BTreeSet};
+
+use names::{CLASSES, MODULES, PACKAGES};
 
 /// A level. Each one adds log lines to those of the levels before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,55 +55,6 @@ impl LogLevel {
 /// Name of the logger whose level applies to all loggers without an own one.
 pub const ROOT_LOGGER: &str = "root";
 
-/// Packages with all of Kafka's classes. Every class in them has a logger.
-const PACKAGES: [&str; 2] = ["kafka", "org.apache.kafka"];
-
-/// Modules that write log lines, and Kafka's loggers for the same work. A module with its own line differs
-/// from the rest of its crate.
-const MODULES: &[(&str, &[&str])] = &[
-    (
-        "ottla_server",
-        &["kafka.server.BrokerServer", "kafka.server.ControllerServer", "kafka.server.KafkaRaftServer"],
-    ),
-    (
-        "ottla_membership",
-        &[
-            "org.apache.kafka.clients",
-            "org.apache.kafka.image",
-            "org.apache.kafka.server.BrokerLifecycleManager",
-            "org.apache.kafka.server.NodeToControllerChannelManagerImpl",
-        ],
-    ),
-    ("ottla_coordinator_manager", &["kafka.coordinator", "org.apache.kafka.coordinator"]),
-    ("ottla_exporter", &["org.apache.kafka.common.metrics"]),
-    ("ottla_net", &["kafka.network", "org.apache.kafka.common.network", "org.apache.kafka.network"]),
-    ("ottla_raft", &["org.apache.kafka.controller", "org.apache.kafka.raft"]),
-    (
-        "ottla_replica_manager",
-        &["kafka.server.ReplicaManager", "org.apache.kafka.server.partition", "state.change.logger"],
-    ),
-    (
-        "ottla_replica_manager::cleaner",
-        &[
-            "kafka.log.LogCleaner",
-            "org.apache.kafka.storage.internals.log.Cleaner",
-            "org.apache.kafka.storage.internals.log.LogCleaner",
-        ],
-    ),
-    (
-        "ottla_replica_manager::fetcher",
-        &["kafka.server.ReplicaFetcherManager", "kafka.server.ReplicaFetcherThread"],
-    ),
-    ("ottla_router", &["kafka.server.ControllerApis", "kafka.server.KafkaApis"]),
-    ("ottla_storage", &["kafka.log", "org.apache.kafka.storage"]),
-    // The decisions of controllers. Kafka has no such logger.
-    ("ottla.audit", &[]),
-    // These modules have the names of Kafka's loggers.
-    ("kafka.authorizer.logger", &[]),
-    ("kafka.request.logger", &[]),
-    ("org.apache.kafka.common.utils.LoggingSignalHandler", &[]),
-];
-
 /// Maximum number of loggers with own levels. Further ones are refused.
 const MAX_OWN: usize = 1000;
 
@@ -138,7 +93,7 @@ impl LogLevels {
     pub fn all(&self) -> BTreeMap<String, LogLevel> {
         let modules = MODULES.iter().flat_map(|(module, kafkas)| kafkas.iter().chain([module]));
         let own = self.own.keys().map(String::as_str);
-        let names: BTreeSet<&str> = modules.copied().chain(PACKAGES).chain(own).collect();
+        let names: BTreeSet<&str> = modules.chain(CLASSES).copied().chain(PACKAGES).chain(own).collect();
         let levels = names.into_iter().map(|name| (name.to_owned(), self.level(name)));
         levels.chain([(ROOT_LOGGER.to_owned(), self.root)]).collect()
     }
@@ -279,5 +234,15 @@ mod tests {
             assert_eq!(LogLevel::parse(&level.name().to_lowercase()), Some(level));
         }
         assert_eq!(LogLevel::parse("LOUD"), None);
+    }
+
+    #[test]
+    fn raises_a_module_when_a_listed_class_is_set() {
+        for class in CLASSES {
+            let mut levels = LogLevels::default();
+            assert!(levels.all().contains_key(*class), "{class}");
+            levels.set(class, Some(LogLevel::Debug));
+            assert!(MODULES.iter().any(|(module, _)| levels.level(module) == LogLevel::Debug), "{class}");
+        }
     }
 }
