@@ -26,13 +26,14 @@ pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
     Ok(value.and_then(|value| value.get("leaderEpoch")?.as_i64()).and_then(|epoch| i32::try_from(epoch).ok()))
 }
 
-/// Writes the leader in version 1 of the format, which belongs to `kraft.version` 1.
+/// Writes the leader in version 0 of the format, the only one that Kafka 3.7 reads. Later versions read it
+/// with each `kraft.version`. Kafka compares the voters with its own only if the list is not empty.
 pub(crate) fn write(dir: &Path, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
     let path = dir.join(NAME);
     let part = dir.join("quorum-state.tmp");
     let text = format!(
         "{{\"leaderId\":{leader},\"leaderEpoch\":{epoch},\"votedId\":-1,\
-         \"votedDirectoryId\":\"AAAAAAAAAAAAAAAAAAAAAA\",\"data_version\":1}}"
+         \"clusterId\":\"\",\"appliedOffset\":0,\"currentVoters\":[],\"data_version\":0}}"
     );
     let write = || {
         let mut file = File::create(&part)?;
@@ -54,5 +55,17 @@ mod tests {
         assert_eq!(epoch(dir.path()).expect("no file"), None);
         write(dir.path(), 3, 7).expect("written");
         assert_eq!(epoch(dir.path()).expect("read"), Some(7));
+    }
+
+    #[test]
+    fn writes_the_fields_that_kafka_3_7_needs() {
+        let dir = tempfile::tempdir().expect("a directory");
+        write(dir.path(), 3, 7).expect("written");
+        let text = fs::read(dir.path().join(NAME)).expect("read");
+        let fields = serde_json::json!({
+            "clusterId": "", "leaderId": 3, "leaderEpoch": 7, "votedId": -1, "appliedOffset": 0,
+            "currentVoters": [], "data_version": 0,
+        });
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&text).expect("JSON"), fields);
     }
 }
