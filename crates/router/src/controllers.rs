@@ -41,13 +41,12 @@ impl Controllers {
     /// Creates the sender. `internal_topics` has the settings of internal topics that it creates.
     #[must_use]
     pub fn new(active: ActiveController, config: &BrokerConfig, internal_topics: Vec<InternalTopic>) -> Self {
-        let if_set = |key, value| if config.layers.set_text(key).is_some() { value } else { -1 };
-        let factor = if_set("default.replication.factor", config.new_topics.default_replication_factor);
+        let (num_partitions, replication_factor) = config.auto_created_counts();
         Self {
             active,
             request_max_bytes: usize::try_from(config.sockets.request_max_bytes).unwrap_or(usize::MAX),
-            num_partitions: if_set("num.partitions", config.new_topics.num_partitions),
-            replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
+            num_partitions,
+            replication_factor,
             internal_topics,
             being_created: Mutex::default(),
             warnings: WarnOnce::default(),

@@ -216,6 +216,7 @@ impl Applier {
         if !deleted.is_empty() {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
+        dynamic_values::report_outdated(&self.cell.load(), image);
         dynamic_values::report_missing_store(&config, &self.cell.load(), image);
         if !Arc::ptr_eq(&before, &config) {
             dynamic_values::report(&config, &before);

@@ -1,9 +1,9 @@
 //! Dynamic values of this node in its copy of the metadata log (KIP-226). The listeners need them at the
 //! start, before a controller answers.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_config::{BrokerConfig, check_inherited, check_tiering_is_on};
+use ottla_config::{BrokerConfig, BrokerResource, check_inherited, check_tiering_is_on, stored};
 use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{MetadataLog as _, RaftError, SegmentLog, checkpoint};
 use tracing::{error, warn};
@@ -61,6 +61,39 @@ fn missing_store(config: &BrokerConfig, before: &Image, image: &Image) -> Vec<St
         check_tiering_is_on(&config.layers, &topic.name, before.configs.get(topic)).is_ok().then_some(problem)
     });
     new.collect()
+}
+
+/// Logs the stored values that this version would refuse, unless the image `before` has them, too.
+pub(crate) fn report_outdated(before: &Image, image: &Image) {
+    if Arc::ptr_eq(&before.configs, &image.configs) {
+        return;
+    }
+    // Thousands of topics may have the same key, so they share a line.
+    let mut found: BTreeMap<(&str, String), (String, usize)> = BTreeMap::new();
+    for (resource, values) in image.configs.iter() {
+        let old = before.configs.get(resource);
+        if Arc::ptr_eq(old, values) {
+            continue;
+        }
+        for (key, text) in values.iter().filter(|(key, text)| old.get(*key) != Some(*text)) {
+            let of_broker = |which| stored::broker_problem(key, text, which).map(str::to_owned);
+            let (kind, problem) = match resource.kind {
+                ResourceType::TOPIC => ("topic ", stored::topic_problem(key, text)),
+                ResourceType::BROKER if resource.name.is_empty() => {
+                    ("all brokers", of_broker(BrokerResource::Default))
+                }
+                ResourceType::BROKER => ("broker ", of_broker(BrokerResource::One)),
+                _ => break,
+            };
+            if let Some(problem) = problem {
+                found.entry((key, problem)).or_insert_with(|| (format!("{kind}{}", resource.name), 0)).1 += 1;
+            }
+        }
+    }
+    for ((key, problem), (first, count)) in found {
+        let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+        warn!("The stored value of {key} for {first}{others} is outdated: {problem}. Change or delete it");
+    }
 }
 
 /// Logs the broken rules and open listeners of `config`, unless `before` has them, too.

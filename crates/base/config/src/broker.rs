@@ -352,7 +352,7 @@ impl BrokerConfig {
     /// The values were checked when they were set. See [`start_with`](Self::start_with) for values that do
     /// not fit. As in Kafka, a listener keeps its address until the next start.
     pub fn reconfigure(self: &Arc<Self>, cluster: &Overrides, broker: &Overrides) -> Arc<Self> {
-        if self.layers.cluster == *cluster && self.layers.broker == *broker {
+        if self.layers.has_dynamic(cluster, broker) {
             return Arc::clone(self);
         }
         let mut next = self.start_with(cluster, broker);
@@ -386,6 +386,14 @@ impl BrokerConfig {
         next.authorizer = self.authorizer.clone();
         next.broken = from.rules;
         next
+    }
+
+    /// Returns the partitions and the replication factor of a topic that this broker creates by itself. Each
+    /// is -1 if its key is not set, so that the controller's value applies.
+    pub fn auto_created_counts(&self) -> (i32, i16) {
+        let if_set = |key, value| if self.layers.set_text(key).is_some() { value } else { -1 };
+        let factor = if_set("default.replication.factor", self.new_topics.default_replication_factor);
+        (if_set("num.partitions", self.new_topics.num_partitions), i16::try_from(factor).unwrap_or(i16::MAX))
     }
 
     /// Resolves the configuration of a topic. `own` has the values that were set on the topic.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Layers, Overrides, Scope, Value, table, topic::effective};
+use crate::{Layers, Overrides, Scope, Value, stored, table, topic::effective};
 
 /// Values by key.
 pub type Values = BTreeMap<String, String>;
@@ -21,9 +21,13 @@ pub fn inherited(layers: &Layers) -> Values {
 }
 
 /// Returns the configs with which a topic behaves as before, on a broker with `layers`. They are its `own`
-/// values, and the `inherited` ones that this broker would change. Leaves out invalid inherited values.
+/// values, and the `inherited` ones that this broker would change. All are valid for a new topic.
 pub fn topic_configs(own: &Values, inherited: &Values, layers: &Layers) -> Values {
-    let mut configs = own.clone();
+    let usable = |(name, text): (&String, &String)| {
+        let value = stored::topic_value(table::find(Scope::Topic, name)?, text)?;
+        Some((name.clone(), value.to_string()))
+    };
+    let mut configs: Values = own.iter().filter_map(usable).collect();
     for (name, text) in inherited {
         let Some(key) = table::find(Scope::Topic, name) else { continue };
         let present = effective(key, &Overrides::new(), layers);
@@ -52,5 +56,13 @@ mod tests {
         let configs = topic_configs(&own, &inherited(&old), &Layers::fixed_only(Settings::default()));
         let lines: Vec<String> = configs.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(lines, ["cleanup.policy=compact,delete", "max.message.bytes=7", "retention.ms=-1"]);
+    }
+
+    #[test]
+    fn returns_valid_values_when_the_topic_had_outdated_ones() {
+        let own = [("message.format.version", "3.0"), ("segment.bytes", "20000")];
+        let own = own.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+        let configs = topic_configs(&own, &Values::new(), &Layers::fixed_only(Settings::default()));
+        assert_eq!(configs, Values::from([("segment.bytes".to_owned(), "1048576".to_owned())]));
     }
 }

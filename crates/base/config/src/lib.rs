@@ -54,6 +54,7 @@ mod rule;
 mod sasl;
 mod settings;
 mod spelling;
+pub mod stored;
 mod synonyms;
 pub mod table;
 mod tls;

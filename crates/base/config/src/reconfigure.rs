@@ -3,10 +3,11 @@
 
 use crate::{
     broker::BrokerConfig,
+    key::Scope,
     placeholders::dynamic,
     rule::Rule,
     settings::{Layers, Overrides},
-    table,
+    stored, table,
     validate::{BrokerResource, tiering, validate_broker_overrides},
     value::Value,
 };
@@ -37,7 +38,8 @@ pub fn validate_broker_change(
     resource: BrokerResource,
 ) -> Result<(), String> {
     dynamic::check(now, wanted, resource)?;
-    validate_broker_overrides(wanted, resource)?;
+    let before = if resource == BrokerResource::One { &now.broker } else { &now.cluster };
+    validate_broker_overrides(&stored::to_check(Scope::Broker, before, wanted), resource)?;
     let next = match resource {
         BrokerResource::One => Layers::new(now.fixed.clone(), now.cluster.clone(), wanted.clone()),
         BrokerResource::Default => Layers::new(now.fixed.clone(), wanted.clone(), now.broker.clone()),

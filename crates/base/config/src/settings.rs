@@ -9,7 +9,8 @@ use crate::{
     key::{Key, Scope},
     memory::{MemoryBudget, MemoryLimit},
     placeholders::{Providers, dynamic::Secrets},
-    remote, synonyms, table,
+    remote, stored, synonyms, table,
+    validate::BrokerResource,
     value::Value,
 };
 
@@ -120,8 +121,10 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Combines the layers.
+    /// Combines the layers. Leaves out the dynamic values that brokers ignore.
     pub fn new(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
+        let cluster = stored::usable_by_broker(cluster, BrokerResource::Default);
+        let broker = stored::usable_by_broker(broker, BrokerResource::One);
         let mut effective: BTreeMap<String, String> =
             fixed.iter().map(|(name, setting)| (name.to_owned(), setting.text.clone())).collect();
         for (name, text) in cluster.iter().chain(&broker) {
@@ -146,6 +149,15 @@ impl Layers {
         Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())
     }
 
+    /// True if these stored values would give the same layers.
+    pub(crate) fn has_dynamic(&self, cluster: &Overrides, broker: &Overrides) -> bool {
+        let is_same = |own: &Overrides, values: &Overrides, resource| {
+            own == values || *own == stored::usable_by_broker(values.clone(), resource)
+        };
+        is_same(&self.cluster, cluster, BrokerResource::Default)
+            && is_same(&self.broker, broker, BrokerResource::One)
+    }
+
     /// Returns one line for each dynamic value whose placeholders cannot be replaced.
     pub fn unfilled(&self) -> &[String] {
         &self.secrets.problems
@@ -162,8 +174,6 @@ impl Layers {
     }
 
     /// Returns the value of a broker key that is in effect. `None` if it is null.
-    ///
-    /// Ignores a value that does not fit the key. A controller of another version may have accepted it.
     pub fn value(&self, name: &str) -> Option<Value> {
         let key = table::find(Scope::Broker, name).expect("a broker key");
         let set = self.set_text(name).and_then(|text| Value::parse(key, text).ok());

@@ -10,7 +10,7 @@ use crate::{
     key::{Key, Scope},
     remote,
     settings::{Layers, Overrides, default_of},
-    synonyms, table,
+    stored, synonyms, table,
     value::Value,
 };
 
@@ -140,7 +140,7 @@ fields! {
 }
 
 impl TopicConfig {
-    /// Resolves the configuration of a topic. Ignores stored values that do not fit their keys.
+    /// Resolves the configuration of a topic. See [`stored`] for values that do not fit their keys.
     pub fn resolve(overrides: &Overrides, layers: &Layers) -> Self {
         Self::read(&mut TopicValues { overrides, layers })
     }
@@ -226,7 +226,7 @@ impl FromValue for ThrottledReplicas {
 
 /// Returns the value of a topic key that is in effect. `None` if it is null.
 pub(crate) fn effective(key: &Key, overrides: &Overrides, layers: &Layers) -> Option<Value> {
-    let own = overrides.get(key.name).and_then(|text| Value::parse(key, text).ok());
+    let own = overrides.get(key.name).and_then(|text| stored::topic_value(key, text));
     own.or_else(|| from_broker(key, layers)).or_else(|| default_of(key))
 }
 

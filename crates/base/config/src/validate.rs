@@ -13,6 +13,12 @@ use crate::{
     value::{Value, has_duplicates},
 };
 
+const NOT_DYNAMIC: &str = "Cannot update these configs dynamically";
+const NEEDS_LISTENER: &str =
+    "These security configs can be dynamically updated only per-listener using the listener prefix";
+const NEEDS_BROKER: &str =
+    "Cannot update these configs at default cluster level, broker id must be specified";
+
 /// Checks one value of a topic. Kafka answers INVALID_CONFIG if it is refused.
 ///
 /// # Errors
@@ -75,28 +81,12 @@ pub enum BrokerResource {
 pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource) -> Result<(), String> {
     let known =
         || overrides.iter().filter_map(|(name, text)| Some((&**name, text, table::find_broker(name)?)));
-    let list = |refused: &dyn Fn(&str, &Key) -> bool| {
-        let names: Vec<&str> =
-            known().filter(|(name, _, key)| refused(name, key)).map(|(name, ..)| name).collect();
-        (!names.is_empty()).then(|| names.join(", "))
-    };
-    // Kafka makes the next two checks only for names without a listener prefix.
-    if let Some(names) =
-        list(&|name, key| key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown)
-    {
-        return Err(format!("Cannot update these configs dynamically: [{names}]"));
-    }
-    if let Some(names) = list(&|name, key| key.name == name && is_key_material(name)) {
-        return Err(format!(
-            "These security configs can be dynamically updated only per-listener using the listener prefix: [{names}]"
-        ));
-    }
-    if resource == BrokerResource::Default
-        && let Some(names) = list(&|_, key| key.update == Update::PerBroker)
-    {
-        return Err(format!(
-            "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
-        ));
+    for problem in [NOT_DYNAMIC, NEEDS_LISTENER, NEEDS_BROKER] {
+        let refused = known().filter(|(name, _, key)| misplaced(name, key, resource) == Some(problem));
+        let names: Vec<&str> = refused.map(|(name, ..)| name).collect();
+        if !names.is_empty() {
+            return Err(format!("{problem}: [{}]", names.join(", ")));
+        }
     }
     known().try_for_each(|(_, text, key)| {
         if has_duplicates(key, text) {
@@ -116,6 +106,20 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         }
         Ok(())
     })
+}
+
+/// Returns Kafka's message if no value of this name may be set on the resource.
+pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<&'static str> {
+    // Kafka makes the first two checks only for names without a listener prefix.
+    if key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown {
+        Some(NOT_DYNAMIC)
+    } else if key.name == name && is_key_material(name) {
+        Some(NEEDS_LISTENER)
+    } else if resource == BrokerResource::Default && key.update == Update::PerBroker {
+        Some(NEEDS_BROKER)
+    } else {
+        None
+    }
 }
 
 /// True for keys with TLS keys and certificates. They may change only for a single listener.

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
     incremental_alter_configs_request::{AlterConfigsResource as Changes, AlterableConfig},
 };
 use ottla_config::{
-    BrokerResource, ConfigType, Layers, Overrides, Scope, Settings, table, validate_broker_change,
+    BrokerResource, ConfigType, Layers, Overrides, Scope, Settings, stored, table, validate_broker_change,
 };
 use ottla_controller_core::{apply_config_operation, named_twice};
 use ottla_metadata::{ConfigResource, ImageCell, ResourceType};
@@ -44,7 +44,7 @@ impl OwnConfig {
         let image = self.image.get();
         let name = changes.resource_name.as_str();
         let current = image.configs.get(&ConfigResource { kind: ResourceType::BROKER, name: name.into() });
-        let mut wanted = Overrides::clone(current);
+        let mut wanted = stored::usable_by_broker(Overrides::clone(current), which);
         for config in &changes.configs {
             check_operation(config)?;
             let before = current.get(config.name.as_str()).map(|value| &**value);

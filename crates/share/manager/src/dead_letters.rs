@@ -121,7 +121,8 @@ impl DeadLetters {
         let controller = if may_create { self.controller.get() } else { None };
         let controller =
             controller.ok_or_else(|| format!("the topic does not exist. {}", target::how_to_create()))?;
-        let created = controller.create_topic(new_topic(topic, -1, -1, target::CONFIGS)).await;
+        let (partitions, replicas) = self.replicas.config().auto_created_counts();
+        let created = controller.create_topic(new_topic(topic, partitions, replicas, target::CONFIGS)).await;
         // Another broker may have created the topic, so the answer only explains a missing topic.
         find()?.ok_or_else(|| {
             let reason = created.map_or_else(|error| error.to_string(), |_| "it is not visible yet".into());
