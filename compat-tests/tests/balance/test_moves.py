@@ -42,6 +42,14 @@ def finish(cluster) -> None:
     balancing.check_records(cluster)
 
 
+@pytest.mark.long
+def test_drain_warns_when_the_cluster_has_no_cordons(new_cluster):
+    cluster = balancing.lopsided(new_cluster("1+3", overrides=balancing.PROPERTIES, release="4.2").start())
+    done = run(cluster, "drain", "2", *AGREED)
+    assert done.status == 0 and "Cordons need metadata.version 4.3" in done.text
+    balance.until_even(cluster, {3, 4})
+
+
 def test_balance_goes_on_when_repeated_after_ctrl_c(cluster):
     before = balance.places(cluster)
     with Command(cluster, "balance", "--json", *AGREED, *CRAWL) as command:

@@ -14,6 +14,7 @@ use ottla_types::{Clock, NodeId};
 use crate::{
     BrokerConnections, Handler, Loggers, MetadataLogView, Quorum, Served, Table,
     api::*,
+    configs::direct::ControllerConfigs,
     controller_request::OnController,
     quorum::quorum_leader::QuorumLeader,
     quorum::voters::Voters,
@@ -179,11 +180,14 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
             node_id: s.node_id,
             loggers: s.loggers.clone(),
         }),
-        line(|s| alter_configs::AlterConfigs::new(s.quorum.clone())),
+        line(|s| ControllerConfigs {
+            controller: alter_configs::AlterConfigs::new(s.quorum.clone()),
+            image: s.image.clone(),
+        }),
         line(|s| {
             let controller = OnController::new(s.quorum.clone());
             incremental_alter_configs::IncrementalAlterConfigs::on_controller(
-                controller,
+                ControllerConfigs { controller, image: s.image.clone() },
                 s.node_id,
                 s.loggers.clone(),
             )

@@ -111,6 +111,8 @@ pub struct Run<'a, O> {
     idle: (usize, usize),
     /// Steps that have only waited for a cordon.
     unconfirmed: usize,
+    /// False if the cluster has refused a cordon, as it does before `metadata.version` 4.3.
+    has_cordons: bool,
 }
 
 impl<'a, O: Operator> Run<'a, O> {
@@ -126,6 +128,7 @@ impl<'a, O: Operator> Run<'a, O> {
             follow_ups: MAX_FOLLOW_UPS,
             idle: (0, 0),
             unconfirmed: 0,
+            has_cordons: true,
         }
     }
 
@@ -177,8 +180,14 @@ impl<'a, O: Operator> Run<'a, O> {
 
     async fn step(&mut self, stops: bool) -> Result<(Cluster, Progress), Error> {
         let cluster = self.watch.survey().await?.cluster;
-        if !stops && self.fault.is_none() {
-            self.cordon(&cluster).await?;
+        if !stops && self.fault.is_none() && self.has_cordons {
+            match self.cordon(&cluster).await {
+                Err(error) if error.code() == ErrorCode::INVALID_CONFIG => {
+                    self.has_cordons = false;
+                    self.operator.note("Cordons need metadata.version 4.3. Create no topics or partitions until the broker has left.");
+                }
+                result => result?,
+            }
         }
         let (actions, progress) =
             self.mover.step(&cluster, &self.goals, self.limits, self.watch.clock.ticks());
@@ -215,7 +224,7 @@ impl<'a, O: Operator> Run<'a, O> {
                 return impossible("another tool has cancelled a move. Run the same command to go on");
             }
             // A topic may be created between a survey and the cordon.
-            Some(_) if self.uncordoned(cluster).next().is_some() => {
+            Some(_) if self.has_cordons && self.uncordoned(cluster).next().is_some() => {
                 self.unconfirmed += 1;
                 if self.unconfirmed > MAX_REFUSALS {
                     return impossible("a broker ignores cordoned.log.dirs. Update the broker");

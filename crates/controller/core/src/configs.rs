@@ -2,6 +2,7 @@
 //! groups and client metrics.
 
 mod client_metrics;
+pub(crate) mod cordons;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -20,8 +21,8 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    BrokerResource, ConfigType, Layers, Scope, table, validate_broker_overrides, validate_group_overrides,
-    validate_topic_change,
+    BrokerResource, ConfigType, Layers, Scope, stored, table, validate_broker_overrides,
+    validate_group_overrides, validate_topic_change,
 };
 use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
 use ottla_types::{ApiError, ErrorCode};
@@ -165,9 +166,8 @@ fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> R
     for config in &wanted.configs {
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let after = apply_config_operation(scope, config, before)?;
-        // Kafka records `min.insync.replicas` even if it stays the same, because that clears the eligible
-        // leader replicas.
-        let written = after.as_deref() != before || *config.name == *MIN_ISR;
+        // Brokers of Kafka read a key store again when they see a record with its unchanged path.
+        let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: after, written });
     }
     set(state, scope, &resource, &changes, checks)
@@ -227,6 +227,7 @@ fn set(
             check_min_isr(state, resource, setting.value.is_none())?;
             min_isr_changed = true;
         }
+        cordons::check_level(state, resource, setting)?;
         let name: Arc<str> = setting.name.as_str().into();
         match setting.value.as_deref() {
             Some(value) => drop(changed.insert(name, value.into())),
@@ -444,17 +445,18 @@ fn check_values(
     checks: &mut Checks,
 ) -> Result<(), ApiError> {
     let Checks { layers, patterns } = checks;
+    let checked = stored::to_check(scope, before, values);
     match scope {
         Scope::Topic => {
-            validate_topic_change(before, values, layers).map_err(invalid_config)?;
+            validate_topic_change(before, &checked, layers).map_err(invalid_config)?;
             check_fixed_configs(&resource.name, before, values)
         }
         Scope::Broker => {
             let which = if resource.name.is_empty() { BrokerResource::Default } else { BrokerResource::One };
-            validate_broker_overrides(values, which).map_err(invalid_request)
+            validate_broker_overrides(&checked, which).map_err(invalid_request)
         }
-        Scope::Group => validate_group_overrides(values, layers).map_err(invalid_config),
-        _ => client_metrics::check(values, patterns),
+        Scope::Group => validate_group_overrides(&checked, layers).map_err(invalid_config),
+        _ => client_metrics::check(&checked, patterns),
     }
 }
 

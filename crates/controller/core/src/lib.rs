@@ -71,11 +71,13 @@ use partitions::ChangedPartitions;
 pub use audit::Asker;
 pub use brokers::{SoftState, check_features, registration_refusal};
 pub use command::{Answer, ByClient, Command, Evidence, FeatureUpdate, Metered, Requested};
-pub use configs::{apply_config_operation, check_config_operations, named_twice};
+pub use configs::{
+    apply_config_operation, check_config_operations, cordons::check_direct_change, named_twice,
+};
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;
 pub use reassign::list_reassignments;
-pub use releases::{ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS};
+pub use releases::{DIRECT_CLIENTS_NEED, ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS};
 pub use settings::{Settings, bootstrap_features, supported_features};
 pub use topics::{MAX_PARTITIONS_PER_REQUEST, check_topic_name};
 

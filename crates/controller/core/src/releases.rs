@@ -31,7 +31,7 @@ pub(crate) mod levels {
     /// 3.7-IV2: partitions name the log dirs of their replicas.
     pub(crate) const DIRECTORIES: i16 = ottla_metadata::directory::LEVEL;
     /// 4.3-IV0: a registration names log dirs that accept no new replicas.
-    pub(crate) const CORDONED_DIRS: i16 = 30;
+    pub(crate) const CORDONED_DIRS: i16 = ottla_metadata::directory::CORDON_LEVEL;
     /// 4.4-IV1: ACLs can name ranges of addresses.
     pub(crate) const ACL_RANGES: i16 = 32;
     /// 4.4-IV2: controllers can be unregistered.
@@ -43,6 +43,9 @@ pub const ELR_NEEDS: Release = release(23, "4.0-IV1", true);
 
 /// First level of `metadata.version` with credentials for SCRAM (KIP-900).
 pub const SCRAM_NEEDS: Release = release(levels::SCRAM, "3.5-IV2", true);
+
+/// First level of `metadata.version` at which controllers register, so that clients find them (KIP-919).
+pub const DIRECT_CLIENTS_NEED: Release = release(levels::CONTROLLER_REGISTRATION, "3.7-IV0", true);
 
 const fn release(level: i16, name: &'static str, changed: bool) -> Release {
     Release { level, name, changed }

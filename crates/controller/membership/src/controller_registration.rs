@@ -10,8 +10,8 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_controller_core::supported_features;
-use ottla_metadata::{Endpoint, Image, ImageCell};
+use ottla_controller_core::{DIRECT_CLIENTS_NEED, supported_features};
+use ottla_metadata::{Endpoint, Image, ImageCell, feature};
 use ottla_types::{Backoff, ErrorCode};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -47,6 +47,14 @@ pub fn register(
                         info!("[ControllerRegistrationManager id={node_id}] Controller registered");
                         return;
                     }
+                }
+                Ok(answer) if answer.error_code == ErrorCode::UNSUPPORTED_VERSION.0 => {
+                    let needed = DIRECT_CLIENTS_NEED.name;
+                    info!(
+                        "[ControllerRegistrationManager id={node_id}] Waiting for metadata.version {needed}"
+                    );
+                    let level = |image: &Image| image.feature_level(feature::METADATA_VERSION);
+                    image.watch().until(|image| level(image) >= DIRECT_CLIENTS_NEED.level).await;
                 }
                 Ok(answer) => warn!(
                     "[ControllerRegistrationManager id={node_id}] The active controller refused to register this controller: {}",

@@ -323,6 +323,12 @@ impl Registration {
     /// Starts to send heartbeats. A failed log dir, a changed cordon and a log without a leader are reported
     /// at once. Ends the process if it cannot go on with its log dirs.
     pub fn start_heartbeats(self, interval: Duration, dirs: DirWatch) -> Task {
+        let level = self.links.image.load().feature_level(feature::METADATA_VERSION);
+        if self.request.log_dirs.len() > 1 && level < directory::LEVEL {
+            warn!(
+                "The leaders of a failed log dir cannot move before metadata.version 3.7-IV2. Raise that version"
+            );
+        }
         Task::start("heartbeats", async move { halt(&self.keep_alive(interval, dirs).await) })
     }
 

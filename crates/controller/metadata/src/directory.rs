@@ -17,6 +17,8 @@ pub const WITHDRAWN: Uuid = Uuid::from_u128(79);
 pub const MIGRATING: Uuid = Uuid::nil();
 /// First level of `metadata.version` (3.7-IV2) at which partitions record the log dirs of their replicas.
 pub const LEVEL: i16 = 17;
+/// First level of `metadata.version` (4.3-IV0) at which log dirs can be cordoned (KIP-1066).
+pub const CORDON_LEVEL: i16 = 30;
 
 impl BrokerRegistration {
     /// True if a log dir of this broker is online, or its state is not known.

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
 
+use ottla_metadata::{directory, feature};
 use ottla_types::TopicPartition;
 
 use crate::{
@@ -96,6 +97,7 @@ pub(crate) fn describe(
     wanted: impl Fn(&TopicPartition) -> bool,
 ) -> Vec<DescribedDir> {
     let config = registry.config();
+    let has_cordons = registry.image().feature_level(feature::METADATA_VERSION) >= directory::CORDON_LEVEL;
     let mut positions = vec![None; dirs.opened().len()];
     let mut described = Vec::with_capacity(dirs.opened().len());
     for dir in dirs.online().filter(|dir| !dir.hangs()) {
@@ -107,7 +109,7 @@ pub(crate) fn describe(
             logs: Vec::new(),
             total_bytes: space.map(|(total, _)| total),
             usable_bytes: space.map(|(_, usable)| usable),
-            is_cordoned: is_cordoned(&config, dir.path()),
+            is_cordoned: has_cordons && is_cordoned(&config, dir.path()),
         });
     }
     registry.each(|replica| {

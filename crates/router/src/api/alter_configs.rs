@@ -9,12 +9,14 @@ use ottla_codec::messages::{
     AlterConfigsRequest, AlterConfigsResponse, alter_configs_request::AlterConfigsResource,
     alter_configs_response::AlterConfigsResourceResponse,
 };
+use ottla_metadata::Image;
 use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::denied::{check_broker_change, check_config},
+    configs::direct::{self, ConfigRequest},
     configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest, OnController},
     controllers::Forwarded,
@@ -22,7 +24,7 @@ use crate::{
     topics::topic_ref::take_refused,
 };
 
-/// Serves the API on controllers.
+/// Passes the request to this node's controller.
 pub(crate) type AlterConfigs = OnController<AlterConfigsRequest>;
 
 /// Serves the API on brokers. A broker refuses changes for other brokers.
@@ -82,6 +84,19 @@ impl ControllerRequest for AlterConfigsRequest {
     fn refuse(&self, _: i16, error: &ApiError) -> AlterConfigsResponse {
         let refused = self.resources.iter().map(|resource| refuse(resource, error));
         AlterConfigsResponse::default().with_responses(refused.collect())
+    }
+}
+
+impl ConfigRequest for AlterConfigsRequest {
+    fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send> {
+        let refused = take_refused(&mut self.resources, |it| {
+            let values = it.configs.iter().map(|config| (&config.name, &config.value));
+            direct::check(image, it.resource_type, &it.resource_name, values)
+        });
+        Box::new(move |mut response| {
+            response.responses.extend(refused.iter().map(|(it, error)| refuse(it, error)));
+            response
+        })
     }
 }
 

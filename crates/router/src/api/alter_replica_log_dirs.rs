@@ -94,9 +94,9 @@ mod tests {
             alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
             describe_log_dirs_request::DescribableLogDirTopic,
         },
-        persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord},
+        persisted::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord},
     };
-    use ottla_metadata::{Fact, Image};
+    use ottla_metadata::{Fact, Image, directory, feature};
     use ottla_replica_manager::ReplicaOptions;
     use ottla_storage::{DirOptions, LogDir, MetaProperties};
     use ottla_types::Clock;
@@ -134,6 +134,8 @@ mod tests {
             let replicas = ReplicaManager::open(options, open, clock).expect("opens");
             let mut image = Image::new();
             let mut apply = |record: MetadataRecord| image.apply(&Fact::at_level(record, i16::MAX));
+            let version = FeatureLevelRecord::default().with_name(feature::METADATA_VERSION.into());
+            apply(version.with_feature_level(directory::CORDON_LEVEL).into());
             let id = Uuid::from_u128(77);
             apply(TopicRecord::default().with_name("t".to_owned().into()).with_topic_id(id).into());
             for partition in 0..4 {

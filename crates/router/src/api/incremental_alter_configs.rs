@@ -15,22 +15,26 @@ use ottla_codec::messages::{
     incremental_alter_configs_response::AlterConfigsResourceResponse,
 };
 use ottla_controller_core::check_config_operations;
-use ottla_metadata::ResourceType;
+use ottla_metadata::{Image, ResourceType};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::denied::{check_broker_change, check_config, denied},
+    configs::direct::{self, ConfigRequest, ControllerConfigs},
     configs::loggers::Loggers,
     configs::own_config::{OwnConfig, OwnResources},
-    controller_request::{CommandRequest, ControllerRequest, OnController},
+    controller_request::{CommandRequest, ControllerRequest},
     handler::serve,
     text::message,
     topics::topic_ref::take_refused,
 };
 
-type Decide = OnController<IncrementalAlterConfigsRequest>;
+const SET: i8 = 0;
+const APPEND: i8 = 2;
+
+type Decide = ControllerConfigs<IncrementalAlterConfigsRequest>;
 
 /// Checks a request, then passes the valid resources to `H`.
 pub(crate) struct IncrementalAlterConfigs<H> {
@@ -145,6 +149,20 @@ impl ControllerRequest for IncrementalAlterConfigsRequest {
     fn refuse(&self, _: i16, error: &ApiError) -> IncrementalAlterConfigsResponse {
         let refused = self.resources.iter().map(|resource| answer(resource, error));
         IncrementalAlterConfigsResponse::default().with_responses(refused.collect())
+    }
+}
+
+impl ConfigRequest for IncrementalAlterConfigsRequest {
+    fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send> {
+        let refused = take_refused(&mut self.resources, |it| {
+            let added = it.configs.iter().filter(|config| matches!(config.config_operation, SET | APPEND));
+            let values = added.map(|config| (&config.name, &config.value));
+            direct::check(image, it.resource_type, &it.resource_name, values)
+        });
+        Box::new(move |mut response| {
+            response.responses.extend(refused.iter().map(|(it, error)| answer(it, error)));
+            response
+        })
     }
 }
 

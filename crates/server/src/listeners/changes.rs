@@ -77,6 +77,7 @@ fn accept(server: &Server, bound: Bound) {
 impl Follower {
     async fn run(mut self) {
         let mut applied = None;
+        let mut may_lack_dirs = true;
         loop {
             let config = self.links.configs.borrow_and_update().clone();
             if applied.as_ref() != Some(&config.listeners) {
@@ -86,7 +87,15 @@ impl Follower {
             let next = endpoints::of_broker(&config, &self.open);
             let changed = self.links.configs.changed();
             let is_alive = if next == self.links.advertised {
-                changed.await.is_ok()
+                tokio::select! {
+                    () = self.links.registration.until_dirs_are_missing(), if may_lack_dirs => {
+                        // The next round registers again.
+                        self.links.advertised.clear();
+                        may_lack_dirs = false;
+                        true
+                    }
+                    changed = changed => changed.is_ok(),
+                }
             } else {
                 tokio::select! {
                     () = self.links.registration.advertise(next.clone()) => {

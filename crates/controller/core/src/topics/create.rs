@@ -22,7 +22,7 @@ use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
 use super::{
     MAX_PARTITIONS_PER_REQUEST, duplicate_name,
     names::{check_topic_name, collision_key},
-    protected::check_fixed_configs,
+    protected::check_first_configs,
     without_duplicates,
 };
 use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR};
@@ -281,7 +281,7 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
     let overrides: Overrides = configs.iter().cloned().collect();
     validate_topic_overrides(&overrides, layers)
         .map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
-    check_fixed_configs(&topic.name, &Overrides::new(), &overrides)?;
+    check_first_configs(&topic.name, &overrides)?;
     Ok(configs)
 }
 

@@ -1,7 +1,7 @@
 //! Refuses changes that would make the brokers lose their own state. Kafka allows these changes.
 
 use ottla_metadata::ConfigValues;
-use ottla_types::{ApiError, ErrorCode, fixed_topic_configs, is_protected_topic};
+use ottla_types::{ApiError, ErrorCode, REMOTE_METADATA_TOPIC, fixed_topic_configs, is_protected_topic};
 
 /// Refuses more partitions for a protected topic.
 pub(super) fn check_growth(topic: &str) -> Result<(), ApiError> {
@@ -22,6 +22,16 @@ fn refuse_if_protected(topic: &str, reason: &str) -> Result<(), ApiError> {
         return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
     }
     Ok(())
+}
+
+/// Checks the configs of a new topic.
+///
+/// A broker of Kafka creates `__remote_log_metadata` with the retention from its file. After a refusal, its
+/// tiered storage would never start.
+pub(super) fn check_first_configs(topic: &str, values: &ConfigValues) -> Result<(), ApiError> {
+    let mut accepted = values.clone();
+    accepted.retain(|key, _| topic == REMOTE_METADATA_TOPIC && **key == *"retention.ms");
+    check_fixed_configs(topic, &accepted, values)
 }
 
 /// Refuses other values for the fixed configs of a topic. A value that Kafka has accepted earlier may stay,
@@ -45,8 +55,6 @@ pub(crate) fn check_fixed_configs(
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::REMOTE_METADATA_TOPIC;
-
     use super::*;
 
     #[test]
@@ -57,5 +65,14 @@ mod tests {
         assert!(accepts(with("5"), with("-1")));
         assert!(!accepts(with("5"), with("6")));
         assert!(!accepts(with("-1"), ConfigValues::new()));
+    }
+
+    #[test]
+    fn accepts_retention_when_kafka_creates_its_catalog() {
+        let accepts =
+            |topic, key: &str| check_first_configs(topic, &[(key.into(), "5".into())].into()).is_ok();
+        assert!(accepts(REMOTE_METADATA_TOPIC, "retention.ms"));
+        assert!(!accepts(REMOTE_METADATA_TOPIC, "cleanup.policy"));
+        assert!(!accepts(ottla_types::SHARE_STATE_TOPIC, "retention.ms"));
     }
 }

@@ -12,9 +12,10 @@ use ottla_codec::{
         describe_cluster_response::DescribeClusterBroker,
     },
 };
-use ottla_metadata::ImageCell;
+use ottla_controller_core::DIRECT_CLIENTS_NEED;
+use ottla_metadata::{ImageCell, feature};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::NO_LEADER;
+use ottla_types::{ErrorCode, NO_LEADER};
 
 use crate::{
     Authorization, Handler, Quorum, Reply, RequestContext,
@@ -49,6 +50,13 @@ impl Handler for DescribeCluster {
             return Reply::Now(refused);
         }
         let image = self.image.load();
+        // With an empty list, clients would wait until their timeout. A new node has level 0.
+        if (1..DIRECT_CLIENTS_NEED.level).contains(&image.feature_level(feature::METADATA_VERSION)) {
+            let why = "Direct-to-controller communication is not supported with the current MetadataVersion.";
+            let refused =
+                DescribeClusterResponse::default().with_error_code(ErrorCode::UNSUPPORTED_VERSION.0);
+            return Reply::Now(refused.with_error_message(Some(wire(why))));
+        }
         let shown: Vec<_> = image
             .controllers
             .values()

@@ -1,0 +1,51 @@
+//! Rules for changes of `cordoned.log.dirs` (KIP-1066).
+
+use std::collections::HashSet;
+
+use ottla_metadata::{ConfigResource, Image, ResourceType};
+use ottla_types::ApiError;
+
+use super::{Setting, invalid_config};
+use crate::{State, directories::CORDONED_DIRS, releases::levels};
+
+/// Refuses the key while the placement of replicas would ignore it. A stored value can always be deleted.
+pub(super) fn check_level(
+    state: &State,
+    resource: &ConfigResource,
+    setting: &Setting,
+) -> Result<(), ApiError> {
+    let is_cordon = resource.kind == ResourceType::BROKER && *setting.name == *CORDONED_DIRS;
+    if !is_cordon || state.level() >= levels::CORDONED_DIRS {
+        return Ok(());
+    }
+    if setting.value.is_none() && state.image.configs.get(resource).contains_key(CORDONED_DIRS) {
+        return Ok(());
+    }
+    Err(invalid_config(
+        "cordoned.log.dirs needs metadata.version 4.3-IV0 or later. Raise that version first.",
+    ))
+}
+
+/// Checks the keys and values that a client sets or appends directly on a controller. Only a broker knows its
+/// paths. So this way can lift the cordon of a stopped broker, but cannot add one.
+///
+/// # Errors
+/// INVALID_CONFIG if the values cordon another log dir.
+pub fn check_direct_change<'a>(
+    image: &Image,
+    resource: &ConfigResource,
+    mut values: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<(), ApiError> {
+    let Some((_, wanted)) = values.find(|(name, _)| *name == CORDONED_DIRS) else { return Ok(()) };
+    let before = image.configs.get(resource).get(CORDONED_DIRS).map_or("", |dirs| dirs);
+    if resource.kind != ResourceType::BROKER || paths(wanted).is_subset(&paths(before)) {
+        return Ok(());
+    }
+    Err(invalid_config(
+        "A controller can only remove entries of cordoned.log.dirs. Send the change to the broker.",
+    ))
+}
+
+fn paths(list: &str) -> HashSet<&str> {
+    list.split(',').map(str::trim).filter(|path| !path.is_empty()).collect()
+}

@@ -1,0 +1,55 @@
+//! Checks changes of configuration that reach a controller without passing a broker (KIP-919).
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use ottla_codec::StrBytes;
+use ottla_controller_core::check_direct_change;
+use ottla_metadata::{ConfigResource, Image, ImageCell, ResourceType};
+use ottla_types::ApiError;
+
+use crate::{
+    Authorization, Handler, Reply, RequestContext,
+    controller_request::{CommandRequest, OnController},
+};
+
+/// A request that changes the configuration of resources.
+pub(crate) trait ConfigRequest: CommandRequest {
+    /// Removes the resources that [`check`] refuses. Returns a function that adds them to the response.
+    fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send>;
+}
+
+/// Checks the keys and values that a request sets or appends on one resource.
+pub(crate) fn check<'a>(
+    image: &Image,
+    kind: i8,
+    name: &str,
+    values: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
+) -> Result<(), ApiError> {
+    let values = values.filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)));
+    check_direct_change(image, &ConfigResource { kind: ResourceType(kind), name: name.into() }, values)
+}
+
+/// Serves a [`ConfigRequest`] on a controller's listener.
+pub(crate) struct ControllerConfigs<R> {
+    pub(crate) controller: OnController<R>,
+    pub(crate) image: Arc<ImageCell>,
+}
+
+impl<R: ConfigRequest> Handler for ControllerConfigs<R> {
+    type Request = R;
+    type Response = R::Response;
+    const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
+
+    fn authorize(&self, ctx: &RequestContext, request: &mut R) -> Authorization<R::Response> {
+        self.controller.authorize(ctx, request)
+    }
+
+    fn handle(&self, ctx: &RequestContext, mut request: R) -> Reply<R::Response> {
+        let is_forwarded = ctx.protocol.is_none();
+        if is_forwarded {
+            return self.controller.handle(ctx, request);
+        }
+        let add_refused = request.take_unchecked(&self.image.get());
+        self.controller.handle(ctx, request).map(add_refused)
+    }
+}
