@@ -87,3 +87,22 @@ def test_knows_duplicate_when_it_was_stored_and_deleted(new_machines):
     numbers.delete_before(1)
     machines.terminate(machines.nodes[2])
     assert numbers.client.produce(PARTITION, batch(100)) == 0
+
+
+def test_repeats_log_start_when_a_follower_has_diverged(new_machines):
+    """Plays Kafka's follower, which ignores the first log start. With its old one, it could not get in sync."""
+    machines = new_machines("1+2")
+    (leader, follower), numbers = machines.brokers, Numbers(machines, [2, 3], {"min.insync.replicas": "1"})
+    numbers.write(3)
+    machines.terminate(follower)
+    numbers.delete_before(3)
+
+    def fetch(offset: int, **session: int) -> dict:
+        wanted = {"Partition": 0, "FetchOffset": offset, "LastFetchedEpoch": 0, "LogStartOffset": 0}
+        body = {"ReplicaId": follower.number, "Topics": [{"Topic": TOPIC, "Partitions": [wanted]}]}
+        return numbers.client.ask(leader, "Fetch", 12, body | session)
+
+    first = fetch(5, SessionEpoch=0)
+    assert requests.only_partition(first, TOPIC)["DivergingEpoch"]["EndOffset"] == 3
+    second = fetch(3, SessionId=first["SessionId"], SessionEpoch=1)
+    assert requests.only_partition(second, TOPIC)["LogStartOffset"] == 3

@@ -1,7 +1,7 @@
 //! Connections whose tasks are inside a write to a disk (docs/adr/0027).
 //!
-//! If the disk hangs, such a task can send no response. Another thread then closes the connection, so that the
-//! client repeats its requests at once.
+//! If the disk hangs, such a task can send no response. Another thread then closes the connection, so that
+//! the client repeats its requests at once.
 
 use std::sync::{Arc, Weak};
 

@@ -35,7 +35,10 @@ impl Cached {
             || news.log_start != self.log_start;
         // After an error, the next result is always sent.
         self.high_watermark = if news.error { -1 } else { news.high_watermark };
-        self.log_start = news.log_start;
+        // Kafka's follower ignores the log start beside a diverging epoch. It may need that offset to join
+        // the in-sync set (docs/adr/0024).
+        let is_missed = news.exceptional && (0..news.log_start).contains(&self.wanted.log_start);
+        self.log_start = if is_missed { -1 } else { news.log_start };
         is_sent
     }
 }

@@ -59,8 +59,8 @@ impl Session {
         self.changed.insert(key);
     }
 
-    /// Notes that a partition needs the leader's high watermark and log start again. A session repeats them only
-    /// after a change. So the next request is a full one, unless it leaves the partition out.
+    /// Notes that a partition needs the leader's high watermark and log start again. A session repeats them
+    /// only after a change. So the next request is a full one, unless it leaves the partition out.
     pub(super) fn ask_again(&mut self, key: TopicPartitionId) {
         self.unapplied.insert(key);
     }

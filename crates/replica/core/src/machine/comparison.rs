@@ -1,8 +1,8 @@
 //! Compares a follower's log with that of its leader (docs/adr/0024).
 //!
-//! The leader checks the epoch of the follower's last record. If the leader has deleted that offset, it accepts
-//! each older epoch. The follower may then have records of a replaced leader, with their producers and
-//! transactions.
+//! The leader checks the epoch of the follower's last record. If the leader has deleted that offset, it
+//! accepts each older epoch. The follower may then have records of a replaced leader, with their producers
+//! and transactions.
 
 use ottla_types::{LeaderEpoch, Offset};
 
@@ -32,8 +32,8 @@ impl Partition {
         }
     }
 
-    /// True if a follower has records, and this leader has deleted all their offsets. That follower must not be
-    /// elected before it has applied a response.
+    /// True if a follower has records, and this leader has deleted all their offsets. That follower must not
+    /// be elected before it has applied a response.
     pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
         fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start)
     }
@@ -74,8 +74,8 @@ impl Partition {
         }
     }
 
-    /// Removes records that the leader may lack. A cut below the high watermark shows an unclean election, which
-    /// may have replaced earlier records, too.
+    /// Removes records that the leader may lack. A cut below the high watermark shows an unclean election,
+    /// which may have replaced earlier records, too.
     pub(super) fn cut_back(&mut self, end: Offset, out: &mut Effects) {
         self.matches_leader = end == self.high_watermark;
         self.truncate(end, out);
