@@ -144,6 +144,8 @@ impl MeteredClient {
         if ms <= 0 {
             return;
         }
+        let Self { client_id, user, .. } = self;
+        tracing::debug!("Client {client_id:?} of {user} exceeds its {kind:?} quota, and waits {ms} ms");
         if let Some(usage) = self.quotas.of(kind) {
             usage.throttled(now, ms);
         }
