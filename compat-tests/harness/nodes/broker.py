@@ -109,13 +109,13 @@ class Broker:
     @property
     def log(self) -> str:
         """Returns the output of all runs of the process."""
-        self._await_output()
+        self._await_output(seconds=3)
         return self.log_file.read_text(errors="replace") if self.log_file.exists() else ""
 
-    def _await_output(self) -> None:
-        """Waits until Ottla has written its queued lines, so that the log has those of all answered requests. Gives up
-        after a few seconds, because a flood or a hung disk may last."""
-        deadline = time.monotonic() + 3
+    def _await_output(self, seconds: float = 0.1) -> None:
+        """Waits until the thread that writes Ottla's log sleeps, at most for `seconds`. Rarely, it sleeps on a lock
+        while lines are left, so prefer `until` for a line at the level INFO."""
+        deadline = time.monotonic() + seconds
         while self.target == "ottla" and self.thread_state("log-output") in ("R", "D") and time.monotonic() < deadline:
             time.sleep(0.001)
 

@@ -134,6 +134,7 @@ class Node(Broker):
     def pause(self) -> None:
         """Pauses the process. Its connections stay open. On a busy machine, threads continue after the signal until
         each of them was scheduled once, so this waits until all have stopped."""
+        self._await_output()
         os.kill(self.pid, signal.SIGSTOP)
         self.paused = True
         until(f"{self} to be paused", lambda: all(state == "T" for state in self._states()))
