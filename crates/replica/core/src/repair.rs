@@ -8,6 +8,9 @@ use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 /// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
 const CONTROLLER_MS: i64 = 5_000;
 
+/// Longest wait for another withdrawn replica to return, in ms. This replica then returns itself.
+const RIVAL_MS: i64 = 2_000;
+
 /// Time between two looks at the metadata, in ms.
 const POLL_MS: i64 = 20;
 
@@ -44,6 +47,12 @@ impl Facts<'_> {
     fn can_spare(&self) -> bool {
         let needed = self.min_isr.min(self.replicas.len().saturating_sub(1)).max(1);
         self.leader != NO_LEADER && self.others().count() >= needed
+    }
+
+    /// True if the partition has a leader, and this replica is the first of several that are not in sync.
+    fn has_precedence(&self) -> bool {
+        let mut absent = self.replicas.iter().filter(|node| !self.isr.contains(node));
+        self.leader != NO_LEADER && absent.next() == Some(&self.node) && absent.next().is_some()
     }
 
     /// Returns a broker that may have a healthy log. A leader tries the others in turn, because its damage
@@ -110,6 +119,8 @@ pub struct Repair {
     failures: u32,
     /// Time at which a leader that was not healthy is read again.
     reread: Millis,
+    /// End of the wait for the return of another replica.
+    rival_until: Option<Millis>,
 }
 
 impl Repair {
@@ -174,6 +185,12 @@ impl Repair {
                 self.stage = Stage::Refilling;
                 Step::StartOver
             }
+            // Two damaged replicas have withdrawn. If both returned, each later attempt would end like this.
+            Stage::Leaving(..) if self.has_failed() && facts.has_precedence() && !facts.can_spare() => {
+                let until = *self.rival_until.get_or_insert(now.plus(RIVAL_MS));
+                self.reread = now;
+                if now < until { poll } else { self.fail(now) }
+            }
             Stage::Leaving(..) => self.fail(now),
             Stage::Refilling if facts.has_loss => poll,
             Stage::Refilling | Stage::Done => {
@@ -217,6 +234,7 @@ impl Repair {
         let at = self.after_pause(now);
         self.stage = Stage::Copying(at);
         self.withdraws = false;
+        self.rival_until = None;
         Step::Wait(at)
     }
 }
@@ -323,5 +341,28 @@ mod tests {
         assert!(repair.withdraws());
         assert_eq!(repair.next(NOW, &Facts { isr: &[2], ..WITHDRAWN }), Step::Wait(Millis(1000)));
         assert!(!repair.withdraws());
+    }
+
+    #[test]
+    fn lets_only_one_return_when_two_replicas_withdraw() {
+        let alone = |node| Facts {
+            node,
+            leader: 3,
+            replicas: &[1, 2, 3],
+            isr: &[3],
+            min_isr: 2,
+            is_withdrawn: true,
+            has_loss: false,
+        };
+        let [mut first, second] = [1, 2].map(|node| {
+            let stage = Stage::Leaving(3, Millis(0));
+            let mut repair = Repair { stage, withdraws: true, failures: 1, ..Repair::default() };
+            repair.next(Millis(0), &alone(node));
+            repair
+        });
+        assert!(first.withdraws() && !second.withdraws());
+        assert_eq!(first.clone().next(Millis(100), &Facts { isr: &[2, 3], ..alone(1) }), Step::StartOver);
+        first.next(Millis(RIVAL_MS), &alone(1));
+        assert!(!first.withdraws(), "the other replica stays away, so this one is needed");
     }
 }
