@@ -128,6 +128,9 @@ impl Balancer {
         if env.has(PlantedFault::MissCordon) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.cordoned = false);
         }
+        if env.has(PlantedFault::MissRacks) {
+            cluster.brokers.iter_mut().for_each(|it| it.rack = None);
+        }
         let Report { mut actions, progress, problems, .. } = self.rules.step(&cluster, &POLICY, env.now);
         if env.has(PlantedFault::KeepThrottles) {
             actions.settings.retain(|setting| setting.value.is_some());
@@ -135,8 +138,12 @@ impl Balancer {
         if progress.pause.is_some() || !problems.is_empty() {
             env.trace_line(|| format!("the balancer waits: {:?}, {problems:?}", progress.pause));
         }
+        for (broker, name, path) in &actions.dirs {
+            let dir = path.parse().expect("the path of a log dir is its number");
+            env.send(*broker, Message::MoveToDir { name: name.clone(), dir });
+        }
         let commands = requests::of(&actions, env.has(PlantedFault::MoveToOneReplica));
-        if !commands.is_empty() {
+        if !commands.is_empty() || !actions.dirs.is_empty() {
             env.note(Note::Balances(actions));
         }
         self.send(env, host, commands);

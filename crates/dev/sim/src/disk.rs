@@ -1,10 +1,14 @@
 //! A node's disk: the logs of its partitions, and the data of its controller.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use ottla_types::{TopicId, TopicPartitionId};
+use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use crate::{env::Env, log::Log, quorum::QuorumDisk, rng::Rng};
+
+/// The records that a fault has taken from a disk. Records behind a missing one count, because the replica
+/// must fetch them again.
+pub(crate) type Destroyed = Vec<(TopicPartitionId, Range<Offset>)>;
 
 /// Everything that a node keeps while it is off.
 #[derive(Debug, Default)]
@@ -13,6 +17,10 @@ pub(crate) struct Disk {
     /// The topic of each log directory, as in its `partition.metadata`. Directories are named by topic name
     /// and partition.
     names: BTreeMap<(Arc<str>, i32), TopicId>,
+    /// The log dir of each log: 0 or 1.
+    pub(crate) dirs: BTreeMap<TopicPartitionId, usize>,
+    /// The log dir that is offline until the next start.
+    pub(crate) failed_dir: Option<usize>,
     /// The broker epoch that the last clean shutdown wrote.
     pub(crate) clean: Option<i64>,
     pub(crate) quorum: QuorumDisk,
@@ -36,36 +44,47 @@ impl Disk {
 
     pub(crate) fn remove_log(&mut self, tp: TopicPartitionId) {
         self.logs.remove(&tp);
+        self.dirs.remove(&tp);
         self.names.retain(|(_, partition), topic| (*topic, *partition) != (tp.topic, tp.partition));
     }
 
-    /// Cuts the power. Returns the partitions that lost records.
-    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> Vec<TopicPartitionId> {
+    /// Cuts the power.
+    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> Destroyed {
         self.clean = None;
         self.quorum.power_cut();
-        self.logs.iter_mut().filter_map(|(tp, log)| log.power_cut(rng).then_some(*tp)).collect()
+        self.destroy(|log| log.power_cut(rng))
     }
 
-    /// Fails a sync of all logs. Returns the partitions with records that never reach the disk.
-    pub(crate) fn fail_syncs(&mut self, rng: &mut Rng) -> Vec<TopicPartitionId> {
-        self.logs.iter_mut().filter_map(|(tp, log)| log.fail_sync(rng).then_some(*tp)).collect()
+    /// Fails a sync of all logs. Some records then never reach the disk.
+    pub(crate) fn fail_syncs(&mut self, rng: &mut Rng) -> Destroyed {
+        self.destroy(|log| log.fail_sync(rng))
     }
 
-    /// Removes or shortens files of some logs. Returns the partitions that lost records.
-    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> Vec<TopicPartitionId> {
-        let logs = self.logs.iter_mut();
-        logs.filter_map(|(tp, log)| (rng.permille(400) && log.lose_files(rng)).then_some(*tp)).collect()
+    /// Removes or shortens files of some logs.
+    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> Destroyed {
+        self.destroy(|log| if rng.permille(400) { log.lose_files(rng) } else { None })
     }
 
-    /// Replaces the disk with an empty one. Returns the partitions that it had.
-    pub(crate) fn replace(&mut self) -> Vec<TopicPartitionId> {
+    /// Replaces the disk with an empty one.
+    pub(crate) fn replace(&mut self) -> Destroyed {
         let quorum = self.quorum.successor();
-        std::mem::replace(self, Self { quorum, ..Self::default() }).logs.into_keys().collect()
+        std::mem::replace(self, Self { quorum, ..Self::default() }).destroy(|_| Some(0))
+    }
+
+    /// Applies a fault to each log. The fault returns the first offset that it has destroyed.
+    fn destroy(&mut self, mut fault: impl FnMut(&mut Log) -> Option<Offset>) -> Destroyed {
+        self.logs.iter_mut().filter_map(|(tp, log)| Some((*tp, fault(log)?..log.end()))).collect()
+    }
+
+    /// True if the log of this partition is in the failed log dir.
+    pub(crate) fn is_offline(&self, tp: TopicPartitionId) -> bool {
+        self.failed_dir.is_some_and(|failed| self.dirs.get(&tp) == Some(&failed))
     }
 
     /// Recovers all logs at a start. Returns the broker epoch of the last process if it stopped cleanly, and
     /// no log has lost records since.
     pub(crate) fn recover(&mut self, env: &Env<'_>) -> Option<i64> {
+        self.failed_dir = None;
         let clean = self.clean.take();
         self.logs.values_mut().for_each(|log| log.recover(env, clean.is_none()));
         if self.logs.values().all(|log| log.loss.is_none()) { clean } else { None }

@@ -21,6 +21,14 @@ use crate::{
 /// The address of a node or a client.
 pub(crate) type Addr = i32;
 
+/// A request with which the operator gives up a promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Risk {
+    UncleanElection,
+    /// An unclean election for a partition that waits for lost files or a dead broker.
+    EndOfWait,
+}
+
 /// An event that the checks or the trace need to know.
 #[derive(Clone, Debug)]
 pub(crate) enum Note {
@@ -49,7 +57,7 @@ pub(crate) enum Note {
     /// A producer received an acknowledgement for its batch.
     Acked { tp: TopicPartitionId, base_offset: Offset, content: u64, count: Offset, from: Addr },
     /// A producer got OUT_OF_ORDER_SEQUENCE_NUMBER for the same batch many times.
-    SequenceLost { tp: TopicPartitionId, from: Addr },
+    SequenceLost { tp: TopicPartitionId, from: Addr, producer: i64, sequence: i32 },
     /// A consumer received batches.
     Consumed { tp: TopicPartitionId, from: Offset, batches: Vec<Batch> },
     /// A group member was assigned these partitions of its group's topic.
@@ -64,6 +72,8 @@ pub(crate) enum Note {
     OffsetsAsked { id: u64, stable: bool },
     /// A member received a committed offset.
     OffsetFetched { id: u64, from: Addr, group: Arc<str>, topic: Arc<str>, partition: i32, offset: Offset },
+    /// A client begins to copy these offsets of a partition, with this producer id and epoch.
+    TransactionBegins { transaction: u64, producer: (i64, i16), partition: i32, originals: Range<Offset> },
     /// A client got the outcome of its transaction.
     TransactionEnded { transaction: u64, commit: bool },
     /// A consumer with `read_committed` got these records from a range of offsets.
@@ -74,8 +84,10 @@ pub(crate) enum Note {
     Tiers { tp: TopicPartitionId, event: TierEvent },
     /// The balancer on this broker begins to send these requests.
     Balances(Actions),
-    /// The operator requests an unclean leader election for this topic.
-    UncleanAsked { topic: Arc<str> },
+    /// The operator sends a request that may harm these partitions.
+    Risks { risk: Risk, topic: Arc<str>, partitions: Vec<i32> },
+    /// The operator's request has ended. It may still take effect, unless it `is_decided`.
+    OperatorDone { is_decided: bool },
     /// A broker with metadata up to `position` answered that the topic does not exist.
     Unknown { topic: TopicId, position: Offset },
     /// A broker with metadata up to `position` acknowledged a batch or served a read.
@@ -99,6 +111,8 @@ pub(crate) struct Env<'a> {
     pub(crate) hangs: bool,
     /// True while that disk has no room for appends.
     pub(crate) is_full: bool,
+    /// True if the run keeps a trace.
+    pub(crate) traces: bool,
     pub(crate) rng: &'a mut Rng,
     pub(crate) remote: &'a mut Remote,
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
@@ -124,7 +138,9 @@ impl Env<'_> {
     }
 
     pub(crate) fn trace_line(&mut self, text: impl FnOnce() -> String) {
-        self.notes.push(Note::Trace(text()));
+        if self.traces {
+            self.notes.push(Note::Trace(text()));
+        }
     }
 
     pub(crate) fn has(&self, fault: PlantedFault) -> bool {

@@ -3,13 +3,18 @@
 //! Each fault sits in the simulation's own drivers, or wraps the input and output of a core. Production code
 //! has no faults.
 //!
-//! Each fault has a seed that shows it. If the seed no longer does, `tests/planted.rs` searches and prints
-//! another.
+//! Each fault names the check that must find it, and the options that its runs need. It has no stored seed,
+//! because each change of a core moves the seeds. `tests/planted.rs` searches for one.
+
+use crate::variant::Variant;
 
 macro_rules! faults {
-    ($($(#[doc = $doc:literal])* $name:ident = $text:literal, seed $seed:literal;)*) => {
+    ($(
+        $(#[doc = $doc:literal])*
+        $name:ident = $text:literal, by $check:literal, with [$($option:ident),*];
+    )*) => {
         /// A planted fault.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum PlantedFault {
             $($(#[doc = $doc])* $name,)*
         }
@@ -26,10 +31,15 @@ macro_rules! faults {
                 }
             }
 
-            /// Returns a seed in which a check finds the fault. A change of a core or driver can change that.
+            /// Returns the name of the check that must find the fault.
             #[must_use]
-            pub fn seed(self) -> u64 {
-                [$($seed),*][self as usize]
+            pub fn check(self) -> &'static str {
+                [$($check),*][self as usize]
+            }
+
+            /// Returns only the options that the fault needs. Other options would make it rarer.
+            pub(crate) fn variant(self) -> Variant {
+                [$(Variant { $($option: true,)* ..Variant::default() }),*][self as usize]
             }
         }
     };
@@ -37,148 +47,154 @@ macro_rules! faults {
 
 faults! {
     /// A follower does not truncate its log when it diverges from the leader's.
-    SkipTruncation = "skip-truncation", seed 1;
+    SkipTruncation = "skip-truncation", by "in-sync-have-all", with [];
     /// The leader assumes that each follower that fetches has the whole log.
-    HighWatermarkEarly = "high-watermark-early", seed 0;
+    HighWatermarkEarly = "high-watermark-early", by "in-sync-have-all", with [];
     /// Fetches carry no epochs, neither the leader's nor that of the last record.
-    IgnoreLeaderEpochs = "ignore-leader-epochs", seed 6;
+    IgnoreLeaderEpochs = "ignore-leader-epochs", by "in-sync-have-all", with [];
     /// A restarted controller has forgotten its term and its vote.
-    ForgetHardState = "forget-hard-state", seed 6;
+    ForgetHardState = "forget-hard-state", by "replicas-recover", with [blackouts];
     /// Raft writes its log and hard state but does not sync them.
-    RaftForgetsToSync = "raft-forgets-to-sync", seed 1;
+    RaftForgetsToSync = "raft-forgets-to-sync", by "metadata-equal", with [blackouts];
     /// A leader answers acks=all as soon as it has appended the batch.
-    AckBeforeReplication = "ack-before-replication", seed 0;
+    AckBeforeReplication = "ack-before-replication", by "acknowledged-is-committed", with [];
     /// Broker epochs are ignored (KIP-903), so a broker counts as in sync after a restart that lost records.
-    IgnoreBrokerEpochs = "ignore-broker-epochs", seed 1;
+    IgnoreBrokerEpochs = "ignore-broker-epochs", by "in-sync-have-all", with [blackouts];
     /// Controllers publish their decisions before these are committed.
-    ApplyUncommitted = "apply-uncommitted", seed 0;
+    ApplyUncommitted = "apply-uncommitted", by "metadata-equal", with [];
     /// The controller accepts every broker into the in-sync set.
-    FencedIntoIsr = "fenced-into-isr", seed 2;
+    FencedIntoIsr = "fenced-into-isr", by "in-sync-are-active", with [stormy, reports_gone_brokers];
     /// The preferred replica leads in every epoch in which it is in sync.
-    TwoLeaders = "two-leaders", seed 0;
+    TwoLeaders = "two-leaders", by "one-leader-per-epoch", with [];
     /// Leaders do not check the sequence numbers of idempotent producers.
-    SkipSequenceCheck = "skip-sequence-check", seed 0;
+    SkipSequenceCheck = "skip-sequence-check", by "producer-batches-in-order", with [];
     /// A new leader starts with an empty producer table.
-    ForgetProducers = "forget-producers", seed 0;
+    ForgetProducers = "forget-producers", by "producer-batches-in-order", with [];
     /// A follower truncates its log to its own high watermark, as before KIP-101.
-    TruncateToHighWatermark = "truncate-to-high-watermark", seed 0;
+    TruncateToHighWatermark = "truncate-to-high-watermark", by "truncated-committed", with [];
     /// A broker leads by old metadata from its disk, before it is registered.
-    LeadBeforeRegistration = "lead-before-registration", seed 2;
+    LeadBeforeRegistration = "lead-before-registration", by "leader-has-all", with [];
     /// A leader that is the only in-sync replica acknowledges unsynced records.
-    NoSyncWhenAlone = "no-sync-when-alone", seed 3;
+    NoSyncWhenAlone = "no-sync-when-alone", by "acknowledged-unsynced", with [];
     /// The leader returns to the old in-sync set after any error or timeout of its proposal. The change
     /// may have been made.
-    ForgetProposal = "forget-proposal", seed 6;
+    ForgetProposal = "forget-proposal", by "in-sync-have-all", with [stormy, hides_decisions];
     /// A new coordinator loads its partition only up to the high watermark, which may be old.
-    LoadToHighWatermark = "load-to-high-watermark", seed 2;
+    LoadToHighWatermark = "load-to-high-watermark", by "offsets-do-not-go-back", with [];
     /// A new coordinator loads its partition up to the log end, without waiting for replication.
-    LoadUnsettled = "load-unsettled", seed 25;
+    LoadUnsettled = "load-unsettled", by "offsets-do-not-go-back", with [stormy, reports_gone_brokers];
     /// A coordinator treats records as replicated after they timed out.
-    TellPastTimeouts = "tell-past-timeouts", seed 21;
+    TellPastTimeouts = "tell-past-timeouts", by "offsets-do-not-go-back", with [stormy, reports_gone_brokers];
     /// A coordinator answers before its records are replicated.
-    AnswerBeforeDurable = "answer-before-durable", seed 2;
+    AnswerBeforeDurable = "answer-before-durable", by "offsets-do-not-go-back", with [];
     /// Every restart claims that the last shutdown was clean.
-    ClaimCleanShutdown = "claim-clean-shutdown", seed 1;
+    ClaimCleanShutdown = "claim-clean-shutdown", by "in-sync-have-all", with [blackouts];
     /// A broker uses the log directory with the topic's name, even if it belongs to a deleted topic.
-    ClaimLogByName = "claim-log-by-name", seed 0;
+    ClaimLogByName = "claim-log-by-name", by "equal-below-high-watermark", with [deletes];
     /// Brokers keep the replicas of deleted topics.
-    ServeDeletedTopics = "serve-deleted-topics", seed 0;
+    ServeDeletedTopics = "serve-deleted-topics", by "deleted-topics-are-not-served", with [deletes];
     /// The controller elects any active replica where an unclean election is forbidden.
-    UncleanWhereForbidden = "unclean-where-forbidden", seed 116;
+    UncleanWhereForbidden = "unclean-where-forbidden", by "most-complete-leads",
+        with [stormy, reports_gone_brokers];
     /// The controller forgets the last in-sync replicas when it removes them from the in-sync set.
-    ForgetEligible = "forget-eligible", seed 12;
+    ForgetEligible = "forget-eligible", by "has-eligible-replica", with [stormy, reports_gone_brokers];
     /// A controller that should join the quorum founds its own quorum.
-    JoinerFounds = "joiner-founds", seed 0;
+    JoinerFounds = "joiner-founds", by "metadata-equal", with [joiners];
     /// A restarted controller believes that it is the only voter.
-    VoteAlone = "vote-alone", seed 3;
+    VoteAlone = "vote-alone", by "metadata-equal", with [joiners];
     /// Retention deletes records above the high watermark.
-    DeleteUncommitted = "delete-uncommitted", seed 0;
+    DeleteUncommitted = "delete-uncommitted", by "deleted-are-committed", with [deletes_records];
     /// A leader answers DeleteRecords before its followers have deleted the records.
-    AnswerDeletionEarly = "answer-deletion-early", seed 0;
+    AnswerDeletionEarly = "answer-deletion-early", by "in-sync-have-deleted", with [deletes_records];
     /// A leader confirms a transaction marker that it did not write.
-    MarkerLost = "marker-lost", seed 1;
+    MarkerLost = "marker-lost", by "transactions-do-not-mix", with [transactions];
     /// InitProducerId does not raise the epoch of a producer.
-    KeepProducerEpoch = "keep-producer-epoch", seed 1;
+    KeepProducerEpoch = "keep-producer-epoch", by "acknowledged-is-committed", with [transactions];
     /// A transaction coordinator does not check the producer's epoch in EndTxn.
-    AcceptOldEnd = "accept-old-end", seed 9;
+    AcceptOldEnd = "accept-old-end", by "copies-match-positions", with [transactions];
     /// Leaders do not ask the coordinator before the first batch of a transaction (KIP-890).
-    SkipVerification = "skip-verification", seed 1;
+    SkipVerification = "skip-verification", by "transactions-do-not-mix", with [transactions];
     /// A new coordinator does not send the markers of prepared transactions.
-    ForgetPrepared = "forget-prepared", seed 9;
+    ForgetPrepared = "forget-prepared", by "transactions-end", with [transactions];
     /// Open transactions never time out.
-    ForgetTimeouts = "forget-timeouts", seed 1;
+    ForgetTimeouts = "forget-timeouts", by "transactions-end", with [transactions];
     /// Offsets of a transaction take effect before the transaction is committed.
-    CommitOffsetsEarly = "commit-offsets-early", seed 1;
+    CommitOffsetsEarly = "commit-offsets-early", by "copies-match-positions", with [transactions];
     /// Consumers with `read_committed` read up to the high watermark.
-    ReadUnstable = "read-unstable", seed 1;
+    ReadUnstable = "read-unstable", by "reads-committed", with [transactions];
     /// Fetch does not name the aborted transactions.
-    HideAborted = "hide-aborted", seed 1;
+    HideAborted = "hide-aborted", by "reads-committed", with [transactions];
     /// An observer of the metadata quorum continues after a snapshot without applying it.
-    SkipSnapshot = "skip-snapshot", seed 8;
+    SkipSnapshot = "skip-snapshot", by "existing-topics-are-known", with [];
     /// A leader that is the only in-sync replica does not sync while its proposal is pending.
-    NoSyncWhileProposing = "no-sync-while-proposing", seed 3;
+    NoSyncWhileProposing = "no-sync-while-proposing", by "acknowledged-unsynced", with [single];
     /// A start after a failed sync verifies the log from the page cache.
-    TrustPageCache = "trust-page-cache", seed 4;
+    TrustPageCache = "trust-page-cache", by "acknowledged-unsynced", with [single, fails_syncs];
     /// A start takes every gap between segments for a result of compaction.
-    AcceptGaps = "accept-gaps", seed 8;
+    AcceptGaps = "accept-gaps", by "equal-below-high-watermark", with [];
     /// With `ottla.acks.all.fsync=always`, only the leader syncs.
-    FollowerSkipsSync = "follower-skips-sync", seed 0;
+    FollowerSkipsSync = "follower-skips-sync", by "in-sync-have-synced", with [always_syncs, blackouts];
     /// Brokers do not report their logs, so the last known leader leads after a crash of all replicas.
-    ElectLastLeader = "elect-last-leader", seed 1;
+    ElectLastLeader = "elect-last-leader", by "most-complete-leads", with [blackouts];
     /// A start treats the loss of synced records like a torn end.
-    HideLoss = "hide-loss", seed 0;
+    HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
     /// A voter with a new disk votes before it has caught up.
-    WipedVoterVotes = "wiped-voter-votes", seed 8;
+    WipedVoterVotes = "wiped-voter-votes", by "one-controller-per-term", with [replaces_disks];
     /// Reads do not verify the stored batches.
-    ServeDamage = "serve-damage", seed 2;
+    ServeDamage = "serve-damage", by "consumed-is-committed", with [rots];
     /// A damaged replica starts over without its withdrawal.
-    StartOverInSync = "start-over-in-sync", seed 1;
+    StartOverInSync = "start-over-in-sync", by "in-sync-have-all", with [rots];
     /// A coordinator tells a member its assignment before the records are replicated.
-    AssignBeforeDurable = "assign-before-durable", seed 9;
+    AssignBeforeDurable = "assign-before-durable", by "one-owner", with [modern_groups, stormy];
     /// Each heartbeat of a consumer says that the member has given up its partitions.
-    ConfirmRevocation = "confirm-revocation", seed 0;
+    ConfirmRevocation = "confirm-revocation", by "one-owner", with [modern_groups];
     /// A coordinator confirms the commit of a member that it has removed.
-    AcceptZombieCommit = "accept-zombie-commit", seed 7;
+    AcceptZombieCommit = "accept-zombie-commit", by "zombies-cannot-commit", with [modern_groups];
     /// The topics of regular expressions never reach the coordinator.
-    LoseWork = "lose-work", seed 1;
+    LoseWork = "lose-work", by "groups-settle", with [modern_groups];
     /// A group coordinator keeps the metadata that it was loaded with.
-    LoseMetadataChange = "lose-metadata-change", seed 0;
+    LoseMetadataChange = "lose-metadata-change", by "groups-settle", with [modern_groups];
     /// A leader confirms an acknowledgement before the share coordinator has stored it.
-    ConfirmBeforeStored = "confirm-before-stored", seed 1;
+    ConfirmBeforeStored = "confirm-before-stored", by "share-confirmed-stays",
+        with [share_groups, stormy, always_syncs];
     /// A leader takes the holes in the stored state for accepted records (KAFKA-18494).
-    SkipHoles = "skip-holes", seed 1;
+    SkipHoles = "skip-holes", by "share-start-passes-finished", with [share_groups, stormy, always_syncs];
     /// A leader takes a write of state for stored, although it has failed.
-    IgnoreFailedWrite = "ignore-failed-write", seed 24;
+    IgnoreFailedWrite = "ignore-failed-write", by "share-confirmed-stays",
+        with [share_groups, stormy, always_syncs];
     /// A leader finishes a record before its dead letter is written.
-    FinishBeforeDeadLetter = "finish-before-dead-letter", seed 0;
+    FinishBeforeDeadLetter = "finish-before-dead-letter", by "share-start-passes-finished",
+        with [share_groups];
     /// A leader does not read the keys of records, although the group wants their order.
-    DropKeys = "drop-keys", seed 0;
+    DropKeys = "drop-keys", by "share-keys-in-order", with [share_groups, orders_keys];
     /// A leader releases records before their locks end.
-    EndLocksEarly = "end-locks-early", seed 0;
+    EndLocksEarly = "end-locks-early", by "share-one-holder", with [share_groups];
     /// Brokers take a started copy for a finished one, and delete their local segments.
-    TrustStartedCopy = "trust-started-copy", seed 0;
+    TrustStartedCopy = "trust-started-copy", by "offloaded-are-copied", with [tiers];
     /// Brokers choose remote segments by their offsets alone, also those of a replaced leader.
-    IgnoreLineage = "ignore-lineage", seed 24;
+    IgnoreLineage = "ignore-lineage", by "offloaded-are-copied", with [tiers, unclean, stormy, blackouts];
     /// A leader deletes an old unfinished copy, although no other segment has its records.
-    SweepUncovered = "sweep-uncovered", seed 1;
+    SweepUncovered = "sweep-uncovered", by "offloaded-are-copied", with [tiers];
     /// A follower takes its leader's local log start for the log start.
-    ForgetRemoteStart = "forget-remote-start", seed 0;
+    ForgetRemoteStart = "forget-remote-start", by "follower-keeps-log-start", with [tiers];
     /// Leaders keep the objects of failed copies.
-    NeverSweep = "never-sweep", seed 0;
+    NeverSweep = "never-sweep", by "bucket-settles", with [tiers];
     /// A coordinator returns stable offsets, and does not confirm that it still leads.
-    SkipBarrier = "skip-barrier", seed 0;
+    SkipBarrier = "skip-barrier", by "offsets-do-not-go-back", with [watches_stable];
     /// The balancer never removes a throttle.
-    KeepThrottles = "keep-throttles", seed 0;
+    KeepThrottles = "keep-throttles", by "throttles-end", with [balances];
     /// The balancer does not see cordons.
-    MissCordon = "miss-cordon", seed 2;
+    MissCordon = "miss-cordon", by "leaving-brokers-empty", with [balances];
     /// A move names only one replica, and may change the replication factor.
-    MoveToOneReplica = "move-to-one-replica", seed 0;
+    MoveToOneReplica = "move-to-one-replica", by "moves-keep-factor", with [balances];
+    /// The balancer does not see racks.
+    MissRacks = "miss-racks", by "replicas-span-racks", with [balances, racks];
     /// Each node believes the wall clock of its machine.
-    BelieveMachine = "believe-machine", seed 0;
+    BelieveMachine = "believe-machine", by "clock", with [steps_clock];
     /// Heartbeats do not name the leaders that a broker cannot reach.
-    HideUnreachable = "hide-unreachable", seed 1;
+    HideUnreachable = "hide-unreachable", by "leader-is-reachable", with [cuts];
     /// A broker that is cut off takes itself for the last survivor.
-    TakeSilentForDead = "take-silent-for-dead", seed 0;
+    TakeSilentForDead = "take-silent-for-dead", by "steps-aside", with [cuts];
 }
 
 impl PlantedFault {

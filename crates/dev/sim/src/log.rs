@@ -36,7 +36,7 @@ pub(crate) enum Payload {
     /// original.
     Copies { transaction: u64, from: Vec<(i32, Offset)> },
     /// The dead letters of records in one partition of the share group's topic.
-    DeadLetters { partition: i32, offsets: Vec<Offset> },
+    DeadLetters { source: TopicPartitionId, offsets: Vec<Offset> },
     /// A coordinator's records: keys and values.
     Records(Vec<(Bytes, Option<Bytes>)>),
     /// The marker that ends a transaction.

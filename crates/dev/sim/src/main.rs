@@ -6,7 +6,7 @@ use std::{
     ops::Range,
     process::ExitCode,
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
-    time::Instant,
+    time::{Duration, Instant, SystemTime},
 };
 
 use lexopt::prelude::*;
@@ -15,15 +15,16 @@ use ottla_sim::{Failure, Options, PlantedFault, Report, run};
 const USAGE: &str = "\
 Runs simulated clusters, one per seed. Checks at every step that no record is lost, duplicated or out of order.
 
-Usage: cargo run -p ottla-sim -- [OPTIONS]
+Usage: cargo run --profile sim -p ottla-sim -- [OPTIONS]
 
-  --seeds A..B    run these seeds, without B (default: 0..200); from 1000000 on, with a share group;
-                  from 2000000 on, with tiered topics; from 3000000 on, with the balancer
+  --seeds A..B    run these seeds, without B (default: 0..200)
+  --for TIME      run fresh seeds for so long, such as 90s, 20m or 1h
   --seed N        run this seed
   --steps N       number of events during which faults happen (default: 6000)
   --threads N     number of seeds to run at a time (default: number of processors)
   --trace [N]     after a failure, print the last N events (default: 200)
   --fault NAME    plant a fault, to see that a check finds it; NAME `list` prints all names
+  --control NAME  make the same runs as --fault, but without the fault
   --keep-going    run all seeds, even after one has failed
   -h, --help      print this text
 
@@ -31,6 +32,8 @@ Exit code: 0 if all seeds pass, 1 if one fails, 2 if the arguments are invalid."
 
 struct Arguments {
     seeds: Range<u64>,
+    /// No seed starts after this time.
+    duration: Duration,
     options: Options,
     threads: usize,
     keep_going: bool,
@@ -62,7 +65,13 @@ fn main() -> ExitCode {
 
 fn parse() -> Result<Asked, lexopt::Error> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let mut arguments = Arguments { seeds: 0..200, options: Options::default(), threads, keep_going: false };
+    let mut arguments = Arguments {
+        seeds: 0..200,
+        duration: Duration::MAX,
+        options: Options::default(),
+        threads,
+        keep_going: false,
+    };
     let mut parser = lexopt::Parser::from_env();
     while let Some(argument) = parser.next()? {
         match argument {
@@ -70,6 +79,12 @@ fn parse() -> Result<Asked, lexopt::Error> {
             Long("seed") => {
                 let seed: u64 = parser.value()?.parse()?;
                 arguments.seeds = seed..seed.saturating_add(1);
+            }
+            Long("for") => {
+                arguments.duration = duration(&parser.value()?.string()?)?;
+                // A seed takes more than a millisecond, so a later run repeats none of these.
+                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                arguments.seeds = now.as_secs() * 1000..u64::MAX;
             }
             Long("steps") => arguments.options.steps = parser.value()?.parse()?,
             Long("threads") => arguments.threads = parser.value()?.parse::<usize>()?.max(1),
@@ -81,7 +96,8 @@ fn parse() -> Result<Asked, lexopt::Error> {
                 };
                 arguments.options.trace = given.map_or(Ok(200), |value| value.parse())?;
             }
-            Long("fault") => {
+            Long(option @ ("fault" | "control")) => {
+                arguments.options.is_control = option == "control";
                 let name = parser.value()?.string()?;
                 if name == "list" {
                     return Ok(Asked::ListFaults);
@@ -96,6 +112,13 @@ fn parse() -> Result<Asked, lexopt::Error> {
         }
     }
     Ok(Asked::Run(arguments))
+}
+
+fn duration(text: &str) -> Result<Duration, lexopt::Error> {
+    let in_unit =
+        |(unit, seconds): (char, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds);
+    let seconds = [('s', 1), ('m', 60), ('h', 3_600)].into_iter().find_map(in_unit).filter(|it| *it > 0);
+    Ok(Duration::from_secs(seconds.ok_or(format!("--for needs a time such as 20m, not {text}"))?))
 }
 
 fn range(text: &str) -> Result<Range<u64>, lexopt::Error> {
@@ -136,7 +159,6 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     let next = AtomicU64::new(arguments.seeds.start);
     let failed = AtomicUsize::new(0);
     let sums = Sums::default();
-    let total = arguments.seeds.end - arguments.seeds.start;
     let started = Instant::now();
     let shows = std::io::stderr().is_terminal();
     std::thread::scope(|scope| {
@@ -145,6 +167,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= arguments.seeds.end
+                        || started.elapsed() >= arguments.duration
                         || (!arguments.keep_going && failed.load(Ordering::Relaxed) > 0)
                     {
                         return;
@@ -158,7 +181,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
                     }
                     let finished = sums.finished.fetch_add(1, Ordering::Relaxed) + 1;
                     if shows {
-                        eprint!("\r{finished} of {total} seeds, {} failed ", failed.load(Ordering::Relaxed));
+                        eprint!("\r{finished} seeds, {} failed ", failed.load(Ordering::Relaxed));
                         // Progress output may fail.
                         let _ = std::io::stderr().flush();
                     }
@@ -171,9 +194,10 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     }
     let failed = failed.into_inner();
     println!(
-        "{} seeds run in {:.1} s, {failed} failed: {} events, {} s of virtual time, {} records and {} \
+        "{} seeds from {} in {:.1} s, {failed} failed: {} events, {} s of virtual time, {} records and {} \
          transactions committed, {} recovery elections, {} repairs, {} partitions with allowed losses",
         sums.finished.into_inner(),
+        arguments.seeds.start,
         started.elapsed().as_secs_f64(),
         sums.steps.into_inner(),
         sums.millis.into_inner() / 1000,

@@ -13,7 +13,7 @@ use ottla_replica_core::{
 };
 use ottla_share_core::state;
 use ottla_transactions::{self as transactions, Producer, Unwritten};
-use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartitionId};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
@@ -239,6 +239,11 @@ pub(crate) enum Message {
         id: u64,
         described: Described,
     },
+    /// AlterReplicaLogDirs. The balancer sees the result in its next survey.
+    MoveToDir {
+        name: TopicPartition,
+        dir: usize,
+    },
     /// From the balancer to a controller. Only an active one answers, with `MetadataIs`.
     ListReassignments {
         id: u64,
@@ -406,6 +411,7 @@ impl Message {
             Self::ChangeVoters { change, .. } => format!("{change:?}"),
             Self::VotersChanged { result, .. } => format!("VotersChanged {result:?}"),
             Self::Metadata { .. } => "Metadata".into(),
+            Self::MoveToDir { name, dir } => format!("MoveToDir {name} {dir}"),
             Self::Describe { .. } => "Describe".into(),
             Self::Described { .. } => "Described".into(),
             Self::ListReassignments { .. } => "ListReassignments".into(),

@@ -8,15 +8,15 @@ mod rot;
 use ottla_types::NodeId;
 
 use crate::{
+    GROUP, MEMBERS,
     env::Addr,
     message::short,
+    oracle::{Cause, Violation},
     rng::Rng,
     world::{End, World},
 };
 
-pub(crate) use brokers::replace_host;
-pub(crate) use gray::{hold_one_cut, replace_coordinator};
-pub(crate) use rot::{has_damage, restore_deleted};
+pub(crate) use rot::has_damage;
 
 /// Relative probability of each kind of fault.
 #[derive(Debug)]
@@ -72,6 +72,28 @@ impl Nemesis {
     }
 }
 
+/// Begins a run with a situation that random faults rarely cause. Each one needs a healthy cluster.
+pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
+    let variant = world.variant;
+    if variant.balances && world.rng.permille(400) {
+        brokers::replace_host(world)?;
+    } else if variant.watches_stable && variant.has_classic_group() {
+        gray::replace_coordinator(world, GROUP, MEMBERS)?;
+    } else if variant.cuts {
+        gray::hold_one_cut(world)?;
+    }
+    world.known.has_random_faults = true;
+    Ok(())
+}
+
+/// True if the quorum keeps a majority without this node's disk. While voters come and go, any one may be
+/// needed.
+fn is_dispensable(world: &World, node: NodeId) -> bool {
+    let controllers = &world.known.controllers;
+    let is_whole = |id| world.nodes.get(id).is_some_and(|it| !it.disk.quorum.is_replacement);
+    !controllers.contains(&node) || (!world.variant.joiners && controllers.iter().all(is_whole))
+}
+
 /// Causes one fault, or ends the network cuts.
 pub(crate) fn cause_fault(world: &mut World) {
     if world.nemesis.is_over {
@@ -96,6 +118,7 @@ pub(crate) fn cause_fault(world: &mut World) {
         if world.variant.replaces_disks { 5 } else { 0 },
         if world.variant.hangs { 6 } else { 0 },
         if world.variant.fills { 4 } else { 0 },
+        if world.variant.two_dirs { 4 } else { 0 },
     ];
     let mut drawn = world.rng.below(kinds.iter().sum::<u64>() + 2);
     let kind = kinds.iter().position(|weight| {
@@ -132,6 +155,7 @@ pub(crate) fn cause_fault(world: &mut World) {
             world.trace_line(0, "all nodes lose power");
             nodes.iter().for_each(|node| crash(world, *node, End::PowerCut));
         }
+        Some(12) => fail_dir(world, node),
         Some(9) => replace_disk(world, node, &nodes),
         Some(kind @ (10 | 11)) => {
             let ms = world.rng.between(100, 3_000).unsigned_abs();
@@ -146,6 +170,13 @@ pub(crate) fn cause_fault(world: &mut World) {
             world.trace_line(0, "all network cuts end");
         }
     }
+}
+
+/// Takes one log dir of a broker offline until the broker's next start.
+fn fail_dir(world: &mut World, node: NodeId) {
+    let Some(hit) = world.nodes.get_mut(&node).filter(|it| it.broker.is_some()) else { return };
+    let dir = *hit.disk.failed_dir.get_or_insert(world.rng.index(2));
+    world.trace_line(node, &format!("loses its log dir {dir}"));
 }
 
 fn crash(world: &mut World, node: NodeId, how: End) {
@@ -167,10 +198,11 @@ pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
         return;
     }
     let Some(stopped) = world.nodes.get_mut(&node) else { return };
-    world.oracle.may_lose(&stopped.disk);
     let hit = stopped.disk.lose_files(&mut world.rng);
-    world.oracle.lost_files(node, &hit);
-    world.trace_line(node, &format!("loses files of {:?}", hit.into_iter().map(short).collect::<Vec<_>>()));
+    for (tp, offsets) in &hit {
+        world.trace_line(node, &format!("loses files of {} in {offsets:?}", short(*tp)));
+    }
+    world.oracle.hit(node, hit, Cause::LostFiles);
 }
 
 /// Gives a node an empty disk. A run has one such fault, because no quorum survives the loss of its majority.
@@ -181,6 +213,10 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     let mut voters = world.known.controllers.clone();
     let replaced = match world.nemesis.replacement {
         Replacement::Done => return,
+        Replacement::Due if !is_dispensable(world, node) => return,
+        Replacement::Lagging(lagging) if !is_dispensable(world, lagging) => {
+            return world.nemesis.replacement = Replacement::Due;
+        }
         Replacement::Due if voters.contains(&node) && world.rng.permille(700) => {
             world.nemesis.replacement = Replacement::Lagging(node);
             return isolate(world, node, nodes);
@@ -197,7 +233,7 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     world.nemesis.replacement = Replacement::Done;
     crash(world, replaced, End::Killed);
     let hit = world.nodes.get_mut(&replaced).expect("the node exists").disk.replace();
-    world.oracle.lost_files(replaced, &hit);
+    world.oracle.hit(replaced, hit, Cause::LostFiles);
     world.trace_line(replaced, "gets an empty disk");
 }
 

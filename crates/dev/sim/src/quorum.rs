@@ -51,7 +51,7 @@ pub(crate) struct QuorumDisk {
     /// `apply-uncommitted`.
     premature: usize,
     /// True if this disk replaces a lost one.
-    is_replacement: bool,
+    pub(crate) is_replacement: bool,
 }
 
 impl std::fmt::Debug for QuorumDisk {

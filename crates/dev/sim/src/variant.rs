@@ -1,281 +1,167 @@
-//! Optional behaviour of a run. A separate random generator chooses the options from the seed. So a new
-//! option does not change the runs that do not use it.
+//! Optional behaviour of a run. Each option is drawn by itself, so all features and faults meet.
 
-use crate::{PlantedFault, rng::Rng};
+use ottla_types::NodeId;
 
-/// Runs from this seed up to [`FIRST_TIERED_SEED`] have a share group.
-pub const FIRST_SHARE_SEED: u64 = 1_000_000;
-/// Runs from this seed up to [`FIRST_BALANCE_SEED`] have tiered topics.
-pub const FIRST_TIERED_SEED: u64 = 2_000_000;
-/// Runs from this seed up to [`FIRST_CUT_SEED`] have the continuous balancer.
-pub const FIRST_BALANCE_SEED: u64 = 3_000_000;
-/// Runs with this seed or a higher one have the rules for brokers that are cut off.
-pub const FIRST_CUT_SEED: u64 = 4_000_000;
+use crate::rng::Rng;
 
-/// The optional behaviour of one run.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Variant {
+/// Defines the options. Each has the number of runs in a thousand that get it.
+macro_rules! options {
+    ($($(#[doc = $doc:literal])* $name:ident: $permille:literal,)*) => {
+        /// The optional behaviour of one run.
+        #[derive(Clone, Copy, Debug, Default)]
+        pub(crate) struct Variant {
+            $($(#[doc = $doc])* pub(crate) $name: bool,)*
+        }
+
+        impl Variant {
+            fn draw(rng: &mut Rng) -> Self {
+                Self { $($name: rng.permille($permille),)* }
+            }
+
+            /// Returns the names of the options that are on.
+            pub(crate) fn names(&self) -> Vec<&'static str> {
+                [$(self.$name.then_some(stringify!($name))),*].into_iter().flatten().collect()
+            }
+        }
+    };
+}
+
+options! {
     /// The operator deletes topics, and creates them again with the same name.
-    pub(crate) deletes: bool,
-    /// Topics with `unclean.leader.election.enable`.
-    pub(crate) unclean: &'static [&'static str],
+    deletes: 300,
+    /// Most topics have `unclean.leader.election.enable`.
+    unclean: 300,
     /// The operator also requests unclean elections.
-    pub(crate) asks_unclean: bool,
-    /// Number of controllers beyond the first three that may become voters. If it is not 0, voters are added
-    /// and removed.
-    pub(crate) joiners: i32,
+    asks_unclean: 500,
+    /// Further controllers run, and the operator adds and removes voters.
+    joiners: 300,
     /// Controllers notice by closed connections that a broker is gone (ADR 0011). Sometimes the broker is
     /// still alive.
-    pub(crate) reports_gone_brokers: bool,
+    reports_gone_brokers: 500,
     /// A client deletes records, and the operator changes `retention.bytes`.
-    pub(crate) deletes_records: bool,
-    /// Clients copy records with transactions. The value is the cluster's `transaction.version`.
-    pub(crate) transactions: Option<i16>,
+    deletes_records: 350,
+    /// Clients copy records with transactions.
+    transactions: 400,
     /// Faults follow each other closely.
-    pub(crate) stormy: bool,
+    stormy: 250,
     /// Answers to AlterPartition are lost, and the leader then gets no metadata for a while.
-    pub(crate) hides_decisions: bool,
+    hides_decisions: 150,
     /// The cluster is one node.
-    pub(crate) single: bool,
+    single: 100,
     /// `ottla.acks.all.fsync` is `always` instead of `alone`.
-    pub(crate) always_syncs: bool,
+    always_syncs: 300,
     /// Syncs fail.
-    pub(crate) fails_syncs: bool,
+    fails_syncs: 400,
     /// All nodes lose power at once.
-    pub(crate) blackouts: bool,
+    blackouts: 400,
     /// Nodes lose synced files while they are stopped.
-    pub(crate) loses_files: bool,
+    loses_files: 300,
     /// A node gets an empty disk, perhaps a voter.
-    pub(crate) replaces_disks: bool,
+    replaces_disks: 300,
     /// The quorum is dynamic, even if no voter is added or removed.
-    pub(crate) dynamic: bool,
+    dynamic: 400,
     /// The new disk has another directory id.
-    pub(crate) changes_directory: bool,
+    changes_directory: 500,
     /// `ottla.unclean.recovery.timeout.ms` is shorter than many restarts.
-    pub(crate) ends_recovery_wait: bool,
+    ends_recovery_wait: 200,
     /// Stored batches get damaged.
-    pub(crate) rots: bool,
+    rots: 400,
     /// Disks do not answer for a while.
-    pub(crate) hangs: bool,
+    hangs: 250,
     /// Disks are full for a while.
-    pub(crate) fills: bool,
-    /// Consumer groups and a Streams group take the place of the classic group.
-    pub(crate) modern_groups: bool,
+    fills: 200,
+    /// Consumer groups and a Streams group rebalance.
+    modern_groups: 300,
     /// The monitor of the classic group's lag asks for stable offsets, also from a replaced coordinator.
-    pub(crate) watches_stable: bool,
+    watches_stable: 200,
     /// Followers append responses later, as on other processors, and fetch other partitions meanwhile.
-    pub(crate) appends_later: bool,
-    /// A share group takes the place of the classic group.
-    pub(crate) share_groups: bool,
+    appends_later: 250,
+    /// A share group works on a queue.
+    share_groups: 300,
     /// The share group has `ottla.share.key.order.enable`.
-    pub(crate) orders_keys: bool,
+    orders_keys: 500,
     /// The share group waits before each retry, and counts open records instead of a span of offsets.
-    pub(crate) backs_off: bool,
+    backs_off: 500,
     /// All topics but the internal ones are tiered.
-    pub(crate) tiers: bool,
+    tiers: 300,
     /// The continuous balancer runs. Brokers join, get cordoned and die for good.
-    pub(crate) balances: bool,
+    balances: 300,
     /// Ports of brokers get cut off. Brokers step aside, and report unreachable leaders (ADR 0048). The other
     /// runs lack these rules, as Kafka's brokers do: no promise may depend on them.
-    pub(crate) cuts: bool,
+    cuts: 300,
+    /// A classic group reads records. It also does in each run that has no other consumers.
+    classic_group: 300,
+    /// Brokers are in three racks.
+    racks: 400,
+    /// Each broker has two log dirs, and one of them may fail.
+    two_dirs: 300,
+    /// The wall clock of one machine steps by days.
+    steps_clock: 250,
 }
 
 impl Variant {
-    /// Returns the options of the run with this seed. With a planted fault, the run has only the options that
-    /// the fault needs. Other options would make the fault rarer.
-    pub(crate) fn of(seed: u64, fault: Option<PlantedFault>) -> Self {
-        match fault {
-            None if seed >= FIRST_CUT_SEED => Self::draw_with_cuts(seed),
-            None if seed >= FIRST_BALANCE_SEED => Self::draw_with_balancer(seed),
-            None if seed >= FIRST_TIERED_SEED => Self::draw_with_tiers(seed),
-            None if seed >= FIRST_SHARE_SEED => Self::draw_with_share_group(seed),
-            None => Self::draw(seed),
-            Some(PlantedFault::ClaimLogByName | PlantedFault::ServeDeletedTopics) => {
-                Self { deletes: true, ..Self::default() }
-            }
-            Some(PlantedFault::JoinerFounds | PlantedFault::VoteAlone) => {
-                Self { joiners: 2, ..Self::default() }
-            }
-            Some(PlantedFault::DeleteUncommitted | PlantedFault::AnswerDeletionEarly) => {
-                Self { deletes_records: true, ..Self::default() }
-            }
-            Some(fault) if (PlantedFault::MarkerLost..=PlantedFault::HideAborted).contains(&fault) => {
-                Self { transactions: Some(2), ..Self::default() }
-            }
-            Some(PlantedFault::NoSyncWhileProposing) => Self { single: true, ..Self::default() },
-            Some(PlantedFault::TrustPageCache) => Self { single: true, fails_syncs: true, ..Self::default() },
-            Some(PlantedFault::FollowerSkipsSync) => {
-                Self { always_syncs: true, blackouts: true, ..Self::default() }
-            }
-            Some(
-                PlantedFault::ElectLastLeader
-                | PlantedFault::ForgetHardState
-                | PlantedFault::RaftForgetsToSync
-                | PlantedFault::ClaimCleanShutdown
-                | PlantedFault::IgnoreBrokerEpochs,
-            ) => Self { blackouts: true, ..Self::default() },
-            Some(
-                PlantedFault::FencedIntoIsr | PlantedFault::LoadUnsettled | PlantedFault::TellPastTimeouts,
-            ) => Self { stormy: true, reports_gone_brokers: true, ..Self::default() },
-            Some(PlantedFault::ForgetProposal) => {
-                Self { stormy: true, hides_decisions: true, ..Self::default() }
-            }
-            Some(PlantedFault::SkipBarrier) => Self { watches_stable: true, ..Self::default() },
-            Some(PlantedFault::HideLoss) => Self { loses_files: true, ..Self::default() },
-            Some(PlantedFault::WipedVoterVotes) => Self { replaces_disks: true, ..Self::default() },
-            Some(PlantedFault::ServeDamage | PlantedFault::StartOverInSync) => {
-                Self { rots: true, ..Self::default() }
-            }
-            Some(PlantedFault::AssignBeforeDurable) => {
-                Self { modern_groups: true, stormy: true, ..Self::default() }
-            }
-            Some(
-                PlantedFault::ConfirmRevocation
-                | PlantedFault::AcceptZombieCommit
-                | PlantedFault::LoseWork
-                | PlantedFault::LoseMetadataChange,
-            ) => Self { modern_groups: true, ..Self::default() },
-            Some(
-                PlantedFault::ConfirmBeforeStored | PlantedFault::SkipHoles | PlantedFault::IgnoreFailedWrite,
-            ) => Self { share_groups: true, stormy: true, always_syncs: true, ..Self::default() },
-            Some(PlantedFault::DropKeys) => Self { share_groups: true, orders_keys: true, ..Self::default() },
-            Some(PlantedFault::FinishBeforeDeadLetter | PlantedFault::EndLocksEarly) => {
-                Self { share_groups: true, ..Self::default() }
-            }
-            Some(PlantedFault::IgnoreLineage) => {
-                Self { tiers: true, unclean: &["orders", "events"], stormy: true, ..Self::default() }
-            }
-            Some(
-                PlantedFault::TrustStartedCopy
-                | PlantedFault::SweepUncovered
-                | PlantedFault::ForgetRemoteStart
-                | PlantedFault::NeverSweep,
-            ) => Self { tiers: true, ..Self::default() },
-            Some(PlantedFault::KeepThrottles | PlantedFault::MissCordon | PlantedFault::MoveToOneReplica) => {
-                Self { balances: true, ..Self::default() }
-            }
-            Some(PlantedFault::HideUnreachable | PlantedFault::TakeSilentForDead) => {
-                Self { cuts: true, ..Self::default() }
-            }
-            Some(_) => Self::default(),
+    /// Returns the options of the run with this seed.
+    pub(crate) fn of(seed: u64) -> Self {
+        let drawn = Self::draw(&mut Rng::new(seed ^ 0x7465_6D70_6572));
+        if !drawn.single {
+            return drawn;
+        }
+        // These options need several nodes.
+        Self {
+            joiners: false,
+            replaces_disks: false,
+            balances: false,
+            cuts: false,
+            steps_clock: false,
+            ..drawn
         }
     }
 
     /// True if the voters of the quorum have directory ids (KIP-853).
     pub(crate) fn is_dynamic(&self) -> bool {
-        self.dynamic || self.joiners > 0
+        self.dynamic || self.joiners
     }
 
-    fn draw_with_share_group(seed: u64) -> Self {
-        let drawn = Self::draw(seed);
-        Self {
-            share_groups: true,
-            orders_keys: seed % 2 == 1,
-            backs_off: seed % 4 >= 2,
-            transactions: None,
-            modern_groups: false,
-            // A loss of records ends the checks of the group, so the options that allow one are left out.
-            deletes: false,
-            unclean: &[],
-            loses_files: false,
-            replaces_disks: false,
-            rots: false,
-            ends_recovery_wait: false,
-            always_syncs: drawn.always_syncs || drawn.blackouts,
-            ..drawn
+    pub(crate) fn has_classic_group(&self) -> bool {
+        self.classic_group || !(self.transactions || self.modern_groups || self.share_groups)
+    }
+
+    /// Returns the factor for the number of events. Several sessions of groups, segments of tiers or plans of
+    /// the balancer must fit into a run.
+    pub(crate) fn length(&self) -> u64 {
+        let slow = [self.modern_groups, self.share_groups, self.tiers || self.balances || self.cuts];
+        1 + slow.into_iter().map(u64::from).sum::<u64>()
+    }
+
+    /// Returns the number of log dirs of each broker.
+    pub(crate) fn dirs(&self) -> usize {
+        1 + usize::from(self.two_dirs)
+    }
+
+    /// Returns `broker.rack` of a broker.
+    pub(crate) fn rack(&self, broker: NodeId) -> Option<String> {
+        self.racks.then(|| format!("rack-{}", broker % 3))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn combines_any_three_options_when_nodes_are_several() {
+        let runs: Vec<_> = (0..2_000).map(Variant::of).filter(|it| !it.single).map(|it| it.names()).collect();
+        let mut all = runs.concat();
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), size_of::<Variant>() - 1, "each option but `single` occurs");
+        for (at, first) in all.iter().enumerate() {
+            for (next, second) in all[..at].iter().enumerate() {
+                for third in &all[..next] {
+                    let three = [first, second, third];
+                    assert!(runs.iter().any(|run| three.iter().all(|it| run.contains(it))), "{three:?}");
+                }
+            }
         }
-    }
-
-    fn draw_with_tiers(seed: u64) -> Self {
-        let drawn = Self::draw(seed);
-        // Unclean elections leave segments of replaced leaders in the bucket, so more runs allow them.
-        let allows_unclean = drawn.transactions.is_none() && seed % 2 == 1;
-        Self {
-            tiers: true,
-            unclean: if allows_unclean { &["orders", "events"] } else { drawn.unclean },
-            deletes_records: drawn.deletes_records || drawn.transactions.is_none() && seed % 4 >= 2,
-            modern_groups: false,
-            deletes: false,
-            loses_files: false,
-            rots: false,
-            ..drawn
-        }
-    }
-
-    fn draw_with_balancer(seed: u64) -> Self {
-        Self {
-            balances: true,
-            single: false,
-            // An allowed loss could hide one that a move has caused.
-            unclean: &[],
-            // A dead node takes a copy of its logs along, and perhaps a vote. No second one may get lost.
-            joiners: 0,
-            loses_files: false,
-            replaces_disks: false,
-            rots: false,
-            ..Self::draw(seed)
-        }
-    }
-
-    fn draw_with_cuts(seed: u64) -> Self {
-        let drawn = if seed % 4 == 3 { Self::draw_with_balancer(seed) } else { Self::draw(seed) };
-        // The first cut must be the only fault, and must leave a quorum.
-        Self { cuts: true, single: false, hides_decisions: false, joiners: 0, ..drawn }
-    }
-
-    fn draw(seed: u64) -> Self {
-        let mut rng = Rng::new(seed ^ 0x7465_6D70_6572);
-        let deletes = rng.permille(350);
-        let unclean: &[&[&str]] = &[&["orders"], &["events"], &["orders", "events"]];
-        let unclean = if rng.permille(350) { unclean[rng.index(unclean.len())] } else { &[] };
-        let asks_unclean = rng.permille(500);
-        let joiners = if rng.permille(350) { i32::try_from(rng.between(1, 2)).expect("few") } else { 0 };
-        let reports_gone_brokers = rng.permille(500);
-        let deletes_records = rng.permille(350);
-        let transactions = rng.permille(400).then(|| rng.pick(&[0, 1, 2, 2, 2]).expect("some"));
-        let drawn = Self {
-            deletes,
-            unclean,
-            asks_unclean,
-            joiners,
-            reports_gone_brokers,
-            deletes_records,
-            transactions,
-            stormy: rng.permille(300),
-            hides_decisions: rng.permille(150),
-            single: rng.permille(120),
-            always_syncs: rng.permille(300),
-            fails_syncs: rng.permille(400),
-            blackouts: rng.permille(400),
-            loses_files: rng.permille(400),
-            replaces_disks: rng.permille(400) && joiners == 0,
-            dynamic: rng.permille(400),
-            changes_directory: rng.permille(500),
-            ends_recovery_wait: rng.permille(200),
-            rots: rng.permille(800),
-            hangs: rng.permille(250),
-            fills: rng.permille(200),
-            modern_groups: rng.permille(400) && transactions.is_none(),
-            watches_stable: rng.permille(200),
-            appends_later: rng.permille(250),
-            ..Self::default()
-        };
-        // Lost files could take the last healthy copy of a damaged batch.
-        let drawn = Self { rots: drawn.rots && !drawn.loses_files && !drawn.replaces_disks, ..drawn };
-        // Without the wait, an old coordinator that stays away could commit assignments beside its successor.
-        let drawn = Self { ends_recovery_wait: drawn.ends_recovery_wait && !drawn.modern_groups, ..drawn };
-        let drawn = if drawn.single {
-            Self { joiners: 0, replaces_disks: false, dynamic: false, ..drawn }
-        } else {
-            drawn
-        };
-        if transactions.is_none() {
-            return drawn;
-        }
-        // The checks compare copies with their originals, so no option may delete or lose the originals.
-        let drawn =
-            Self { deletes: false, unclean: &[], deletes_records: false, loses_files: false, ..drawn };
-        // A transaction needs many nodes at once. Few would be committed between frequent faults.
-        Self { stormy: false, hides_decisions: false, ..drawn }
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     nemesis::Nemesis,
     network::Network,
     node::Node,
-    oracle::{Disks, Oracle, Violation},
+    oracle::{Cause, Disks, Oracle, Violation, unless},
     quorum::Controller,
     rng::Rng,
     skew::Skew,
@@ -109,11 +109,10 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, fault: Option<PlantedFault>, trace: usize) -> Self {
+    pub(crate) fn new(seed: u64, variant: Variant, fault: Option<PlantedFault>, trace: usize) -> Self {
         let mut rng = Rng::new(seed);
         let network = Network::default();
         let nemesis = Nemesis::draw(&mut rng);
-        let variant = Variant::of(seed, fault);
         Self {
             rng,
             now: 0,
@@ -125,10 +124,10 @@ impl World {
             membership_requests: BTreeMap::new(),
             network,
             remote: Remote::default(),
-            clocks: clocks::Clocks::new(seed, fault),
+            clocks: clocks::Clocks::new(variant.steps_clock.then_some(seed)),
             nemesis,
             oracle: Oracle::new(variant),
-            known: Known { brokers: Vec::new(), controllers: Vec::new(), draining: false, leaderless: None },
+            known: Known::default(),
             trace: Trace::new(trace),
             steps: 0,
             variant,
@@ -157,12 +156,10 @@ impl World {
         self.clients.get(&addr).map(|entry| &entry.client)
     }
 
-    /// Returns what a client, a group or the balancer still waits for, if any does.
-    pub(crate) fn unfinished(&self) -> Option<String> {
-        let of_clients = self.clients.values().find_map(|entry| entry.client.unfinished());
-        let now = Skew::TRUE.local(self.now);
-        let of_groups = || self.oracle.ownership.unstable(now, &self.oracle.image);
-        of_clients.or_else(of_groups).or_else(|| self.oracle.unbalanced(now))
+    /// Checks that the cluster has recovered, and that all clients have finished their work.
+    pub(crate) fn check_recovered(&self) -> Result<(), Violation> {
+        self.oracle.check_recovered(Skew::TRUE.local(self.now), &self.disks())?;
+        unless("clients-finish", self.clients.values().find_map(|entry| entry.client.unfinished()))
     }
 
     fn after(&mut self, us: u64, event: Event) {
@@ -176,6 +173,12 @@ impl World {
 
     pub(crate) fn restart_after(&mut self, us: u64, node: NodeId) {
         self.after(us, Event::Restart(node));
+    }
+
+    /// Returns a new unique id.
+    pub(crate) fn id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id
     }
 
     pub(crate) fn trace_line(&mut self, who: Addr, text: &str) {
@@ -279,6 +282,7 @@ impl World {
             earliest: times.earliest,
             hangs: node.as_ref().is_some_and(|node| node.hung_until > now),
             is_full: node.as_ref().is_some_and(|node| node.full_until > now),
+            traces: self.trace.is_on(),
             rng: &mut self.rng,
             remote: &mut self.remote,
             out: &mut out,
@@ -336,11 +340,11 @@ impl World {
             End::Stopped => node.disk.close(epoch),
             End::PowerCut => {
                 let hit = node.disk.power_cut(&mut self.rng);
-                self.oracle.lost_unsynced(id, &hit);
+                self.oracle.hit(id, hit, Cause::Crash);
             }
             End::SyncFailed => {
                 let hit = node.disk.fail_syncs(&mut self.rng);
-                self.oracle.lost_unsynced(id, &hit);
+                self.oracle.hit(id, hit, Cause::Crash);
             }
         }
         self.trace_line(id, &format!("ends: {how:?}"));
@@ -388,6 +392,9 @@ impl World {
         self.known.draining = true;
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         for id in ids {
+            if self.nodes[&id].disk.failed_dir.is_some() {
+                self.end(id, End::Killed);
+            }
             self.nodes.get_mut(&id).expect("the id is from this map").paused_until = 0;
             self.restart_after(1_000, id);
         }

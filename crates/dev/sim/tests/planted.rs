@@ -1,46 +1,66 @@
-//! Shows that the checks work: each planted fault is found within a limited number of seeds.
-//! The short run plants every fifth fault.
+//! Shows that the checks work. The check that a planted fault names must fail in some run, and the same run
+//! must pass without the fault.
+//!
+//! The test searches for that run, so a change of the cores leaves nothing to update.
 
+mod parallel;
 #[path = "../../xtask/tests/size/mod.rs"]
 mod size;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::BTreeMap;
 
 use ottla_sim::{Options, PlantedFault, run};
 
-/// Number of seeds to try if the stored one no longer shows a fault. The test fails if none of them does.
+/// Most seeds to try for one fault. The test fails if none of them shows it.
 const SEEDS: u64 = 2_000;
+/// Most controls of one fault that may fail. One may meet a rare real fault, but several show a blind check.
+const FAILED_CONTROLS: usize = 1;
 
-/// Returns a seed that shows the fault, and the check that found it.
-fn find(fault: PlantedFault) -> Option<(u64, &'static str)> {
-    let options = Options { fault: Some(fault), ..Options::default() };
-    let mut seeds = std::iter::once(fault.seed()).chain(0..SEEDS);
-    seeds.find_map(|seed| run(seed, &options).err().map(|failure| (seed, failure.violation.check)))
+/// The faults of the short run. They cover all features, and most seeds show them.
+const QUICK: &[PlantedFault] = &[
+    PlantedFault::SkipTruncation,
+    PlantedFault::AckBeforeReplication,
+    PlantedFault::ApplyUncommitted,
+    PlantedFault::SkipSequenceCheck,
+    PlantedFault::AnswerBeforeDurable,
+    PlantedFault::AnswerDeletionEarly,
+    PlantedFault::FollowerSkipsSync,
+    PlantedFault::HideLoss,
+    PlantedFault::MarkerLost,
+    PlantedFault::HideAborted,
+    PlantedFault::ConfirmRevocation,
+    PlantedFault::FinishBeforeDeadLetter,
+    PlantedFault::TrustStartedCopy,
+    PlantedFault::MoveToOneReplica,
+    PlantedFault::TakeSilentForDead,
+];
+
+/// Returns the reason why no seed shows the fault.
+fn miss(fault: PlantedFault) -> Option<String> {
+    let planted = Options { fault: Some(fault), ..Options::default() };
+    let control = Options { is_control: true, ..planted };
+    let mut others: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut controls = Vec::new();
+    for failure in (0..SEEDS).filter_map(|seed| run(seed, &planted).err()) {
+        if failure.violation.check != fault.check() {
+            *others.entry(failure.violation.check).or_default() += 1;
+            continue;
+        }
+        let Err(failure) = run(failure.seed, &control) else {
+            println!("{}: seed {}", fault.name(), failure.seed);
+            return None;
+        };
+        controls.push(failure.to_string());
+        if controls.len() > FAILED_CONTROLS {
+            return Some(controls.join("\n"));
+        }
+    }
+    Some(format!("{} does not find {}; other checks have failed: {others:?}", fault.check(), fault.name()))
 }
 
 #[test]
-fn finds_a_fault_when_it_is_planted() {
-    let next = AtomicUsize::new(0);
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let missed: Vec<&str> = std::thread::scope(|scope| {
-        let look = || {
-            let mut missed = Vec::new();
-            while let Some(fault) =
-                PlantedFault::ALL.get(next.fetch_add(size::sized(5, 1), Ordering::Relaxed))
-            {
-                match find(*fault) {
-                    Some((seed, check)) => {
-                        let advice =
-                            if seed == fault.seed() { "" } else { "; store this seed in src/fault.rs" };
-                        println!("{}: seed {seed}, by {check}{advice}", fault.name());
-                    }
-                    None => missed.push(fault.name()),
-                }
-            }
-            missed
-        };
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(look)).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("panics are failures of seeds")).collect()
-    });
-    assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");
+fn fails_the_named_check_only_when_a_fault_is_planted() {
+    let faults = size::sized(QUICK, PlantedFault::ALL);
+    let missed: Vec<String> = parallel::map(faults, miss).into_iter().flatten().collect();
+    assert!(missed.is_empty(), "{}", missed.join("\n"));
 }

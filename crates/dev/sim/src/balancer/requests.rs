@@ -18,8 +18,7 @@ use crate::broker::text;
 
 /// Returns the commands of one step, in order. `shrinks` is a planted fault: moves keep one replica.
 pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
-    let Actions { settings, dirs, reassignments, elections } = actions;
-    assert!(dirs.is_empty(), "each broker has only one log dir: {dirs:?}");
+    let Actions { settings, reassignments, elections, .. } = actions;
     let commands = [
         (!settings.is_empty()).then(|| configure(settings)),
         (!reassignments.is_empty()).then(|| reassign(reassignments, shrinks)),

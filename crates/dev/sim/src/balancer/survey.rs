@@ -9,6 +9,7 @@ use ottla_types::{NodeId, TopicPartitionId};
 use crate::{
     broker::{CORDONED_DIRS, rules},
     disk::Disk,
+    env::Env,
 };
 
 /// Pretended size of a record. Logs then differ enough for moves that even the bytes.
@@ -17,15 +18,29 @@ const RECORD_BYTES: u64 = 1 << 20;
 /// A broker's answers to DescribeLogDirs and DescribeConfigs.
 #[derive(Clone, Debug)]
 pub(crate) struct Described {
-    bytes: BTreeMap<TopicPartitionId, u64>,
+    dirs: Vec<Dir>,
+    /// The log dir and the bytes of each log.
+    logs: BTreeMap<TopicPartitionId, (usize, u64)>,
     settings: Arc<ConfigValues>,
 }
 
 impl Described {
-    pub(crate) fn new(disk: &Disk, settings: &Arc<ConfigValues>) -> Self {
-        let records = disk.logs.iter().map(|(tp, log)| (*tp, log.end().abs_diff(log.start())));
-        let bytes = records.map(|(tp, records)| (tp, records * RECORD_BYTES)).collect();
-        Self { bytes, settings: Arc::clone(settings) }
+    pub(crate) fn new(env: &Env<'_>, disk: &Disk, settings: &Arc<ConfigValues>) -> Self {
+        let cordoned = settings.contains_key(CORDONED_DIRS);
+        let dir = |at: usize| Dir {
+            path: at.to_string(),
+            cordoned,
+            offline: disk.failed_dir == Some(at),
+            ..Dir::default()
+        };
+        let online = disk.logs.iter().filter(|(tp, _)| !disk.is_offline(**tp));
+        let logs = online
+            .map(|(tp, log)| (*tp, (disk.dirs[tp], log.end().abs_diff(log.local_start()) * RECORD_BYTES)));
+        Self {
+            dirs: (0..env.variant.dirs()).map(dir).collect(),
+            logs: logs.collect(),
+            settings: Arc::clone(settings),
+        }
     }
 }
 
@@ -55,12 +70,12 @@ impl Survey {
     }
 
     fn broker(&self, id: NodeId) -> Broker {
-        let Some(Described { settings, .. }) = self.described.get(&id) else {
-            return Broker { id, ..Broker::default() };
+        let rack = self.image.broker(id).and_then(|it| it.rack.as_deref()).map(str::to_owned);
+        let Some(Described { dirs, settings, .. }) = self.described.get(&id) else {
+            return Broker { id, rack, ..Broker::default() };
         };
-        let dir = Dir { cordoned: settings.contains_key(CORDONED_DIRS), ..Dir::default() };
         let rates = Rates(Rates::KEYS.map(|key| settings.get(key)?.parse().ok()));
-        Broker { id, rack: None, running: true, dirs: vec![dir], rates }
+        Broker { id, rack, running: true, dirs: dirs.clone(), rates }
     }
 
     fn topic(&self, topic: &metadata::Topic) -> Topic {
@@ -86,12 +101,13 @@ impl Survey {
         known: &metadata::Partition,
         listed: Option<&Arc<metadata::Partition>>,
     ) -> Partition {
-        let bytes = |broker| self.described.get(&broker)?.bytes.get(&tp).copied();
+        let log = |broker| self.described.get(&broker)?.logs.get(&tp).copied();
+        let bytes = |broker| log(broker).map(|(_, bytes)| bytes);
         let renewed = self.renewed.as_ref().and_then(|image| image.partition_by_id(tp.topic, tp.partition));
         let replicas = listed.map_or(&known.replicas, |it| &it.replicas).iter().map(|&broker| Replica {
             broker,
             in_sync: renewed.map_or(known.is_in_sync(broker), |newer| newer.is_in_sync(broker)),
-            dir: bytes(broker).map(|_| 0),
+            dir: log(broker).map(|(dir, _)| dir),
             bytes: bytes(broker).unwrap_or(0),
             future: None,
         });

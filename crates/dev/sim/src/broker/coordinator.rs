@@ -251,14 +251,11 @@ impl Broker {
         index: i32,
     ) -> Option<(DecisionOf<C>, Vec<C::Command>)> {
         let (tp, epoch) = C::shards(self).get(&index).map(|led| (led.tp, led.shard.epoch()))?;
-        let replica = self.replicas.get(&tp)?;
         let log = disk.logs.get(&tp)?;
-        let high_watermark = replica.partition.high_watermark();
-        if replica.leads() != Some(epoch) {
-            return None;
-        }
         // A load that cannot read the log is tried again.
-        let readable = if env.hangs || !log.damage.is_empty() { -1 } else { high_watermark };
+        let is_readable = !env.hangs && log.damage.is_empty();
+        let replica = self.replicas.get(&tp).filter(|it| is_readable && it.leads() == Some(epoch));
+        let readable = replica.map_or(-1, |it| it.partition.high_watermark());
         let end = C::shards(self).get_mut(&index)?.due_load(env, readable, log.end())?;
         let mut core = C::new(self);
         load(&mut core, log, end);

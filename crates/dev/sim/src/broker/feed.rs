@@ -13,7 +13,7 @@ use ottla_raft::{
 };
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
-use super::{Asked, CLUSTER, REQUEST_TIMEOUT_MS, lifecycle::log_dir};
+use super::{Asked, CLUSTER, REQUEST_TIMEOUT_MS, dirs::log_dir};
 use crate::{
     PlantedFault,
     env::{Addr, Env},
@@ -47,7 +47,7 @@ impl Feed {
         let identity = Identity {
             node_id: env.node,
             cluster_id: CLUSTER.into(),
-            directory_id: log_dir(env.node),
+            directory_id: log_dir(env.node, 0),
             max_bytes: MAX_BYTES,
             snapshot_max_bytes: MAX_BYTES,
         };

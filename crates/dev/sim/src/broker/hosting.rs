@@ -7,9 +7,9 @@ use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, T
 use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
 use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
-use ottla_types::{TopicPartitionId, is_internal_topic};
+use ottla_types::{TopicPartition, TopicPartitionId, is_internal_topic};
 
-use super::{Broker, lifecycle::log_dir};
+use super::Broker;
 use crate::{PlantedFault, disk::Disk, env::Env, replica::Replica, variant::Variant};
 
 /// `replica.lag.time.max.ms`.
@@ -75,8 +75,12 @@ impl Broker {
             self.apply_settings(env, disk, image);
         }
         if first {
-            let strays: Vec<_> =
-                disk.logs.keys().filter(|tp| !self.replicas.contains_key(tp)).copied().collect();
+            let strays: Vec<_> = disk
+                .logs
+                .keys()
+                .filter(|tp| !self.replicas.contains_key(tp) && !disk.is_offline(**tp))
+                .copied()
+                .collect();
             for tp in strays {
                 disk.remove_log(tp);
             }
@@ -96,13 +100,17 @@ impl Broker {
     }
 
     fn drop_replica(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) {
+        self.stop_replica(env, disk, tp);
+        disk.remove_log(tp);
+    }
+
+    pub(super) fn stop_replica(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) {
         if let (Some(mut replica), Some(log)) = (self.replicas.remove(&tp), disk.logs.get_mut(&tp)) {
             replica.retire(env, log, &mut self.done);
         }
         self.proposals.remove(&tp);
         self.repairs.remove(&tp);
         self.follow(env, tp);
-        disk.remove_log(tp);
     }
 
     fn host_topic(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Image, topic: &Topic) {
@@ -114,15 +122,19 @@ impl Broker {
                 }
                 continue;
             }
+            let dir = self.place(env, disk, &TopicPartition::new(topic.name.clone(), number), tp);
+            if assigned.directory_of(self.id) != Some(dir) || self.repairs.contains_key(&tp) {
+                self.assignments.queued.insert(tp);
+            }
+            if disk.is_offline(tp) {
+                continue;
+            }
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && disk.logs.contains_key(&tp);
                 let log = disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
                 let replica =
                     Replica::open(self.id, tp, log, run_rules(env.variant, image, &topic.name), unclean);
                 self.replicas.insert(tp, replica);
-            }
-            if assigned.directory_of(self.id) != Some(log_dir(self.id)) || self.repairs.contains_key(&tp) {
-                self.assignments.queued.insert(tp);
             }
             let rules = run_rules(env.variant, image, &topic.name);
             self.assign(env, disk, (image, rules), tp, assigned);

@@ -14,7 +14,7 @@ use ottla_replica_core::{
 };
 use ottla_types::{ErrorCode, NodeId};
 
-use super::{Asked, Broker, REQUEST_TIMEOUT_MS};
+use super::{Asked, Broker, REQUEST_TIMEOUT_MS, dirs::log_dir};
 use crate::{
     PlantedFault,
     env::{Env, Note},
@@ -71,6 +71,7 @@ impl Broker {
             .with_broker_id(BrokerId(self.id))
             .with_broker_epoch(self.epoch)
             .with_current_metadata_offset(self.image.position.offset)
+            .with_offline_log_dirs(self.failed_dir.into_iter().collect())
             .with_want_shut_down(self.lifecycle == Lifecycle::Leaving);
         if env.variant.cuts && !env.has(PlantedFault::HideUnreachable) {
             heartbeat.unknown_tagged_fields.insert(STANDING_TAG, self.standing.report().encode());
@@ -104,7 +105,8 @@ impl Broker {
             .with_incarnation_id(self.incarnation)
             .with_listeners(vec![listener])
             .with_features(features.collect())
-            .with_log_dirs(vec![log_dir(self.id)])
+            .with_log_dirs((0..env.variant.dirs()).map(|dir| log_dir(self.id, dir)).collect())
+            .with_rack(env.variant.rack(self.id).map(StrBytes::from_string))
             .with_previous_broker_epoch(if claims { self.last_epoch } else { self.previous_epoch })
     }
 
@@ -158,9 +160,4 @@ impl Broker {
             Ok(_) => {}
         }
     }
-}
-
-/// Returns the id of a broker's only log dir.
-pub(crate) fn log_dir(id: NodeId) -> uuid::Uuid {
-    uuid::Uuid::from_u128(0xd1_0000 + u128::from(id.unsigned_abs()))
 }

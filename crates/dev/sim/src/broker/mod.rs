@@ -5,6 +5,7 @@
 
 mod coordinator;
 mod deletion;
+mod dirs;
 mod feed;
 mod fetch;
 mod groups;
@@ -31,7 +32,7 @@ use ottla_metadata::Image;
 use ottla_replica_core::{IsrProposal, standing::Standing};
 use ottla_share_core::state::ShareStates;
 use ottla_transactions::Transactions;
-use ottla_types::{ErrorCode, Millis, NodeId, TopicPartitionId};
+use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
@@ -103,6 +104,9 @@ pub(crate) struct Broker {
     state_store: share_states::StateStore,
     queues: BTreeMap<TopicPartitionId, queues::Queue>,
     hang: Option<withdrawal::Hang>,
+    failed_dir: Option<Uuid>,
+    /// The requested log dirs of replicas that do not exist yet.
+    wanted_dirs: BTreeMap<TopicPartition, usize>,
     assignments: withdrawal::Assignments,
     repairs: BTreeMap<TopicPartitionId, repair::Case>,
     tiers: tiers::Tiers,
@@ -152,6 +156,8 @@ impl Broker {
             state_store: share_states::StateStore::default(),
             queues: BTreeMap::new(),
             hang: None,
+            failed_dir: None,
+            wanted_dirs: BTreeMap::new(),
             assignments: withdrawal::Assignments::default(),
             repairs: BTreeMap::new(),
             tiers: tiers::Tiers::default(),
@@ -227,9 +233,10 @@ impl Broker {
             Message::MetadataIs { image, .. } => self.probe_answered(from, &image),
             // A broker listens only when it has its metadata.
             Message::Describe { id } if self.image.position.offset >= 0 => {
-                let described = Described::new(disk, self.image.configs.broker(self.id));
+                let described = Described::new(env, disk, self.image.configs.broker(self.id));
                 env.send(from, Message::Described { id, described });
             }
+            Message::MoveToDir { name, dir } => self.move_to_dir(env, disk, name, dir),
             Message::Disconnected => self.disconnected(env, from),
             _ => {}
         }
@@ -324,7 +331,7 @@ impl Broker {
             self.run_repairs(env, disk);
             self.run_fetchers(env, disk);
         }
-        self.report_dirs(env);
+        self.report_dirs(env, disk);
     }
 
     fn acknowledge(

@@ -136,6 +136,10 @@ impl Broker {
                 queue.load(env, stored, replica.partition.log_start());
                 true
             }
+            (Err(ErrorCode::INVALID_REQUEST), _) => {
+                queue.note(env, ShareEvent::LacksState);
+                false
+            }
             _ => false,
         };
         if !stays {
@@ -175,6 +179,7 @@ impl Queue {
                 .insert(0, StateBatch { offsets, state: RecordState::Acknowledged, delivery_count: 1 });
         }
         self.core = Some(SharePartition::load(&stored, log_start, self.loaded_in, Arc::new(settings(env))));
+        self.note(env, ShareEvent::Loads { state_epoch: stored.state_epoch });
         self.note(env, ShareEvent::Stored { start: stored.start });
     }
 

@@ -12,7 +12,7 @@ use ottla_controller_core::{Answer, Command};
 use ottla_metadata::{Image, directory};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
-use super::{Asked, Broker, REQUEST_TIMEOUT_MS, lifecycle::log_dir};
+use super::{Asked, Broker, REQUEST_TIMEOUT_MS, dirs::log_dir};
 use crate::{disk::Disk, env::Env, message::Message};
 
 /// `ottla.log.dir.hang.timeout.ms`.
@@ -37,6 +37,7 @@ pub(super) struct Assignments {
 impl Broker {
     /// Notices that the disk hangs, or that it answers again.
     pub(super) fn watch_disk(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        self.watch_dirs(env, disk);
         if env.hangs {
             let timeout = Some(env.now.plus(HANG_MS));
             let applied = Arc::clone(&self.image);
@@ -56,7 +57,7 @@ impl Broker {
     }
 
     /// Reports the dirs that differ from the metadata, one request at a time.
-    pub(super) fn report_dirs(&mut self, env: &mut Env<'_>) {
+    pub(super) fn report_dirs(&mut self, env: &mut Env<'_>, disk: &Disk) {
         if let Some((_, tps)) = self.assignments.sent.take_if(|(asked, _)| asked.deadline <= env.now) {
             self.assignments.queued.extend(tps);
         }
@@ -66,9 +67,10 @@ impl Broker {
         let mut tps = Vec::new();
         let mut dirs = Vec::new();
         for tp in std::mem::take(&mut self.assignments.queued) {
+            let Some(place) = disk.dirs.get(&tp) else { continue };
             let withdraws = self.hang.as_ref().is_some_and(|hang| hang.withdrawn.contains(&tp))
                 || self.repairs.get(&tp).is_some_and(|case| case.withdraws(env));
-            let dir = if withdraws { directory::WITHDRAWN } else { log_dir(self.id) };
+            let dir = if withdraws { directory::WITHDRAWN } else { log_dir(self.id, *place) };
             let partition = self.image.partition_by_id(tp.topic, tp.partition);
             if partition.and_then(|it| it.directory_of(self.id)).is_some_and(|known| known != dir) {
                 let partitions = vec![PartitionData::default().with_partition_index(tp.partition)];

@@ -43,6 +43,9 @@ impl Auditor {
 
     /// Leaves out the records of aborted transactions, as Kafka's clients do.
     fn read(&mut self, env: &mut Env<'_>, found: FetchedPartition) {
+        if found.error == ErrorCode::OFFSET_OUT_OF_RANGE {
+            self.positions.insert(found.tp, found.log_start);
+        }
         if found.error != ErrorCode::NONE {
             return self.cluster.refresh();
         }

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The topic that the clients read.
-pub(crate) const INPUT: &str = "orders";
+pub(crate) const INPUT: &str = "originals";
 /// The topic that the clients write to.
 pub(crate) const OUTPUT: &str = "copies";
 /// The group of the committed positions.
@@ -171,12 +171,14 @@ impl Copier {
                 self.start(Call::Read);
             }
             (Call::Read, Message::Fetched { partitions, .. }) => {
-                check(partitions[0].error)?;
-                let records =
-                    partitions[0].batches.iter().map(|it| it.facts.base_offset..=it.facts.last_offset);
-                let records: Vec<Offset> =
-                    records.flatten().filter(|offset| *offset >= self.position).collect();
-                self.next = env.now.plus(5);
+                let found = &partitions[0];
+                if found.error != ErrorCode::OFFSET_OUT_OF_RANGE {
+                    check(found.error)?;
+                }
+                // Deleted and lost offsets get a copy, too. So no check depends on the fate of the originals.
+                let end = found.batches.last().map_or(found.log_start, |last| last.facts.last_offset + 1);
+                let records: Vec<Offset> = (self.position..end).collect();
+                self.next = env.now.plus(if found.error.is_ok() { 5 } else { CLIENT_TIMEOUT_MS });
                 if records.is_empty() { self.start(Call::Read) } else { self.begin(env, &records) }
             }
             (Call::AddPartitions, Message::TransactionAnswer { answer, .. }) => {
@@ -219,6 +221,12 @@ impl Copier {
         let Some(output) = image.topic(OUTPUT) else { return self.start(Call::Read) };
         self.transaction = env.id();
         self.next_position = records.last().expect("there are records") + 1;
+        env.note(Note::TransactionBegins {
+            transaction: self.transaction,
+            producer: self.producer,
+            partition: self.partition,
+            originals: self.position..self.next_position,
+        });
         self.aborts = env.rng.permille(250);
         self.copies.clear();
         for index in 0..output.partition_count() {

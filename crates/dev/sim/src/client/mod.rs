@@ -39,10 +39,12 @@ use crate::{
 pub(crate) const CLIENT_TIMEOUT_MS: i64 = 700;
 
 /// Nodes and phase of the simulation, which clients know without a request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
     pub(crate) brokers: Vec<NodeId>,
     pub(crate) controllers: Vec<NodeId>,
+    /// False until the staged fault is over, which must be the only one at its time.
+    pub(crate) has_random_faults: bool,
     /// True if clients must finish their work and start no more.
     pub(crate) draining: bool,
     /// A partition that has waited long for a leader after it lost files. The operator ends the wait.

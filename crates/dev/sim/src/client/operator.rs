@@ -20,10 +20,10 @@ use ottla_raft::VoterChange;
 use ottla_types::{ErrorCode, Millis, NodeId, is_internal_topic};
 use uuid::Uuid;
 
-use super::{CLIENT_TIMEOUT_MS, Known as World};
+use super::{CLIENT_TIMEOUT_MS, INPUT, Known as World, OUTPUT};
 use crate::{
     broker::{RETENTION_BYTES, UNCLEAN_ELECTION, text},
-    env::{Env, Note},
+    env::{Env, Note, Risk},
     message::Message,
     quorum::{FOUNDERS, voter},
     variant::Variant,
@@ -70,12 +70,17 @@ struct Known {
 }
 
 impl Operator {
-    pub(crate) fn new(hint: NodeId, factor: i16, plan: Vec<Wanted>, variant: Variant) -> Self {
+    pub(crate) fn new(
+        hint: NodeId,
+        plan: Vec<Wanted>,
+        transaction_version: Option<i16>,
+        variant: Variant,
+    ) -> Self {
         let plan = plan.into();
         let topics = Vec::new();
         let voters = BTreeSet::new();
         let changing = None;
-        let transaction_version = variant.transactions.filter(|version| *version < 2);
+        let factor = if variant.single { 1 } else { 3 };
         let asked = None;
         let next = Millis(0);
         Self { hint, asked, next, plan, factor, topics, variant, voters, changing, transaction_version }
@@ -101,6 +106,7 @@ impl Operator {
         {
             self.asked = None;
             self.next = env.now.plus(40);
+            env.note(Note::OperatorDone { is_decided: answer.is_ok() });
             match answer.map(|answer| *answer) {
                 Err(leader) => self.try_another(env, known, leader),
                 Ok(Answer::CreateTopics(answer)) => {
@@ -139,6 +145,7 @@ impl Operator {
         if self.asked.is_some_and(|(_, deadline)| deadline <= env.now) {
             self.asked = None;
             self.try_another(env, known, None);
+            env.note(Note::OperatorDone { is_decided: false });
         }
         if self.asked.is_some() || self.next > env.now {
             return;
@@ -147,12 +154,14 @@ impl Operator {
         let command = match self.plan.front() {
             Some(wanted) => self.create(wanted),
             None if let Some(version) = self.transaction_version => set_transaction_version(version),
-            None if let Some((name, index)) = &known.leaderless => elect_uncleanly(env, name, vec![*index]),
+            None if let Some((name, index)) = &known.leaderless => {
+                elect_uncleanly(env, Risk::EndOfWait, name, vec![*index])
+            }
             None if known.draining => return,
             None => {
                 let pause = env.rng.between(200, 1500);
                 self.next = env.now.plus(pause);
-                if self.variant.joiners > 0 && env.rng.permille(300) {
+                if self.variant.joiners && known.has_random_faults && env.rng.permille(300) {
                     return self.change_voters(env, known);
                 }
                 match self.next_change(env, known) {
@@ -184,18 +193,21 @@ impl Operator {
     }
 
     fn next_change(&mut self, env: &mut Env<'_>, known: &World) -> Option<Command> {
-        if self.variant.transactions.is_some_and(|version| version < 2) && env.rng.permille(50) {
+        if self.variant.transactions && env.rng.permille(50) {
             self.transaction_version = Some(2);
         }
         let at = env.rng.index(self.topics.len());
-        let Known { name, partitions, .. } = self.topics.get(at)?.clone();
-        if self.variant.deletes && !is_internal_topic(&name) && env.rng.permille(150) {
+        let Known { name, partitions, wanted, .. } = self.topics.get(at)?.clone();
+        // Markers and committed positions know topics only by name, so transactions cannot survive a
+        // deletion.
+        let stays = is_internal_topic(&name) || [INPUT, OUTPUT].contains(&&*name);
+        if self.variant.deletes && !stays && env.rng.permille(150) {
             return Some(self.delete(env, at));
         }
         if self.variant.deletes_records && !is_internal_topic(&name) && env.rng.permille(250) {
             return Some(configure(&name, RETENTION_BYTES, &env.rng.between(-1, 30).to_string()));
         }
-        if self.variant.unclean.contains(&&*name) && env.rng.permille(250) {
+        if wanted.unclean && env.rng.permille(250) {
             return Some(self.allow_or_request_unclean(env, &name, partitions));
         }
         Some(match env.rng.below(6) {
@@ -224,17 +236,20 @@ impl Operator {
                 }
                 let index =
                     i32::try_from(env.rng.index(usize::try_from(partitions).expect("few"))).expect("few");
-                // A cancellation may take in-sync replicas away. The checks would blame the balancer.
-                let cancels = env.rng.permille(200) && !self.variant.balances;
+                let cancels = env.rng.permille(200);
                 let partition = ReassignablePartition::default()
                     .with_partition_index(index)
                     .with_replicas((!cancels).then_some(chosen));
                 let topic = ReassignableTopic::default()
                     .with_name(TopicName(text(&name)))
                     .with_partitions(vec![partition]);
-                Command::AlterPartitionReassignments(
-                    AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]),
-                )
+                let mut request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+                if self.variant.balances {
+                    // Kafka's cancellation may change the replication factor. The commands of the balancer
+                    // never do.
+                    request.unknown_tagged_fields.insert(ottla_codec::SAFE_CANCEL_TAG, Default::default());
+                }
+                Command::AlterPartitionReassignments(request)
             }
         })
     }
@@ -275,7 +290,7 @@ impl Operator {
             let allowed = if env.rng.permille(700) { "true" } else { "false" };
             return configure(name, UNCLEAN_ELECTION, allowed);
         }
-        elect_uncleanly(env, name, (0..partitions).collect())
+        elect_uncleanly(env, Risk::UncleanElection, name, (0..partitions).collect())
     }
 
     /// Deletes a topic, and plans to create it again even if the deletion fails.
@@ -299,8 +314,8 @@ impl Operator {
     }
 }
 
-fn elect_uncleanly(env: &mut Env<'_>, name: &str, partitions: Vec<i32>) -> Command {
-    env.note(Note::UncleanAsked { topic: name.into() });
+fn elect_uncleanly(env: &mut Env<'_>, risk: Risk, name: &str, partitions: Vec<i32>) -> Command {
+    env.note(Note::Risks { risk, topic: name.into(), partitions: partitions.clone() });
     let topic = TopicPartitions::default().with_topic(TopicName(text(name))).with_partitions(partitions);
     Command::ElectLeaders(
         ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(Some(vec![topic])),

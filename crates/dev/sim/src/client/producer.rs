@@ -118,7 +118,8 @@ impl Producer {
                 if code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && at == 0 {
                     queue.gaps += 1;
                     if queue.gaps >= 12 {
-                        env.note(Note::SequenceLost { tp: *tp, from });
+                        let sequence = queue.pending[0].batch.facts.first_sequence;
+                        env.note(Note::SequenceLost { tp: *tp, from, producer: queue.producer_id, sequence });
                         queue.start_over(env);
                     }
                 }
@@ -138,6 +139,7 @@ impl Producer {
         for (tp, queue) in &mut self.partitions {
             let Some(leader) = self.cluster.leader(*tp) else {
                 self.cluster.refresh();
+                queue.time_out(env.now);
                 queue.retry = queue.retry.max(env.now.plus(50));
                 continue;
             };
@@ -219,19 +221,20 @@ impl Queue {
         self.pending.front().map_or(u64::MAX, |first| first.number + in_flight)
     }
 
+    /// Marks all batches for a retry if a request has timed out, because a real client then closes the
+    /// connection.
+    fn time_out(&mut self, now: Millis) -> bool {
+        let late = self.pending.iter().any(|it| it.asked.is_some_and(|(_, deadline, _)| deadline <= now));
+        if late {
+            self.pending.iter_mut().for_each(|it| it.asked = None);
+            self.retry = now.plus(30);
+        }
+        late
+    }
+
     /// Sends the batches that may be in flight. Returns true if a request timed out.
     fn send(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, leader: Addr) -> bool {
-        let mut late = false;
-        for it in &mut self.pending {
-            if it.asked.is_some_and(|(_, deadline, _)| deadline <= env.now) {
-                late = true;
-            }
-        }
-        if late {
-            // A real client closes the connection after a timeout, so all its requests are retried.
-            self.pending.iter_mut().for_each(|it| it.asked = None);
-            self.retry = env.now.plus(30);
-        }
+        let late = self.time_out(env.now);
         if self.retry > env.now {
             return late;
         }

@@ -9,9 +9,9 @@ use crate::rng::Rng;
 
 impl Log {
     /// Cuts the power. Each file keeps a random part of its unsynced batches, whatever the other files keep.
-    /// True if records are lost.
-    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> bool {
-        let before = self.batches.len();
+    /// Returns the first lost offset.
+    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> Option<Offset> {
+        let before = self.bases();
         for at in (0..self.files.len()).rev() {
             let base = self.files[at].base;
             let end = self.files[at].end;
@@ -34,14 +34,14 @@ impl Log {
         if rng.permille(500) {
             self.high_watermark = 0;
         }
-        self.batches.len() < before
+        before.into_iter().find(|base| self.batch_at(*base).is_none())
     }
 
-    /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. True if
-    /// there are such pages.
-    pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> bool {
+    /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. Returns
+    /// the first offset in such a page.
+    pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> Option<Offset> {
         self.dropped.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
-        !self.dropped.is_empty()
+        self.dropped.first().copied()
     }
 
     /// Writes the dirty pages and drops all pages, so that reads show what the disk has.
@@ -54,12 +54,12 @@ impl Log {
         }
     }
 
-    /// Shortens a file, removes one, or removes the whole directory. True if records are lost.
-    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> bool {
+    /// Shortens a file, removes one, or removes the whole directory. Returns the first lost offset.
+    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> Option<Offset> {
         if self.files.is_empty() {
-            return false;
+            return None;
         }
-        let before = self.batches.len();
+        let before = self.bases();
         let at = rng.index(self.files.len());
         let base = self.files[at].base;
         let end = self.files[at].end;
@@ -77,7 +77,14 @@ impl Log {
                 self.files.clear();
             }
         }
-        self.batches.len() < before
+        // A start may also end the log at a torn file or at a new gap, although no batch is missing there.
+        let mut pairs = self.files.windows(2);
+        let cut = pairs.find(|it| it[0].is_torn || it[0].end < it[1].base).map(|it| it[0].end);
+        before.into_iter().find(|base| self.batch_at(*base).is_none()).or(cut)
+    }
+
+    fn bases(&self) -> Vec<Offset> {
+        self.batches.iter().map(|batch| batch.facts.base_offset).collect()
     }
 
     /// Removes the batches of a file from `end` on.

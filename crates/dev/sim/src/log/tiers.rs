@@ -44,6 +44,7 @@ impl Log {
         self.remote_start = Some(self.start());
         self.start = offset;
         self.files.retain(|file| file.end > offset);
+        self.damage.retain(|last, _| *last >= offset);
         self.checkpoint_recovery_point();
     }
 

@@ -63,12 +63,11 @@ fn cordon(world: &mut World, id: NodeId) {
 /// True if a majority of the voters stays, and each partition of the broker is in sync on another one. Fewer
 /// brokers die than a partition has replicas.
 fn may_die(world: &World, id: NodeId) -> bool {
-    let voters = &world.known.controllers;
     let lives = |node: &&NodeId| world.nodes.contains_key(node);
     let others = |nodes: &[NodeId]| nodes.iter().filter(lives).filter(|node| **node != id).count();
     let mut partitions = world.oracle.image.topics.iter().flat_map(|topic| &topic.partitions);
     world.oracle.balance.dead.len() + 1 < FEWEST
-        && others(voters) > voters.len() / 2
+        && super::is_dispensable(world, id)
         && partitions.all(|it| !it.is_replica(id) || others(&it.isr) > 0)
 }
 

@@ -27,18 +27,10 @@ pub(crate) fn has_damage(world: &World) -> bool {
     world.nodes.values().flat_map(|node| node.disk.logs.values()).any(|log| !log.damage.is_empty())
 }
 
-/// Restores the damaged batches that retention has deleted on other replicas, as an operator does from a
-/// backup.
-pub(crate) fn restore_deleted(world: &mut World) {
-    for (tp, log) in world.nodes.values_mut().flat_map(|node| &mut node.disk.logs) {
-        log.damage.retain(|last, _| *last >= world.oracle.deleted_before(*tp));
-    }
-}
-
 /// Damages a committed batch, if another in-sync replica has a healthy and synced copy.
 fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &Partition) -> Option<()> {
-    let log = world.nodes[&victim].disk.logs.get(&tp)?;
-    let committed = log.read(log.start(), log.high_watermark(), usize::MAX);
+    let log = world.nodes.get(&victim)?.disk.logs.get(&tp)?;
+    let committed = log.read(log.local_start(), log.high_watermark(), usize::MAX);
     let last = committed.get(world.rng.index(committed.len()))?.facts.last_offset;
     let entry = log.entry(last);
     // Only old records rot. A start takes damage behind the recovery point for a torn end.
@@ -47,7 +39,10 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     }
     let may_go =
         |node| partition.adding_replicas.contains(node) || partition.removing_replicas.contains(node);
-    let mut others = partition.isr.iter().filter(|node| **node != victim && !may_go(*node));
+    let mut others = partition
+        .isr
+        .iter()
+        .filter(|node| **node != victim && world.nodes.contains_key(node) && !may_go(*node));
     others.find(|node| {
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
             // A replica that is about to start over does not count. Neither does a log that a start may cut:

@@ -2,17 +2,17 @@
 //!
 //! - No reassignment takes an in-sync set below `min.insync.replicas`, or changes the replication factor.
 //! - After the faults, dead and cordoned brokers get empty. The others get even numbers of replicas and
-//!   leaders.
+//!   leaders within each rack. Each partition is in as many racks as it can be.
 //! - The throttles go. Only a dead broker may keep its rates, because no client can read them.
 //! - The balancer then sends nothing for [`QUIET_MS`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::{Image, Partition, ResourceType};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
-use super::{Oracle, Violation, wrong};
-use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk};
+use super::{Cause, Oracle, Violation, unless, wrong};
+use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk, variant::Variant};
 
 /// Time without a request after which the balancer has stopped. Its longest rest is 60 intervals.
 const QUIET_MS: i64 = 70 * INTERVAL_MS;
@@ -52,30 +52,35 @@ impl Balance {
         BalanceCounts { moves: self.moves, takeovers: self.takeovers, cordoned, dead: self.dead.len() }
     }
 
-    /// Returns work that the balancer has not done, or says that it has not stopped.
-    fn unfinished(&self, now: Millis, image: &Image) -> Option<String> {
-        let busy = self.last.filter(|(_, at)| now < at.plus(QUIET_MS));
-        let busy = busy.map(|(host, at)| format!("the balancer on {host} still sent requests at {at:?}"));
-        self.uneven(image).or_else(|| self.throttle(image)).or(busy)
-    }
-
-    fn uneven(&self, image: &Image) -> Option<String> {
+    fn check_placement(&self, image: &Image, variant: &Variant) -> Result<(), Violation> {
         let partitions: Vec<_> = image.topics.iter().flat_map(|topic| &topic.partitions).collect();
-        let mut loads = Vec::new();
+        let mut racks: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for &id in image.brokers.keys() {
             let held = partitions.iter().find(|it| it.is_replica(id));
             if !self.dead.contains(&id) && !is_cordoned(image, id) {
                 let replicas = partitions.iter().filter(|it| it.is_replica(id)).count();
-                loads.push((id, [replicas, partitions.iter().filter(|it| it.leader == id).count()]));
+                let leaders = partitions.iter().filter(|it| it.leader == id).count();
+                racks.entry(variant.rack(id)).or_default().push((id, [replicas, leaders]));
             } else if let Some(held) = held {
-                return Some(format!("broker {id} is dead or cordoned, but has a replica of {held:?}"));
+                return wrong("leaving-brokers-empty", format!("broker {id} has a replica of {held:?}"));
             }
         }
-        let differs = |kind: usize| {
-            let counts = || loads.iter().map(|(_, counts)| counts[kind]);
-            counts().max() > counts().min().map(|low| low + 1)
-        };
-        (differs(0) || differs(1)).then(|| format!("brokers have uneven replicas or leaders: {loads:?}"))
+        for partition in partitions {
+            let used: BTreeSet<_> = partition.replicas.iter().map(|id| variant.rack(*id)).collect();
+            if used.len() < racks.len().min(partition.replicas.len()) {
+                return wrong("replicas-span-racks", format!("{partition:?} is only in {used:?}"));
+            }
+        }
+        for loads in racks.values() {
+            let differs = |kind: usize| {
+                let counts = || loads.iter().map(|(_, counts)| counts[kind]);
+                counts().max() > counts().min().map(|low| low + 1)
+            };
+            if differs(0) || differs(1) {
+                return wrong("brokers-are-even", format!("replicas and leaders are {racks:?}"));
+            }
+        }
+        Ok(())
     }
 
     fn throttle(&self, image: &Image) -> Option<String> {
@@ -93,16 +98,22 @@ fn is_cordoned(image: &Image, id: NodeId) -> bool {
 }
 
 impl Oracle {
-    /// Returns what the balancer still owes, in the runs that have one. Called after all faults are healed.
-    pub(crate) fn unbalanced(&self, now: Millis) -> Option<String> {
-        self.variant.balances.then(|| self.balance.unfinished(now, &self.image))?
+    /// Checks that the balancer has done its work, and has stopped. Called after all faults are healed.
+    pub(super) fn check_balanced(&self, now: Millis) -> Result<(), Violation> {
+        if !self.variant.balances {
+            return Ok(());
+        }
+        unless("throttles-end", self.balance.throttle(&self.image))?;
+        self.balance.check_placement(&self.image, &self.variant)?;
+        let busy = self.balance.last.filter(|(_, at)| now < at.plus(QUIET_MS));
+        unless("balancer-stops", busy.map(|(host, at)| format!("node {host} still sent requests at {at:?}")))
     }
 
     /// Notes that a node is gone with its disk. For the durability, this counts like a power cut of one node.
     pub(crate) fn died(&mut self, node: NodeId, disk: &Disk) {
         self.balance.dead.insert(node);
         self.damaged.insert(node);
-        self.lost_unsynced(node, &disk.logs.keys().copied().collect::<Vec<_>>());
+        self.hit(node, disk.logs.iter().map(|(tp, log)| (*tp, 0..log.end())).collect(), Cause::Crash);
     }
 
     /// Checks the partitions whose replicas a batch of metadata has changed.

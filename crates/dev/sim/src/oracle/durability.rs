@@ -1,10 +1,27 @@
 //! Checks of the promise in `docs/durability.md`, by what the disks really hold.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
+use crate::{disk::Destroyed, log::Log};
+
+/// The reason why a disk lacks records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A power cut or a failed sync. A replica that starts over or dies counts like that.
+    Crash,
+    LostFiles,
+}
+
+/// Records that a node has lost, and not synced again.
+#[derive(Debug)]
+struct Hit {
+    node: NodeId,
+    offsets: Range<Offset>,
+    cause: Cause,
+}
 
 /// The acknowledgements of one partition, and the faults that hit its logs.
 #[derive(Default)]
@@ -13,10 +30,7 @@ pub(super) struct Durability {
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
-    /// Nodes that lost unsynced records or started over.
-    hit: BTreeSet<NodeId>,
-    /// True if a node lost files.
-    has_lost_files: bool,
+    hits: Vec<Hit>,
 }
 
 impl Durability {
@@ -33,12 +47,30 @@ impl Durability {
         offset: Offset,
         always: bool,
     ) -> Result<(), Violation> {
-        if offset >= self.acknowledged || self.has_lost_files || (self.hit.len() > 1 && !always) {
+        let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
+        let was_in_lost_file = self.hits_at(offset).any(|hit| hit.cause == Cause::LostFiles);
+        if offset >= self.acknowledged || was_in_lost_file || (nodes.len() > 1 && !always) {
             return Ok(());
         }
-        let what =
-            format!("{tp:?}: power cuts of {:?} destroyed the acknowledged record at {offset}", self.hit);
+        let what = format!("{tp:?}: the acknowledged record at {offset} is gone after {:?}", self.hits);
         wrong("acknowledged-survives", what)
+    }
+
+    fn hits_at(&self, offset: Offset) -> impl Iterator<Item = &Hit> {
+        self.hits.iter().filter(move |hit| hit.offsets.contains(&offset))
+    }
+
+    /// Forgets a node's faults as far as it has synced the committed records again.
+    pub(super) fn repaired(&mut self, node: NodeId, end: Offset) {
+        for hit in self.hits.iter_mut().filter(|hit| hit.node == node) {
+            hit.offsets.start = hit.offsets.start.max(end);
+        }
+        self.hits.retain(|hit| hit.node != node || !hit.offsets.is_empty());
+    }
+
+    /// True if a node has lost files, and still lacks their records.
+    pub(super) fn lacks_files(&self) -> bool {
+        self.hits.iter().any(|hit| hit.cause == Cause::LostFiles)
     }
 
     /// Notes an allowed loss of the records from `offset` on.
@@ -68,17 +100,21 @@ impl Oracle {
         let last = log.batch_at(end - 1).map(|batch| (batch.facts.base_offset, batch.leader_epoch));
         let is_copied = last.is_some_and(|last| durability.copied.contains(&last));
         let durable = log.durable_end();
-        if durable < end && (self.variant.always_syncs || !is_copied) {
+        let partition = self.image.partition_by_id(tp.topic, tp.partition);
+        // A former leader may start over while a sync runs. The in-sync replicas then stand for the records.
+        let has_left =
+            log.loss.is_some() && partition.is_some_and(|it| it.has_leader() && !it.is_in_sync(node));
+        if durable < end && !has_left && (self.variant.always_syncs || !is_copied) {
             let what = format!("{tp:?}: node {node} acknowledges {end}, and its disk holds {durable}");
             return wrong("acknowledged-unsynced", what);
         }
-        let partition = self.image.partition_by_id(tp.topic, tp.partition);
-        let Some(partition) = partition.filter(|it| self.variant.always_syncs && it.leader_epoch == epoch)
+        let Some(partition) =
+            partition.filter(|it| self.variant.always_syncs && (it.leader_epoch == epoch || has_left))
         else {
             return Ok(());
         };
         for member in partition.isr.iter().filter(|member| !self.damaged.contains(member)) {
-            let durable = disks.log(*member, tp).map_or(0, crate::log::Log::durable_end);
+            let durable = disks.log(*member, tp).map_or(0, Log::durable_end);
             if durable < end {
                 let what =
                     format!("{tp:?}: {end} is acknowledged, and the disk of node {member} holds {durable}");
@@ -88,11 +124,11 @@ impl Oracle {
         Ok(())
     }
 
-    /// Notes that a power cut or a failed sync has destroyed records of these partitions on `node`.
-    pub(crate) fn lost_unsynced(&mut self, node: NodeId, tps: &[TopicPartitionId]) {
-        for tp in tps {
+    /// Notes that a fault has destroyed records on `node`.
+    pub(crate) fn hit(&mut self, node: NodeId, destroyed: Destroyed, cause: Cause) {
+        for (tp, offsets) in destroyed {
             self.damaged.insert(node);
-            self.partitions.entry(*tp).or_default().durability.hit.insert(node);
+            self.partitions.entry(tp).or_default().durability.hits.push(Hit { node, offsets, cause });
         }
     }
 
@@ -104,7 +140,9 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         self.starts_over += 1;
-        self.partitions.entry(tp).or_default().durability.hit.insert(node);
+        let history = self.partitions.entry(tp).or_default();
+        let offsets = 0..history.end();
+        history.durability.hits.push(Hit { node, offsets, cause: Cause::Crash });
         let is_in_sync =
             self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.is_in_sync(node));
         if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
@@ -117,7 +155,7 @@ impl Oracle {
         let waiting = all.filter_map(|(topic, (index, partition))| {
             // A partition has no history if its first leader has died before it led.
             let history = self.partitions.get(&TopicPartitionId { topic: topic.id, partition: index });
-            let has_lost_files = history.is_some_and(|it| it.durability.has_lost_files);
+            let has_lost_files = history.is_some_and(|it| it.durability.lacks_files());
             let has_dead = self.balance.dead.iter().any(|node| partition.is_replica(*node));
             (!partition.has_leader() && (has_lost_files || has_dead))
                 .then(|| (Arc::clone(&topic.name), index))
@@ -125,17 +163,39 @@ impl Oracle {
         waiting.min()
     }
 
-    /// True if a partition of a topic has lost files.
-    pub(super) fn has_lost_files(&self, name: &str) -> bool {
-        let id = self.image.topic(name).map(|topic| topic.id);
-        self.partitions.iter().any(|(tp, history)| Some(tp.topic) == id && history.durability.has_lost_files)
+    /// True if another node than `node` has lost the record at `offset` with its files or its life.
+    pub(crate) fn is_destroyed_beside(&self, node: NodeId, tp: TopicPartitionId, offset: Offset) -> bool {
+        let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| it.durability.hits_at(offset));
+        hits.any(|hit| {
+            hit.node != node && (hit.cause == Cause::LostFiles || self.balance.dead.contains(&hit.node))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::TopicId;
+
+    use super::*;
+
+    fn excused(durability: &Durability) -> Vec<Offset> {
+        let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+        (0..10).filter(|offset| durability.check_loss(tp, *offset, false).is_ok()).collect()
     }
 
-    /// Notes that `node` has lost files of these partitions.
-    pub(crate) fn lost_files(&mut self, node: NodeId, tps: &[TopicPartitionId]) {
-        for tp in tps {
-            self.damaged.insert(node);
-            self.partitions.entry(*tp).or_default().durability.has_lost_files = true;
-        }
+    #[test]
+    fn excuses_only_destroyed_offsets_until_their_repair() {
+        let hits = vec![
+            Hit { node: 1, offsets: 1..3, cause: Cause::LostFiles },
+            Hit { node: 2, offsets: 4..8, cause: Cause::Crash },
+            Hit { node: 3, offsets: 6..10, cause: Cause::Crash },
+        ];
+        let mut durability = Durability { acknowledged: 10, hits, ..Durability::default() };
+        assert_eq!(excused(&durability), [1, 2, 6, 7]);
+        durability.repaired(2, 7);
+        assert_eq!(excused(&durability), [1, 2, 7]);
+        durability.repaired(1, 10);
+        assert_eq!(excused(&durability), [7]);
+        assert!(!durability.lacks_files());
     }
 }

@@ -24,8 +24,10 @@ pub(crate) struct Groups {
     pub(crate) upgrades: usize,
     /// Number of consumer groups that became classic groups.
     pub(crate) downgrades: usize,
-    /// True after an allowed loss of records of `__consumer_offsets`. Then the checks are skipped.
-    pub(super) tainted: bool,
+    /// Number of commits at the last allowed loss. An offset is checked again from its next commit on.
+    lost_at: Option<usize>,
+    /// Generations up to this one may be used twice, because their records were lost.
+    reused: i32,
 }
 
 impl Groups {
@@ -55,6 +57,13 @@ impl Groups {
         }
     }
 
+    /// Notes an allowed loss in `__consumer_offsets`.
+    pub(super) fn lost(&mut self) {
+        self.lost_at = Some(self.commits);
+        // The members may not have heard of the latest generation yet.
+        self.reused = self.owners.keys().map(|(_, generation)| *generation).max().unwrap_or(0) + 1;
+    }
+
     /// Notes the offsets of a transaction after its commit.
     pub(super) fn offsets_committed(&mut self, offsets: Vec<(Key, i64)>) {
         for (key, offset) in offsets {
@@ -80,12 +89,12 @@ impl Groups {
         leads: bool,
     ) -> Result<(), Violation> {
         let Some((asked, stable)) = self.asked.get(&id).copied() else { return Ok(()) };
-        if self.tainted {
-            return Ok(());
-        }
         let history =
             self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
         let oldest = if leads || stable { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
+        if self.lost_at.is_some_and(|lost_at| oldest.is_none_or(|oldest| history[oldest].0 <= lost_at)) {
+            return Ok(());
+        }
         let allowed = &history[oldest.unwrap_or(0)..];
         let never = offset == -1 && oldest.is_none();
         if !never && !allowed.iter().any(|(_, known)| *known == offset) {
@@ -104,7 +113,7 @@ impl Groups {
         let owners = self.owners.entry((group.clone(), generation)).or_default();
         for partition in partitions {
             let owner = owners.entry(*partition).or_insert_with(|| member.clone());
-            if owner != member && !self.tainted {
+            if owner != member && generation > self.reused {
                 let what = format!(
                     "{group} in generation {generation}: partition {partition} belongs to both {owner} and {member}"
                 );

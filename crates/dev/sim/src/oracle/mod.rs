@@ -17,6 +17,8 @@
 //! A replica may lack records that were deleted on request or by retention (see `deletion`). A replica of a
 //! tiered topic has its older records in the bucket (see `tiers`).
 //!
+//! An allowed loss excuses only the transactions, deliveries and members that it touches (see `losses`).
+//!
 //! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
 mod balance;
@@ -24,6 +26,7 @@ mod deletion;
 mod durability;
 mod facts;
 mod groups;
+mod losses;
 mod ownership;
 mod partition;
 mod shares;
@@ -51,6 +54,7 @@ use crate::{
 };
 
 pub use balance::BalanceCounts;
+pub(crate) use durability::Cause;
 
 /// A failed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +67,11 @@ pub struct Violation {
 
 pub(crate) fn wrong(check: &'static str, what: impl Into<String>) -> Result<(), Violation> {
     Err(Violation { check, what: what.into() })
+}
+
+/// Fails a check if it has found something.
+pub(crate) fn unless(check: &'static str, found: Option<String>) -> Result<(), Violation> {
+    found.map_or(Ok(()), |what| wrong(check, what))
 }
 
 /// The disks of all nodes.
@@ -98,8 +107,9 @@ pub(crate) struct Oracle {
     /// The active controller of each term.
     active_controllers: BTreeMap<LeaderEpoch, NodeId>,
     topics: topics::Topics,
-    /// Topics for which the operator requested an unclean election.
-    unclean_asked: BTreeSet<Arc<str>>,
+    risks: losses::Risks,
+    /// The true time of the latest note.
+    now: Millis,
     pub(crate) groups: groups::Groups,
     pub(crate) ownership: ownership::Ownership,
     pub(crate) transactions: transactions::Transactions,
@@ -121,6 +131,7 @@ impl Oracle {
         note: &Note,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
+        self.now = now;
         if self.variant.tiers {
             self.tiers.on(node, note, disks)?;
         }
@@ -160,7 +171,9 @@ impl Oracle {
                 let history = self.partitions.entry(*tp).or_default();
                 history.acked(*from, *tp, (*base_offset, *content, *count))
             }
-            Note::SequenceLost { tp, from } => self.sequence_lost(*tp, *from),
+            Note::SequenceLost { tp, from, producer, sequence } => {
+                self.sequence_lost(*tp, *from, *producer, *sequence)
+            }
             Note::Consumed { tp, from, batches } => {
                 self.partitions.entry(*tp).or_default().consumed(*tp, *from, batches)
             }
@@ -183,10 +196,15 @@ impl Oracle {
                 let leads = self.coordinates(*from, group);
                 self.groups.fetched(*id, (group, topic, *partition), *offset, leads)
             }
+            Note::TransactionBegins { transaction, producer, partition, originals } => {
+                self.transactions.begins(*transaction, *producer, *partition, originals);
+                Ok(())
+            }
             Note::TransactionEnded { transaction, commit } => {
                 self.transactions.decided(*transaction, *commit)
             }
             Note::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
+            Note::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
             Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
             Note::Active { term } => {
                 let first = *self.active_controllers.entry(*term).or_insert(node);
@@ -200,8 +218,12 @@ impl Oracle {
                 self.balance.sent(now, node, actions.reassignments.len());
                 Ok(())
             }
-            Note::UncleanAsked { topic } => {
-                self.unclean_asked.insert(Arc::clone(topic));
+            Note::Risks { risk, topic, partitions } => {
+                self.risks.sent(*risk, topic, partitions);
+                Ok(())
+            }
+            Note::OperatorDone { is_decided } => {
+                self.risks.done(*is_decided);
                 Ok(())
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
@@ -217,6 +239,17 @@ impl Oracle {
             }
             Note::Tiers { .. } | Note::Stopped | Note::Trace(_) => Ok(()),
         }
+    }
+
+    /// Checks that the cluster has recovered. Called after all faults are healed.
+    pub(crate) fn check_recovered(&self, now: Millis, disks: &Disks<'_>) -> Result<(), Violation> {
+        unless("replicas-recover", self.difference(disks))?;
+        unless("deleted-topics-vanish", self.leftovers(disks))?;
+        unless("bucket-settles", self.tiers.unfinished(&self.image, disks))?;
+        self.transactions.check_finished(&|tp| self.deleted_before(tp))?;
+        unless("queues-drain", self.unfinished_shares())?;
+        unless("groups-settle", self.ownership.unstable(now, &self.image))?;
+        self.check_balanced(now)
     }
 
     /// Returns the number of partitions that lost committed records in a way that is allowed.

@@ -39,8 +39,6 @@ pub(crate) struct Ownership {
     changed_at: Millis,
     /// Number of checked moves of a partition or active task to another member.
     pub(crate) handovers: usize,
-    /// True after an allowed loss of records of `__consumer_offsets`. Then only stability is checked.
-    pub(super) tainted: bool,
 }
 
 #[derive(Default)]
@@ -49,6 +47,8 @@ struct Member {
     /// The used partitions that the member got under a lease.
     leased: BTreeSet<Assignable>,
     lease_end: Millis,
+    /// True from an allowed loss of `__consumer_offsets` until the member joins again.
+    is_forgotten: bool,
 }
 
 struct Coordinator {
@@ -68,6 +68,16 @@ impl Ownership {
     pub(super) fn led(&mut self, now: Millis, node: Addr, epoch: LeaderEpoch) {
         if self.coordinator.as_ref().is_none_or(|known| known.epoch <= epoch) {
             self.coordinator = Some(Coordinator { node, epoch, since: now });
+        }
+    }
+
+    /// Ends all leases after an allowed loss in `__consumer_offsets`.
+    pub(super) fn lost(&mut self, now: Millis) {
+        self.zombie_commits.clear();
+        self.coordinator.iter_mut().for_each(|coordinator| coordinator.since = now);
+        for member in self.members.values_mut() {
+            member.is_forgotten = true;
+            member.leased.clear();
         }
     }
 
@@ -93,12 +103,13 @@ impl Ownership {
         member.leased = &member.leased & &holding.used();
         if holding.epoch == 0 {
             member.lease_end = now;
+            member.is_forgotten = false;
         }
         let Some(confirmation) = confirmation else { return Ok(()) };
         if confirmation.used.is_subset(&holding.assigned) {
             member.lease_end = confirmation.sent.plus(LEASE_MS);
         }
-        if member.lease_end <= now || self.tainted {
+        if member.lease_end <= now || member.is_forgotten {
             return Ok(());
         }
         member.leased.extend(holding.assigned.iter().cloned());
@@ -147,7 +158,7 @@ impl Ownership {
     /// Checks a commit that the broker `from` has accepted.
     pub(super) fn committed(&self, from: Addr, id: u64) -> Result<(), Violation> {
         match self.zombie_commits.get(&id) {
-            Some(ZombieCommit { sent, item }) if self.has_coordinated(from, *sent) && !self.tainted => {
+            Some(ZombieCommit { sent, item }) if self.has_coordinated(from, *sent) => {
                 wrong("zombies-cannot-commit", format!("node {from} accepts a former owner of {item:?}"))
             }
             _ => Ok(()),

@@ -17,6 +17,8 @@ use crate::{
 pub(super) struct History {
     /// Committed records by offset, each with the leader epoch in which it was committed.
     pub(super) committed: Vec<(Entry, LeaderEpoch)>,
+    /// All batches that any leader has committed, also the lost ones.
+    pub(super) batches: Vec<Batch>,
     leaders: BTreeMap<LeaderEpoch, NodeId>,
     high_watermarks: BTreeMap<LeaderEpoch, Offset>,
     /// The end of the last batch of each producer id, and the next sequence number.
@@ -116,7 +118,7 @@ impl History {
         for index in 0..count {
             let offset = base + index;
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
-            let is_lost = self.unclean.is_lost(offset, content, index) || self.was_in_gap(offset, content);
+            let is_lost = self.unclean.is_lost(offset, content, index);
             // A later leader may have the batch in the place of a gap, and answers its retry as a duplicate.
             if entry != Some((content, index)) && !is_lost && !self.may_differ(offset) {
                 let what = format!(
@@ -171,6 +173,7 @@ impl History {
             let what = format!("{tp:?}: batch {} is committed, written for {:?}", batch.content, batch.tp);
             return wrong("records-stay-in-their-topic", what);
         }
+        self.batches.push(batch.clone());
         for offset in facts.base_offset..=facts.last_offset {
             let index = offset - facts.base_offset;
             self.committed
@@ -237,8 +240,14 @@ impl Oracle {
             for offset in from..if leads { to } else { from } {
                 log.entry(offset).into_iter().for_each(|entry| history.unclean.note_lost(offset, entry));
             }
+            if leads {
+                let batches = log.read(from, to, usize::MAX);
+                history.batches.extend(batches.iter().cloned());
+                self.lost(tp, &batches);
+            }
             return Ok(());
         }
+        history.durability.repaired(node, to.min(log.durable_end()));
         let known = Offset::try_from(history.len()).expect("few");
         for offset in from..to.min(known) {
             if !history.is_in(log, offset) {
@@ -285,8 +294,8 @@ impl Oracle {
                 self.groups.offsets_committed(offsets);
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
                 self.groups.committed(&batch);
-            } else if self.variant.share_groups {
-                self.shares.committed(&batch);
+            } else if let Some(topic) = topic {
+                self.shares.committed(&topic.name, &batch);
             }
         }
         self.in_sync_have_all(tp, epoch, (known, to), disks)
@@ -334,14 +343,26 @@ impl Oracle {
         }
     }
 
-    pub(super) fn sequence_lost(&self, tp: TopicPartitionId, from: Addr) -> Result<(), Violation> {
+    pub(super) fn sequence_lost(
+        &self,
+        tp: TopicPartitionId,
+        from: Addr,
+        producer: i64,
+        sequence: i32,
+    ) -> Result<(), Violation> {
         let leads = self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.leader == from);
         // A new leader may not know a producer whose batches were deleted.
         let lossless = self
             .partitions
             .get(&tp)
             .is_none_or(|it| !it.unclean.has_happened() && !it.awaits_unclean() && it.deleted == 0);
-        if leads && lossless {
+        // A loss or a deletion does not excuse a producer whose last batch is later.
+        let is_next = self.partitions.get(&tp).is_some_and(|it| {
+            let excused = it.deleted.max(it.skipped).max(it.unclean.damaged_before);
+            !it.awaits_unclean()
+                && it.producers.get(&producer).is_some_and(|(end, next)| *end > excused && *next == sequence)
+        });
+        if leads && (lossless || is_next) {
             return wrong(
                 "producer-known",
                 format!("{tp:?}: leader {from} has forgotten the last batch of a producer"),
@@ -352,12 +373,7 @@ impl Oracle {
 
     /// Returns a difference between replicas, or a partition that has not recovered. Called after all faults
     /// are healed.
-    pub(crate) fn difference(&self, disks: &Disks<'_>) -> Option<String> {
-        let unfinished = self.leftovers(disks).or_else(|| self.transactions.unfinished());
-        let unfinished = unfinished.or_else(|| self.tiers.unfinished(&self.image, disks));
-        if let Some(left) = unfinished.or_else(|| self.unfinished_shares()) {
-            return Some(left);
-        }
+    pub(super) fn difference(&self, disks: &Disks<'_>) -> Option<String> {
         for topic in self.image.topics.iter() {
             for (number, partition) in topic.iter() {
                 let tp = TopicPartitionId { topic: topic.id, partition: number };

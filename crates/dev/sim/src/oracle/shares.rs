@@ -10,28 +10,28 @@
 //!   An accept may be lost with its leader. The record is then open again, from its next delivery on.
 //! - In the end, the stored start offset has passed all committed records.
 //!
-//! An allowed loss of records ends these checks: offsets are used again, or outcomes are forgotten.
+//! An allowed loss of records excuses their offsets, which are used again. After a loss of the group's state,
+//! the outcomes so far may be forgotten.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
+use ottla_metadata::Topic;
+use ottla_share_core::ShareKey;
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, partition_for_key};
 
 use super::{Oracle, Violation, wrong};
 use crate::{
     log::{Batch, Payload},
-    sharing::{LOCK_MS, Outcome, ShareCounts, ShareEvent, keys},
+    sharing::{GROUP, JOBS, LOCK_MS, Outcome, ShareCounts, ShareEvent, keys},
 };
 
 #[derive(Default)]
 pub(crate) struct Shares {
-    /// True after an allowed loss of records in any topic.
-    pub(super) tainted: bool,
     pub(crate) counts: ShareCounts,
-    /// By partition of the group's topic.
-    queues: BTreeMap<i32, Queue>,
+    queues: BTreeMap<TopicPartitionId, Queue>,
 }
 
 struct Lock {
@@ -45,6 +45,10 @@ struct Queue {
     keys: BTreeMap<Offset, Option<u64>>,
     /// Records before this offset may be deleted.
     deleted: Offset,
+    /// Offsets of lost records.
+    lost: BTreeSet<Offset>,
+    /// A loss of state may have taken the outcomes of these offsets.
+    forgotten: BTreeSet<Offset>,
     accepted: BTreeSet<Offset>,
     dead_letters: BTreeSet<Offset>,
     /// The lowest leader epoch in which an accept or reject was confirmed.
@@ -54,6 +58,11 @@ struct Queue {
     /// The leader epoch of each record's last delivery.
     delivered: BTreeMap<Offset, LeaderEpoch>,
     stored_start: Offset,
+    state_epoch: i32,
+    /// True if a loss allows one new start of the state.
+    may_restart: bool,
+    /// True while the share coordinator has no state.
+    lacks_state: bool,
 }
 
 /// The leader that reports an event.
@@ -65,13 +74,50 @@ struct Leader<'a> {
 
 impl Shares {
     /// Notes a committed batch of the group's topic or of its dead letters.
-    pub(super) fn committed(&mut self, batch: &Batch) {
-        if let Payload::DeadLetters { partition, offsets } = &*batch.payload {
-            let queue = self.queues.entry(*partition).or_default();
+    pub(super) fn committed(&mut self, topic: &str, batch: &Batch) {
+        if let Payload::DeadLetters { source, offsets } = &*batch.payload {
+            let queue = self.queues.entry(*source).or_default();
             let new = offsets.iter().filter(|offset| queue.dead_letters.insert(**offset));
             self.counts.dead_letters += new.count();
-        } else if matches!(*batch.payload, Payload::Values(_)) {
-            self.queues.entry(batch.tp.partition).or_default().keys.extend(keys(batch));
+        } else if topic == JOBS {
+            self.queues.entry(batch.tp).or_default().keys.extend(keys(batch));
+        }
+    }
+
+    /// Notes the allowed loss of a batch.
+    pub(super) fn lost(&mut self, topic: &str, batch: &Batch) {
+        if topic == JOBS {
+            self.queues
+                .entry(batch.tp)
+                .or_default()
+                .lost
+                .extend(batch.facts.base_offset..=batch.facts.last_offset);
+        } else {
+            // A replaced leader may have taken dead letters.
+            self.committed(topic, batch);
+        }
+    }
+
+    /// Notes an allowed loss in `__consumer_offsets`. The group may create the state of its partitions again.
+    pub(super) fn lost_group(&mut self) {
+        self.queues.values_mut().for_each(|queue| queue.may_restart = true);
+    }
+
+    /// Returns the partitions whose whole state is lost. They wait until an operator resets their offsets.
+    pub(crate) fn without_state(&self) -> Vec<TopicPartitionId> {
+        self.queues.iter().filter(|(_, it)| it.may_restart && it.lacks_state).map(|(tp, _)| *tp).collect()
+    }
+
+    /// Notes an allowed loss in one of the `count` partitions of `__share_group_state`.
+    pub(super) fn lost_state(&mut self, partition: i32, count: i32, jobs: &Topic) {
+        for (index, _) in jobs.iter() {
+            let tp = TopicPartitionId { topic: jobs.id, partition: index };
+            let key = ShareKey { group: GROUP.into(), partition: tp };
+            if partition_for_key(&key.to_string(), count) == partition {
+                let queue = self.queues.entry(tp).or_default();
+                queue.forget();
+                queue.may_restart = true;
+            }
         }
     }
 }
@@ -84,11 +130,8 @@ impl Oracle {
         epoch: LeaderEpoch,
         event: &ShareEvent,
     ) -> Result<(), Violation> {
-        if self.shares.tainted {
-            return Ok(());
-        }
         let deleted = self.deleted_before(tp);
-        let queue = self.shares.queues.entry(tp.partition).or_default();
+        let queue = self.shares.queues.entry(tp).or_default();
         queue.deleted = deleted;
         let leader = Leader { epoch, orders_keys: self.variant.orders_keys, counts: &mut self.shares.counts };
         queue.on(leader, event).map_err(|Violation { check, what }| Violation {
@@ -99,14 +142,11 @@ impl Oracle {
 
     /// Returns a partition in which the share group has not finished all records.
     pub(super) fn unfinished_shares(&self) -> Option<String> {
-        if self.shares.tainted {
-            return None;
-        }
-        let topic = self.image.topic(crate::sharing::JOBS)?;
-        self.shares.queues.iter().find_map(|(partition, queue)| {
-            let deleted = self.deleted_before(TopicPartitionId { topic: topic.id, partition: *partition });
-            let (offset, _) = queue.keys.range(queue.stored_start.max(deleted)..).next()?;
-            Some(format!("the share group has not finished offset {offset} of partition {partition}"))
+        self.shares.queues.iter().find_map(|(tp, queue)| {
+            self.image.topic_by_id(tp.topic)?;
+            let mut open = queue.keys.range(queue.stored_start.max(self.deleted_before(*tp))..);
+            let (offset, _) = open.find(|(offset, _)| !queue.lost.contains(offset))?;
+            Some(format!("{tp:?}: the share group has not finished offset {offset}"))
         })
     }
 }
@@ -146,13 +186,34 @@ impl Queue {
                     return wrong("share-start-passes-finished", what);
                 }
             }
+            ShareEvent::LacksState => self.lacks_state = true,
+            ShareEvent::Loads { state_epoch } => {
+                if *state_epoch > self.state_epoch && std::mem::take(&mut self.may_restart) {
+                    self.forget();
+                }
+                self.state_epoch = self.state_epoch.max(*state_epoch);
+                self.lacks_state = false;
+                // A loss can make a leader load again, which ends its locks.
+                self.open
+                    .retain(|(epoch, offset), _| *epoch != leader.epoch || !self.forgotten.contains(offset));
+            }
             ShareEvent::Stored { start } => self.stored_start = self.stored_start.max(*start),
         }
         Ok(())
     }
 
+    fn forget(&mut self) {
+        self.forgotten.extend(self.delivered.keys());
+    }
+
     fn is_finished(&self, offset: Offset) -> bool {
-        offset < self.deleted || self.accepted.contains(&offset) || self.dead_letters.contains(&offset)
+        self.is_over(offset) || self.accepted.contains(&offset)
+    }
+
+    /// True if no consumer needs to accept a record at this offset.
+    fn is_over(&self, offset: Offset) -> bool {
+        let is_gap = !self.keys.contains_key(&offset) && self.keys.range(offset..).next().is_some();
+        offset < self.deleted || is_gap || self.lost.contains(&offset) || self.dead_letters.contains(&offset)
     }
 
     fn check_delivery(
@@ -161,6 +222,9 @@ impl Queue {
         offset: Offset,
         at: Millis,
     ) -> Result<(), Violation> {
+        if self.lost.contains(&offset) {
+            return Ok(());
+        }
         let Some(key) = self.keys.get(&offset).copied() else {
             return wrong("share-delivers-committed", format!("offset {offset} is not committed"));
         };
@@ -172,7 +236,8 @@ impl Queue {
             }
             leader.counts.expired += 1;
         }
-        let confirmed = if offset >= self.deleted { self.confirmed.get(&offset) } else { None };
+        let is_known = offset >= self.deleted && !self.forgotten.contains(&offset);
+        let confirmed = if is_known { self.confirmed.get(&offset) } else { None };
         if let Some(epoch) = confirmed.filter(|epoch| **epoch <= leader.epoch) {
             let what = format!("offset {offset} returns; its outcome was confirmed in epoch {epoch}");
             return wrong("share-confirmed-stays", what);
@@ -185,8 +250,7 @@ impl Queue {
         leader.counts.ordered += 1;
         let is_open = |earlier: Offset| {
             let is_out = self.open.contains_key(&(leader.epoch, earlier));
-            let is_over = earlier < self.deleted || self.dead_letters.contains(&earlier);
-            !is_over && (is_out || !self.accepted.contains(&earlier))
+            (is_out || !self.accepted.contains(&earlier)) && !self.is_over(earlier)
         };
         match self.keys.range(..offset).find(|(earlier, its)| **its == key && is_open(**earlier)) {
             Some((earlier, _)) => {

@@ -1,6 +1,9 @@
 //! Checks of transactions: each has one outcome in all partitions, and `read_committed` shows committed
 //! records only. Each record before a committed position has exactly one committed copy, and later records
 //! have none.
+//!
+//! An allowed loss breaks the producer epochs that its batches name. Only the transactions of these epochs
+//! are excused, with their offsets and their originals.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +12,18 @@ use std::{
 
 use ottla_groups::Record;
 use ottla_replica_core::Marker;
-use ottla_types::{Offset, ProducerId, TopicPartitionId};
+use ottla_transactions::Record as StateRecord;
+use ottla_types::{Offset, ProducerEpoch, ProducerId, TopicPartitionId};
 
-use super::{Violation, groups::Key, wrong};
+use super::{Violation, groups::Key, unless, wrong};
 use crate::log::{Batch, Payload};
+
+/// A transaction, as its client has begun it.
+struct Begun {
+    producer: (ProducerId, ProducerEpoch),
+    partition: i32,
+    originals: Range<Offset>,
+}
 
 /// A transaction's records in one partition.
 #[derive(Default)]
@@ -39,11 +50,70 @@ pub(crate) struct Transactions {
     positions: BTreeMap<i32, Offset>,
     /// The highest position of the reader with `read_committed`.
     read: BTreeMap<TopicPartitionId, Offset>,
-    /// True after an allowed loss of records. Then the checks are skipped.
-    pub(super) tainted: bool,
+    begun: BTreeMap<u64, Begun>,
+    /// The transaction that has written each copy.
+    writers: BTreeMap<(TopicPartitionId, Offset), u64>,
+    /// Offsets of lost records.
+    lost: BTreeSet<(TopicPartitionId, Offset)>,
+    /// Producer epochs that have lost records, markers or state.
+    broken: BTreeSet<(ProducerId, ProducerEpoch)>,
+    /// Partitions in which a broken transaction may be open, until its producer's next sound marker.
+    hanging: BTreeSet<(TopicPartitionId, ProducerId)>,
 }
 
 impl Transactions {
+    pub(super) fn begins(
+        &mut self,
+        transaction: u64,
+        producer: (ProducerId, ProducerEpoch),
+        partition: i32,
+        originals: &Range<Offset>,
+    ) {
+        self.begun.insert(transaction, Begun { producer, partition, originals: originals.clone() });
+    }
+
+    /// Notes the allowed loss of a batch.
+    pub(super) fn lost(&mut self, batch: &Batch) {
+        let facts = &batch.facts;
+        if facts.transactional {
+            // A marker may have the epoch after that of its transaction.
+            self.broken.insert((facts.producer_id, facts.epoch - i16::from(facts.control)));
+            self.broken.insert((facts.producer_id, facts.epoch));
+            self.hanging.insert((batch.tp, facts.producer_id));
+            self.lost.extend((facts.base_offset..=facts.last_offset).map(|offset| (batch.tp, offset)));
+        }
+    }
+
+    /// Notes the allowed loss of a batch of `__transaction_state`. The coordinator may use its epochs again.
+    pub(super) fn lost_state(&mut self, batch: &Batch) {
+        let Payload::Records(records) = &*batch.payload else { return };
+        for (key, value) in records {
+            if let Ok(Some(StateRecord::Transaction { value, .. })) =
+                StateRecord::decode(key, value.as_deref())
+            {
+                self.broken.insert((value.producer_id, value.producer_epoch - 1));
+                self.broken.insert((value.producer_id, value.producer_epoch));
+            }
+        }
+    }
+
+    fn is_broken(&self, transaction: u64) -> bool {
+        self.broken.contains(&self.begun[&transaction].producer)
+    }
+
+    /// True if a loss may have changed the record at this offset, or its outcome.
+    fn is_doubtful(&self, tp: TopicPartitionId, offset: Offset) -> bool {
+        self.lost.contains(&(tp, offset))
+            || self.writers.get(&(tp, offset)).is_some_and(|it| self.is_broken(*it))
+    }
+
+    /// True if a broken transaction has tried to copy this original.
+    fn is_excused(&self, (partition, offset): (i32, Offset)) -> bool {
+        self.begun.values().any(|it| {
+            it.partition == partition && it.originals.contains(&offset) && self.broken.contains(&it.producer)
+        })
+    }
+
     /// Notes a committed batch that belongs to a transaction. Returns the offsets that a marker commits.
     pub(super) fn written(
         &mut self,
@@ -53,10 +123,15 @@ impl Transactions {
         let key = (tp, batch.facts.producer_id);
         match &*batch.payload {
             Payload::End(end) => {
+                if !self.broken.contains(&(batch.facts.producer_id, batch.facts.epoch)) {
+                    self.hanging.remove(&key);
+                }
                 let Some(part) = self.open.remove(&key) else { return Ok(Vec::new()) };
                 return self.ended(tp, part, end.marker == Marker::Commit);
             }
             Payload::Copies { transaction, from } => {
+                let offsets = batch.facts.base_offset..=batch.facts.last_offset;
+                self.writers.extend(offsets.map(|offset| ((tp, offset), *transaction)));
                 let part = self.part(key, *transaction)?;
                 part.copies.extend((batch.facts.base_offset..).zip(from.iter().copied()));
             }
@@ -82,9 +157,12 @@ impl Transactions {
         (tp, producer): (TopicPartitionId, ProducerId),
         transaction: u64,
     ) -> Result<&mut Part, Violation> {
-        let tainted = self.tainted;
+        let earlier = self.open.get(&(tp, producer)).map(|part| part.transaction);
+        if earlier.is_some_and(|earlier| earlier != transaction && self.is_broken(earlier)) {
+            self.open.remove(&(tp, producer));
+        }
         let part = self.open.entry((tp, producer)).or_insert_with(|| Part { transaction, ..Part::default() });
-        if part.transaction != transaction && !tainted {
+        if part.transaction != transaction {
             let what = format!(
                 "{tp:?}: transaction {transaction} of producer {producer} begins before {} has ended",
                 part.transaction
@@ -106,7 +184,7 @@ impl Transactions {
         }
         for (offset, original) in part.copies {
             self.visible.entry(tp).or_default().insert(offset);
-            if !self.copied.insert(original) && !self.tainted {
+            if !self.copied.insert(original) && !self.is_excused(original) {
                 let what = format!("{tp:?}: the copy of {original:?} at {offset} is not the first one");
                 wrong("copies-once", what)?;
             }
@@ -120,7 +198,7 @@ impl Transactions {
     /// Checks the outcome in a marker or in the answer to a client.
     pub(super) fn decided(&mut self, transaction: u64, commit: bool) -> Result<(), Violation> {
         let first = *self.outcomes.entry(transaction).or_insert(commit);
-        if first != commit && !self.tainted {
+        if first != commit && !self.is_broken(transaction) {
             return wrong("one-outcome", format!("transaction {transaction} is both committed and aborted"));
         }
         Ok(())
@@ -136,8 +214,10 @@ impl Transactions {
         let read = self.read.entry(tp).or_default();
         *read = range.end.max(*read);
         let committed = self.visible.get(&tp).into_iter().flat_map(|it| it.range(range.clone()));
-        let committed: Vec<Offset> = committed.copied().collect();
-        if committed != records && !self.tainted {
+        let is_checked = |offset: &&Offset| !self.is_doubtful(tp, **offset);
+        let committed: Vec<_> = committed.filter(is_checked).collect();
+        let records: Vec<_> = records.iter().filter(is_checked).collect();
+        if committed != records {
             let what =
                 format!("{tp:?}: a consumer got {records:?} from {range:?}, committed are {committed:?}");
             return wrong("reads-committed", what);
@@ -150,28 +230,29 @@ impl Transactions {
         self.outcomes.values().filter(|commit| **commit).count()
     }
 
-    /// Returns an open transaction, or copies that do not match the committed position. Called after all
-    /// faults are healed.
-    pub(super) fn unfinished(&self) -> Option<String> {
-        if self.tainted {
-            return None;
+    /// Checks that all transactions have ended, and that the copies match the committed positions. `deleted`
+    /// returns the end of a partition's deleted records.
+    pub(super) fn check_finished(
+        &self,
+        deleted: &dyn Fn(TopicPartitionId) -> Offset,
+    ) -> Result<(), Violation> {
+        if let Some((key, part)) = self.open.iter().find(|(_, part)| !self.is_broken(part.transaction)) {
+            return wrong("transactions-end", format!("{key:?}: transaction {} is open", part.transaction));
         }
-        if let Some(((tp, producer), part)) = self.open.first_key_value() {
-            return Some(format!("{tp:?}: transaction {} of producer {producer} is open", part.transaction));
-        }
-        let unread = self.visible.iter().find(|(tp, offsets)| {
-            offsets.last().is_some_and(|last| self.read.get(tp).is_none_or(|read| read <= last))
-        });
-        if let Some((tp, _)) = unread {
-            return Some(format!(
-                "{tp:?}: a consumer with read_committed has read up to {:?}",
-                self.read.get(tp)
-            ));
+        for (tp, offsets) in &self.visible {
+            let read = self.read.get(tp).copied().unwrap_or(0).max(deleted(*tp));
+            let hangs = self.hanging.iter().chain(self.open.keys()).any(|(other, _)| other == tp);
+            if !hangs && offsets.range(read..).any(|offset| !self.is_doubtful(*tp, *offset)) {
+                return wrong("committed-are-read", format!("{tp:?}: a consumer has read only up to {read}"));
+            }
         }
         let expected =
             self.positions.iter().flat_map(|(partition, end)| (0..*end).map(|offset| (*partition, offset)));
         let expected: BTreeSet<_> = expected.collect();
-        let differs = expected.symmetric_difference(&self.copied).next()?;
-        Some(format!("committed positions are {:?}; {differs:?} does not match", self.positions))
+        let differs = expected.symmetric_difference(&self.copied).find(|it| !self.is_excused(**it));
+        unless(
+            "copies-match-positions",
+            differs.map(|it| format!("{it:?} does not match the positions {:?}", self.positions)),
+        )
     }
 }

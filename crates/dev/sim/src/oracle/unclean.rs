@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
-use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
     broker::UNCLEAN_ELECTION,
-    disk::Disk,
+    env::Risk,
     log::{Entry, Log},
 };
 
@@ -28,6 +28,8 @@ struct Election {
     allowed: bool,
     /// The replicas whose records the leader must have otherwise.
     due: Vec<NodeId>,
+    /// True if the election has not waited for all replicas.
+    skips_replicas: bool,
 }
 
 /// The effects of unclean elections on one partition.
@@ -38,13 +40,11 @@ pub(super) struct Unclean {
     /// Epoch of the last election that was unclean or lost records, if its leader has started.
     epoch: Option<LeaderEpoch>,
     /// The log end of that leader at its start. Its log may have gaps before this offset.
-    damaged_before: Offset,
+    pub(super) damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
     /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
-    /// Records that a replica had when it lost files: offset and batch.
-    at_risk: BTreeSet<(Offset, u64)>,
 }
 
 impl Unclean {
@@ -90,12 +90,6 @@ impl History {
     /// all logs. Its followers keep their records in the gap.
     pub(super) fn may_differ(&self, offset: Offset) -> bool {
         self.unclean.skipped_logs && self.is_gap(offset)
-    }
-
-    /// True if a batch was at this offset in a lost file. A leader remembers such a batch, and answers its
-    /// retry as a duplicate.
-    pub(super) fn was_in_gap(&self, offset: Offset, content: u64) -> bool {
-        self.is_gap(offset) && self.unclean.at_risk.contains(&(offset, content))
     }
 
     /// Lets the log of the leader that was `elected` in this epoch define what is committed.
@@ -146,14 +140,6 @@ impl History {
 }
 
 impl Oracle {
-    /// Notes the records of a disk that is about to lose files.
-    pub(crate) fn may_lose(&mut self, disk: &Disk) {
-        for (tp, log) in &disk.logs {
-            let records = (log.start()..log.end()).filter_map(|at| Some((at, log.entry(at)?.content)));
-            self.partitions.entry(*tp).or_default().unclean.at_risk.extend(records);
-        }
-    }
-
     /// Checks a leader that starts.
     pub(super) fn led(
         &mut self,
@@ -175,11 +161,16 @@ impl Oracle {
                         format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
                     return wrong("most-complete-leads", what);
                 }
-                if !disks.0.keys().any(|other| has_more(&other)) {
-                    history.durability.check_loss(tp, kept, self.variant.always_syncs)?;
+                // The log may also end before a gap that an earlier loss has left.
+                let record = (kept..history.end()).find(|offset| !history.is_gap(*offset));
+                if let Some(record) = record
+                    && !disks.0.keys().any(|other| has_more(&other))
+                {
+                    history.durability.check_loss(tp, record, self.variant.always_syncs)?;
                 }
             }
-            let loses = history.lacks(Some(log), 0, Offset::MAX).is_some();
+            let fork = history.lacks(Some(log), 0, Offset::MAX);
+            let loses = fork.is_some();
             // An old leader that stays away may still commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
             // The leader was away during an earlier election, and still has the records that were lost then.
@@ -187,19 +178,18 @@ impl Oracle {
                 history.unclean.lost.contains(&(history.end(), it.content, it.index, it.leader_epoch))
             };
             let revives = log.entry(history.end()).is_some_and(is_lost);
-            if election.allowed || loses || has_gap || revives || self.variant.ends_recovery_wait {
+            let fork = fork.unwrap_or(history.end());
+            if election.allowed || loses || has_gap || revives || election.skips_replicas {
                 history.adopt(election.epoch, log);
                 history.durability.lost_from(history.end());
             }
-            let topic = self.image.topic_by_id(tp.topic);
-            self.transactions.tainted |= loses;
-            self.shares.tainted |= loses || has_gap;
-            let has_groups = topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC);
-            self.groups.tainted |= loses && has_groups;
-            // Behind a gap, a member's record may lack the release of its partitions by another one.
-            self.ownership.tainted |= (loses || has_gap) && has_groups;
+            if loses || has_gap || revives {
+                let later = history.batches.iter().filter(|batch| batch.facts.last_offset >= fork);
+                let lost: Vec<_> = later.cloned().collect();
+                self.lost(tp, &lost);
+            }
         }
-        history.led(node, tp, epoch, log)
+        self.partitions.entry(tp).or_default().led(node, tp, epoch, log)
     }
 
     /// Notes leaders that were elected from outside the in-sync and eligible replicas.
@@ -217,23 +207,29 @@ impl Oracle {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic).expect("the topic of an existing partition exists");
-            let allowed = before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true")
-                    // An election that only ends the wait for a dead broker must not excuse a faulty move.
-                    || (self.unclean_asked.contains(&topic.name)
-                        && (!self.variant.balances || self.has_lost_files(&topic.name)));
+            let is_asked = |risk| self.risks.has(risk, &topic.name, tp.partition);
+            let is_enabled =
+                before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true");
+            let history = self.partitions.entry(*tp).or_default();
+            // An election that only ends the wait for a dead broker must not excuse a faulty move.
+            let allowed = is_enabled
+                || is_asked(Risk::UncleanElection)
+                || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
                 !before.broker(*node).is_some_and(|broker| broker.is_active())
                     || old.directory_of(*node) == Some(directory::WITHDRAWN)
             };
             // After the timeout, the election need not wait for a replica that stays away.
             let is_due = |node: &NodeId| {
-                !((self.variant.ends_recovery_wait || self.variant.balances) && is_away(node))
+                !((self.variant.ends_recovery_wait || is_asked(Risk::EndOfWait)) && is_away(node))
             };
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
-            let unclean = &mut self.partitions.entry(*tp).or_default().unclean;
+            let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
-            unclean.skipped_logs |= allowed || due.len() < after.replicas.len();
-            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due });
+            let skips_replicas = due.len() < after.replicas.len()
+                || unclean.awaited.iter().any(|earlier| earlier.skips_replicas);
+            unclean.skipped_logs |= allowed || skips_replicas;
+            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, skips_replicas });
             self.recoveries += usize::from(!allowed);
         }
     }

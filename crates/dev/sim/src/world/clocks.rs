@@ -1,4 +1,4 @@
-//! In every fourth run, the wall clock of one machine steps by days. Each node runs the real [`Keeper`].
+//! In some runs, the wall clock of one machine steps by days. Each node runs the real [`Keeper`].
 //!
 //! A round of questions takes no time here. It reaches the running nodes to which no link is cut.
 
@@ -40,9 +40,8 @@ pub(super) struct Clocks {
 }
 
 impl Clocks {
-    pub(super) fn new(seed: u64, fault: Option<PlantedFault>) -> Self {
-        let has_steps = fault.map_or(seed % 4 == 1, |fault| fault == PlantedFault::BelieveMachine);
-        Self { seed: has_steps.then_some(seed), keepers: BTreeMap::new() }
+    pub(super) fn new(seed: Option<u64>) -> Self {
+        Self { seed, keepers: BTreeMap::new() }
     }
 
     /// Forgets all that a process knew.
@@ -55,7 +54,7 @@ impl World {
     /// Returns the times of a node or a client, and checks that a node does not follow a wrong machine.
     pub(super) fn times(&mut self, id: Addr) -> Result<Times, Violation> {
         let machine = self.machine_time(id);
-        if self.clocks.seed.is_none() || self.variant.single || !self.is_up(id) {
+        if self.clocks.seed.is_none() || !self.is_up(id) {
             return Ok(Times { wall: machine, earliest: machine });
         }
         let now = self.nodes[&id].skew.local(self.now);
@@ -82,7 +81,7 @@ impl World {
         let wall = self.nodes.get(&id).map_or(Skew::TRUE, |node| node.skew).wall(self.now);
         match self.clocks.seed {
             // The node with this id may be a controller, a broker, both, or missing.
-            Some(seed) if !self.variant.single && i64::from(id) == Rng::new(seed).between(1, 4) => {
+            Some(seed) if i64::from(id) == Rng::new(seed).between(1, 4) => {
                 wall.plus(STEP_MS * Rng::new(seed ^ (self.now / STEP_US)).between(-1, 1))
             }
             _ => wall,

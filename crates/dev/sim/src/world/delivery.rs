@@ -4,7 +4,10 @@ use ottla_controller_core::Answer;
 use ottla_types::NodeId;
 
 use super::{Actor, Event, World};
-use crate::{env::Addr, message::Message, network::Passage, oracle::Violation, replica::SYNC_MS};
+use crate::{
+    env::Addr, message::Message, network::Passage, oracle::Violation, population::MODERN_MEMBERS,
+    replica::SYNC_MS,
+};
 
 /// Maximum delay in microseconds of a request that is ambiguous when it is late. The request is lost after
 /// that. The limit is shorter than all request timeouts.
@@ -25,7 +28,7 @@ impl World {
     /// member has not seen.
     pub(super) fn is_overtaken(&self, from: Addr, message: &Message) -> bool {
         let latest = self.membership_requests.get(&from);
-        self.variant.modern_groups && message.membership_request().is_some_and(|id| latest != Some(&id))
+        MODERN_MEMBERS.contains(&from) && message.membership_request().is_some_and(|id| latest != Some(&id))
     }
 
     pub(super) fn deliver(
@@ -122,7 +125,7 @@ impl World {
     /// True if a leader shall not learn the controller's decision about its in-sync set.
     fn hides_decision(&mut self, message: &Message) -> bool {
         let Message::Answer { answer: Ok(answer), .. } = message else { return false };
-        let is_on = self.variant.hides_decisions && !self.nemesis.is_over;
+        let is_on = self.variant.hides_decisions && !self.nemesis.is_over && self.known.has_random_faults;
         is_on && matches!(**answer, Answer::AlterPartition(_)) && self.rng.permille(400)
     }
 

@@ -73,7 +73,7 @@ impl Queue {
             && let Some(leader) = topic.partition(0).map(|it| it.leader).filter(|it| *it != NO_LEADER)
         {
             let offsets = letters.iter().flat_map(|letter| letter.offsets.clone()).collect();
-            let payload = Arc::new(Payload::DeadLetters { partition: self.tp.partition, offsets });
+            let payload = Arc::new(Payload::DeadLetters { source: self.tp, offsets });
             let tp = TopicPartitionId { topic: topic.id, partition: 0 };
             let facts = unplaced((-1, -1, -1), 1, env.wall);
             let batch = Batch { facts, tp, leader_epoch: -1, content: id, payload };

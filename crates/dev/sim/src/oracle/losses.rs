@@ -1,0 +1,105 @@
+//! The reach of an allowed loss. Each check learns which batches are lost, and excuses only their effects.
+
+use std::sync::Arc;
+
+use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
+
+use super::Oracle;
+use crate::{env::Risk, log::Batch, sharing::JOBS};
+
+/// The operator's risky requests that may still take effect, each with its topic and partitions.
+#[derive(Default)]
+pub(super) struct Risks {
+    outstanding: Option<(Risk, Arc<str>, Vec<i32>)>,
+    unanswered: Vec<(Risk, Arc<str>, Vec<i32>)>,
+}
+
+impl Risks {
+    pub(super) fn sent(&mut self, risk: Risk, topic: &Arc<str>, partitions: &[i32]) {
+        self.outstanding = Some((risk, Arc::clone(topic), partitions.to_vec()));
+    }
+
+    pub(super) fn done(&mut self, is_decided: bool) {
+        let request = self.outstanding.take();
+        if !is_decided {
+            self.unanswered.extend(request);
+        }
+    }
+
+    /// True if such a request may take effect now.
+    pub(super) fn has(&self, wanted: Risk, name: &str, partition: i32) -> bool {
+        let mut all = self.outstanding.iter().chain(&self.unanswered);
+        all.any(|(risk, topic, partitions)| {
+            *risk == wanted && **topic == *name && partitions.contains(&partition)
+        })
+    }
+}
+
+impl Oracle {
+    /// Notes an allowed loss in a partition. `batches` were committed, and later leaders may have or lack
+    /// them.
+    pub(super) fn lost(&mut self, tp: TopicPartitionId, batches: &[Batch]) {
+        let Some(topic) = self.image.topic_by_id(tp.topic) else { return };
+        batches.iter().for_each(|batch| self.transactions.lost(batch));
+        match &*topic.name {
+            OFFSETS_TOPIC => {
+                self.groups.lost();
+                self.shares.lost_group();
+                self.ownership.lost(self.now);
+            }
+            TRANSACTIONS_TOPIC => batches.iter().for_each(|batch| self.transactions.lost_state(batch)),
+            SHARE_STATE_TOPIC => {
+                if let Some(jobs) = self.image.topic(JOBS) {
+                    self.shares.lost_state(tp.partition, topic.partition_count(), jobs);
+                }
+            }
+            name => batches.iter().for_each(|batch| self.shares.lost(name, batch)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_replica_core::BatchInfo;
+    use ottla_types::{Millis, TopicId};
+
+    use super::*;
+    use crate::{
+        log::{Payload, unplaced},
+        sharing::ShareEvent,
+    };
+
+    const TP: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+
+    /// Returns the offsets 0 to 2, from epoch 5 of producer 1.
+    fn batch() -> Batch {
+        let facts = BatchInfo { transactional: true, ..unplaced((1, 5, 0), 3, Millis(0)) };
+        Batch {
+            facts,
+            tp: TP,
+            leader_epoch: 0,
+            content: 1,
+            payload: Arc::new(Payload::Values(vec![1, 2, 3])),
+        }
+    }
+
+    #[test]
+    fn checks_other_transactions_when_one_has_lost_records() {
+        let mut all = Oracle::default().transactions;
+        all.lost(&batch());
+        for (transaction, producer, is_excused) in [(1, (1, 5), true), (2, (1, 6), false), (3, (2, 5), false)]
+        {
+            all.begins(transaction, producer, 0, &(0..1));
+            assert!(all.decided(transaction, true).is_ok());
+            assert_eq!(all.decided(transaction, false).is_ok(), is_excused, "{producer:?}");
+        }
+    }
+
+    #[test]
+    fn checks_other_offsets_when_a_queue_has_lost_records() {
+        let mut oracle = Oracle::default();
+        oracle.shares.lost(JOBS, &batch());
+        assert!(oracle.shared(TP, 0, &ShareEvent::Writes { start: 3 }).is_ok());
+        assert!(oracle.shared(TP, 0, &ShareEvent::Writes { start: 4 }).is_err());
+    }
+}
