@@ -1,0 +1,63 @@
+package conformance;
+
+import java.io.IOException;
+import java.net.Socket;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.stream.DoubleStream;
+
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.utils.Utils;
+
+/** Answers questions about a server's metrics from the node's page for Prometheus. */
+public final class MetricsView {
+
+    /** Methods with which tests read a metric. Each becomes a call of the static method with the same name here. */
+    static final Set<String> REPLACED = Set.of("TestUtils$.totalMetricValue");
+
+    private final Node node;
+
+    MetricsView(Node node) {
+        this.node = node;
+    }
+
+    /** Returns the sum of a metric of listeners. */
+    static long totalMetricValue(Object server, String name) throws ReflectiveOperationException {
+        MetricsView metrics = ((ServerView) StandIn.viewOf(server)).node.metrics;
+        String ownName = "kafka_server_socket_server_metrics_" + name.replace('-', '_');
+        return (long) metrics.samples(ownName, Map.of())
+            .reduce(Double::sum)
+            .orElseThrow(() -> new AssertionError("the node has no metric " + ownName));
+    }
+
+    /** Returns a metric of the whole node, or -1 if the metric is missing. */
+    long ofNode(String name) {
+        return (long) samples(name, Map.of()).findFirst().orElse(-1);
+    }
+
+    /** Returns a metric of a replica, or -1 if the metric is missing. */
+    long ofReplica(String name, TopicPartition partition) {
+        var labels = Map.of("topic", partition.topic(), "partition", String.valueOf(partition.partition()));
+        return (long) samples(name, labels).findFirst().orElse(-1);
+    }
+
+    /** Returns the values with this name and these labels. A stopped node has none. */
+    DoubleStream samples(String name, Map<String, String> labels) {
+        List<String> wanted = labels.keySet().stream().map(key -> key + "=\"" + labels.get(key) + "\"").toList();
+        return page(labels.containsKey("partition") ? "" : "?detail=broker").lines()
+            .filter(line -> line.startsWith(name) && " {".indexOf(line.charAt(name.length())) >= 0)
+            .filter(line -> wanted.stream().allMatch(line::contains))
+            .mapToDouble(line -> Double.parseDouble(line.substring(line.lastIndexOf(' '))));
+    }
+
+    private String page(String query) {
+        try (var socket = new Socket("127.0.0.1", node.httpPort)) {
+            socket.setSoTimeout(30_000);
+            socket.getOutputStream().write(Utils.utf8("GET /metrics" + query + " HTTP/1.0\r\nHost: localhost\r\n\r\n"));
+            return Utils.utf8(socket.getInputStream().readAllBytes());
+        } catch (IOException stopped) {
+            return "";
+        }
+    }
+}

@@ -1,0 +1,127 @@
+"""Runs tests in several JVMs. `java/Worker.java` describes their input and output."""
+
+import asyncio
+import contextlib
+import functools
+import itertools
+import json
+import os
+import signal
+import subprocess
+import tempfile
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+
+from conformance import suite
+from harness import settings
+from harness.ports import own_share
+
+#: The most tests in one job. A larger class is spread over several workers.
+JOB_SIZE = 12
+
+#: The seconds in which a worker must finish a case. After them, it is killed. Kafka's longest timeout is 600 s.
+SILENCE = 660
+
+
+class Pool:
+    """Hands jobs to workers, and calls `report` with the fields of each result. Without a binary, Kafka runs."""
+
+    def __init__(self, binary: Path | None, logs: Path, size: int, report: Callable[..., None]):
+        self.binary = binary
+        self.logs = logs
+        self.size = size
+        self.report = report
+        self.agent = suite.agent()
+        self.jobs: deque[list[str]] = deque()
+
+    async def run(self, tests: list[str]) -> None:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
+        self.logs.mkdir(parents=True, exist_ok=True)
+        for _, group in itertools.groupby(tests, suite.class_of):
+            of_class = list(group)
+            self.jobs.extend(of_class[start : start + JOB_SIZE] for start in range(0, len(of_class), JOB_SIZE))
+        async with asyncio.TaskGroup() as tasks:
+            for number in range(min(self.size, len(self.jobs))):
+                tasks.create_task(self._work(number))
+
+    async def _work(self, number: int) -> None:
+        while self.jobs:
+            async with self._worker(number) as worker:
+                while self.jobs and await self._run_job(worker, self.jobs.popleft()):
+                    pass
+
+    async def _run_job(self, worker: asyncio.subprocess.Process, job: list[str]) -> bool:
+        """Runs tests of one class. True if the worker can take another job."""
+        methods = [test.rpartition(".")[2] for test in job]
+        worker.stdin.write(f"{suite.class_of(job[0])} {' '.join(methods)}\n".encode())
+        unfinished = set(job)
+        while (line := await _next_line(worker)) not in ("ready\n", "spent\n", ""):
+            if line.startswith("{"):
+                fields = json.loads(line)
+                unfinished.discard(fields["test"])
+                self.report(**fields)
+        if len(unfinished) == 1:
+            self.report(test=unfinished.pop(), cases=0, errors=["the JVM gave no result"], seconds=0)
+        # One of these tests has ended the JVM. Alone, each shows whether it is that one.
+        self.jobs.extend([test] for test in sorted(unfinished))
+        return line == "ready\n"
+
+    @contextlib.asynccontextmanager
+    async def _worker(self, number: int):
+        with (
+            tempfile.TemporaryDirectory(prefix="conformance-", ignore_cleanup_errors=True) as scratch,
+            open(self.logs / f"worker-{number}.log", "a") as log,
+        ):
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log, "limit": 1 << 24}
+            command = self._command(number, scratch)
+            worker = await asyncio.create_subprocess_exec(*command, cwd=scratch, process_group=0, **pipes)
+            try:
+                yield worker
+            finally:
+                # The group also has the worker's nodes.
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(worker.pid, signal.SIGKILL)
+                await worker.wait()
+
+    def _command(self, number: int, scratch: str) -> list[str]:
+        # With more ports, a client that a test has left open reaches a later cluster less often.
+        first_port, last_port = settings.PORTS if _own_network() else own_share(*settings.PORTS, number, self.size)
+        properties = {
+            "conformance.binary": self.binary or "",
+            "conformance.keys": suite.CACHE / "keys",
+            "conformance.ports.first": first_port,
+            "conformance.ports.count": last_port - first_port + 1,
+            "file.encoding": "UTF-8",
+            "java.io.tmpdir": scratch,
+            # Each test with TLS writes several key stores. By default, each hashes its password 30,000 times.
+            **{f"keystore.pkcs12.{use}IterationCount": 10 for use in ("certPbe", "keyPbe", "mac")},
+            "log4j2.configurationFile": suite.HERE / "log4j2.properties",
+        }
+        return [
+            *_own_network(),
+            "java",
+            *suite.JVM_OPTIONS,
+            *["-Xms192m", "-Xmx2g", "-Xss4m", "-XX:ReservedCodeCacheSize=160m", "-XX:-UsePerfData"],
+            *["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"],
+            "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
+            "--add-opens=java.base/java.util=ALL-UNNAMED",
+            f"-javaagent:{self.agent}",
+            *[f"-D{key}={value}" for key, value in properties.items()],
+            *["-cp", suite.class_path(), "conformance.Worker", str(self.logs)],
+        ]
+
+
+async def _next_line(worker: asyncio.subprocess.Process) -> str:
+    """Returns a line of the worker, or an empty text if the worker has ended or hangs."""
+    try:
+        return (await asyncio.wait_for(worker.stdout.readline(), SILENCE)).decode()
+    except TimeoutError:
+        return ""
+
+
+@functools.cache
+def _own_network() -> list[str]:
+    """Returns the words that give a command its own network, if that is allowed. Some tests listen on all addresses."""
+    words = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    return words if subprocess.run([*words, "true"], capture_output=True).returncode == 0 else []
