@@ -121,7 +121,7 @@ faults! {
     /// Offsets of a transaction take effect before the transaction is committed.
     CommitOffsetsEarly = "commit-offsets-early", by "copies-match-positions", with [transactions];
     /// Consumers with `read_committed` read up to the high watermark.
-    ReadUnstable = "read-unstable", by "reads-committed", with [transactions];
+    ReadUnstable = "read-unstable", by "reads-committed", with [transactions, loses_files];
     /// Fetch does not name the aborted transactions.
     HideAborted = "hide-aborted", by "reads-committed", with [transactions];
     /// An observer of the metadata quorum continues after a snapshot without applying it.
@@ -130,6 +130,8 @@ faults! {
     NoSyncWhileProposing = "no-sync-while-proposing", by "acknowledged-unsynced", with [single];
     /// A start after a failed sync verifies the log from the page cache.
     TrustPageCache = "trust-page-cache", by "acknowledged-unsynced", with [single, fails_syncs];
+    /// A start after a crash removes the last segment.
+    DropLastSegment = "drop-last-segment", by "acknowledged-survives", with [single];
     /// A start takes every gap between segments for a result of compaction.
     AcceptGaps = "accept-gaps", by "equal-below-high-watermark", with [];
     /// With `ottla.acks.all.fsync=always`, only the leader syncs.
@@ -168,11 +170,11 @@ faults! {
     /// A leader does not read the keys of records, although the group wants their order.
     DropKeys = "drop-keys", by "share-keys-in-order", with [share_groups, orders_keys];
     /// A leader releases records before their locks end.
-    EndLocksEarly = "end-locks-early", by "share-one-holder", with [share_groups];
+    EndLocksEarly = "end-locks-early", by "share-one-holder", with [share_groups, loses_files];
     /// Brokers take a started copy for a finished one, and delete their local segments.
     TrustStartedCopy = "trust-started-copy", by "offloaded-are-copied", with [tiers];
     /// Brokers choose remote segments by their offsets alone, also those of a replaced leader.
-    IgnoreLineage = "ignore-lineage", by "offloaded-are-copied", with [tiers, unclean, stormy, blackouts];
+    IgnoreLineage = "ignore-lineage", by "offloaded-are-copied", with [tiers, unclean, stormy];
     /// A leader deletes an old unfinished copy, although no other segment has its records.
     SweepUncovered = "sweep-uncovered", by "offloaded-are-copied", with [tiers];
     /// A follower takes its leader's local log start for the log start.

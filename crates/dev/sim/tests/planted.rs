@@ -11,14 +11,9 @@ use std::collections::BTreeMap;
 
 use ottla_sim::{Options, PlantedFault, run};
 
-/// Most seeds to try for one fault. The test fails if none of them shows it.
-const SEEDS: u64 = 2_000;
-/// Most controls of one fault that may fail. One may meet a rare real fault, but several show a blind check.
-const FAILED_CONTROLS: usize = 1;
-
 /// The faults of the short run. They cover all features, and most seeds show them.
 const QUICK: &[PlantedFault] = &[
-    PlantedFault::SkipTruncation,
+    PlantedFault::DropLastSegment,
     PlantedFault::AckBeforeReplication,
     PlantedFault::ApplyUncommitted,
     PlantedFault::SkipSequenceCheck,
@@ -35,25 +30,18 @@ const QUICK: &[PlantedFault] = &[
     PlantedFault::TakeSilentForDead,
 ];
 
-/// Returns the reason why no seed shows the fault.
+/// Returns the failure of the control, or the reason why no seed shows the fault.
 fn miss(fault: PlantedFault) -> Option<String> {
     let planted = Options { fault: Some(fault), ..Options::default() };
     let control = Options { is_control: true, ..planted };
     let mut others: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut controls = Vec::new();
-    for failure in (0..SEEDS).filter_map(|seed| run(seed, &planted).err()) {
+    for failure in (0..size::sized(100, 2_000)).filter_map(|seed| run(seed, &planted).err()) {
         if failure.violation.check != fault.check() {
             *others.entry(failure.violation.check).or_default() += 1;
             continue;
         }
-        let Err(failure) = run(failure.seed, &control) else {
-            println!("{}: seed {}", fault.name(), failure.seed);
-            return None;
-        };
-        controls.push(failure.to_string());
-        if controls.len() > FAILED_CONTROLS {
-            return Some(controls.join("\n"));
-        }
+        println!("{}: seed {}", fault.name(), failure.seed);
+        return run(failure.seed, &control).err().map(|failure| failure.to_string());
     }
     Some(format!("{} does not find {}; other checks have failed: {others:?}", fault.check(), fault.name()))
 }

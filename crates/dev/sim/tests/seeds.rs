@@ -37,8 +37,6 @@ fn rare_events(reports: &[Report]) -> Vec<(&'static str, usize, usize)> {
         ("balance.takeovers", sum(|it| it.balance.takeovers), 1),
         ("balance.cordoned", sum(|it| it.balance.cordoned), 1),
         ("balance.dead", sum(|it| it.balance.dead), 1),
-        // An allowed loss relaxes some checks, so most recoveries must lose nothing.
-        ("half of the recoveries", sum(|it| it.recoveries) / 2, sum(|it| it.tainted)),
     ];
     counts.into_iter().filter(|(_, count, too_few)| count <= too_few).collect()
 }
@@ -57,6 +55,10 @@ fn keeps_all_promises_when_features_and_faults_mix() {
         }
         let rare = rare_events(&reports);
         if rare.is_empty() {
+            // An allowed loss relaxes some checks, so most recoveries must lose nothing.
+            let tainted: usize = reports.iter().map(|it| it.tainted).sum();
+            let recoveries: usize = reports.iter().map(|it| it.recoveries).sum();
+            assert!(tainted < recoveries / 2, "{tainted} partitions had allowed losses");
             return;
         }
         println!("too rare in {} seeds: {rare:?}", seeds.end);
@@ -69,7 +71,7 @@ fn keeps_all_promises_when_features_and_faults_mix() {
 fn repeats_a_run_when_the_seed_is_equal() {
     let options = Options { steps: 1_000, ..Options::default() };
     for seed in 0..6 {
-        let result = || run(seed, &options).map_err(|failure| failure.to_string());
+        let result = || run(seed, &options).unwrap_or_else(|failure| panic!("{failure}"));
         assert_eq!(result(), result(), "seed {seed}");
     }
 }

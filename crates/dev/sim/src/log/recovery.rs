@@ -24,6 +24,9 @@ impl Log {
         let found: Vec<Segment> = self.files.iter().map(|file| self.verify(file)).collect();
         let judgement = judge(&Expected { start: self.start, synced, gaps }, &found);
         self.files.truncate(judgement.keep);
+        if unclean && env.has(PlantedFault::DropLastSegment) {
+            self.files.pop();
+        }
         let end = self.files.last().map_or(self.start, |last| last.end.max(self.start));
         if end < self.end || unclean {
             self.epochs.truncate_to(end);

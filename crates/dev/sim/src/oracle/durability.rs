@@ -73,9 +73,10 @@ impl Durability {
         self.hits.iter().any(|hit| hit.cause == Cause::LostFiles)
     }
 
-    /// Notes an allowed loss of the records from `offset` on.
-    pub(super) fn lost_from(&mut self, offset: Offset) {
+    /// Notes an allowed loss of the records from `offset` on. New records get the offsets from `log_end` on.
+    pub(super) fn lost_from(&mut self, offset: Offset, log_end: Offset) {
         self.acknowledged = self.acknowledged.min(offset);
+        self.hits.iter_mut().for_each(|hit| hit.offsets.end = hit.offsets.end.min(log_end));
     }
 }
 
@@ -102,8 +103,9 @@ impl Oracle {
         let durable = log.durable_end();
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
         // A former leader may start over while a sync runs. The in-sync replicas then stand for the records.
-        let has_left =
-            log.loss.is_some() && partition.is_some_and(|it| it.has_leader() && !it.is_in_sync(node));
+        let has_left = self.variant.always_syncs
+            && log.loss.is_some()
+            && partition.is_some_and(|it| it.has_leader() && !it.is_in_sync(node));
         if durable < end && !has_left && (self.variant.always_syncs || !is_copied) {
             let what = format!("{tp:?}: node {node} acknowledges {end}, and its disk holds {durable}");
             return wrong("acknowledged-unsynced", what);
@@ -129,6 +131,22 @@ impl Oracle {
         for (tp, offsets) in destroyed {
             self.damaged.insert(node);
             self.partitions.entry(tp).or_default().durability.hits.push(Hit { node, offsets, cause });
+        }
+    }
+
+    /// Forgets the faults of former replicas, as far as all present ones have healthy and synced records.
+    pub(super) fn note_replacements(&mut self, tp: TopicPartitionId, disks: &Disks<'_>) {
+        let Some(partition) = self.image.partition_by_id(tp.topic, tp.partition) else { return };
+        let history = self.partitions.entry(tp).or_default();
+        let synced = |node: &NodeId| {
+            let is_sound = partition.is_in_sync(*node) && !self.damaged.contains(node);
+            disks.log(*node, tp).filter(|log| is_sound && log.damage.is_empty()).map_or(0, Log::durable_end)
+        };
+        let nodes = history.durability.hits.iter().map(|hit| hit.node);
+        let former: Vec<NodeId> = nodes.filter(|node| !partition.is_replica(*node)).collect();
+        for node in former {
+            let end = partition.replicas.iter().map(synced).fold(history.end(), Offset::min);
+            history.durability.repaired(node, end);
         }
     }
 
@@ -197,5 +215,8 @@ mod tests {
         durability.repaired(1, 10);
         assert_eq!(excused(&durability), [7]);
         assert!(!durability.lacks_files());
+        durability.lost_from(7, 7);
+        durability.acknowledged = 10;
+        assert!(excused(&durability).is_empty(), "a new record has offset 7");
     }
 }

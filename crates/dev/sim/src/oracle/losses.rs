@@ -2,36 +2,46 @@
 
 use std::sync::Arc;
 
-use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
+use ottla_types::{Millis, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
 use super::Oracle;
 use crate::{env::Risk, log::Batch, sharing::JOBS};
 
-/// The operator's risky requests that may still take effect, each with its topic and partitions.
-#[derive(Default)]
-pub(super) struct Risks {
-    outstanding: Option<(Risk, Arc<str>, Vec<i32>)>,
-    unanswered: Vec<(Risk, Arc<str>, Vec<i32>)>,
+/// Time in ms for which an unanswered request may still take effect. After that, it excuses nothing.
+const UNANSWERED_MS: i64 = 10_000;
+
+struct Request {
+    risk: Risk,
+    topic: Arc<str>,
+    partitions: Vec<i32>,
+    /// `None` while the operator waits for the answer.
+    expires: Option<Millis>,
 }
+
+/// The operator's risky requests that may still take effect.
+#[derive(Default)]
+pub(super) struct Risks(Vec<Request>);
 
 impl Risks {
     pub(super) fn sent(&mut self, risk: Risk, topic: &Arc<str>, partitions: &[i32]) {
-        self.outstanding = Some((risk, Arc::clone(topic), partitions.to_vec()));
+        self.0.push(Request {
+            risk,
+            topic: Arc::clone(topic),
+            partitions: partitions.to_vec(),
+            expires: None,
+        });
     }
 
-    pub(super) fn done(&mut self, is_decided: bool) {
-        let request = self.outstanding.take();
-        if !is_decided {
-            self.unanswered.extend(request);
+    pub(super) fn done(&mut self, now: Millis, is_decided: bool) {
+        if let Some(request) = self.0.last_mut() {
+            request.expires.get_or_insert(if is_decided { now } else { now.plus(UNANSWERED_MS) });
         }
     }
 
     /// True if such a request may take effect now.
-    pub(super) fn has(&self, wanted: Risk, name: &str, partition: i32) -> bool {
-        let mut all = self.outstanding.iter().chain(&self.unanswered);
-        all.any(|(risk, topic, partitions)| {
-            *risk == wanted && **topic == *name && partitions.contains(&partition)
-        })
+    pub(super) fn has(&self, now: Millis, risk: Risk, topic: &str, partition: i32) -> bool {
+        let mut open = self.0.iter().filter(|it| it.expires.is_none_or(|at| now < at));
+        open.any(|it| it.risk == risk && *it.topic == *topic && it.partitions.contains(&partition))
     }
 }
 
@@ -61,7 +71,7 @@ impl Oracle {
 #[cfg(test)]
 mod tests {
     use ottla_replica_core::BatchInfo;
-    use ottla_types::{Millis, TopicId};
+    use ottla_types::TopicId;
 
     use super::*;
     use crate::{

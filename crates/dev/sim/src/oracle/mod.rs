@@ -223,7 +223,7 @@ impl Oracle {
                 Ok(())
             }
             Note::OperatorDone { is_decided } => {
-                self.risks.done(*is_decided);
+                self.risks.done(now, *is_decided);
                 Ok(())
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),

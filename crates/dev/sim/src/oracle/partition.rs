@@ -298,6 +298,7 @@ impl Oracle {
                 self.shares.committed(&topic.name, &batch);
             }
         }
+        self.note_replacements(tp, disks);
         self.in_sync_have_all(tp, epoch, (known, to), disks)
     }
 

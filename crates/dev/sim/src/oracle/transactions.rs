@@ -79,7 +79,9 @@ impl Transactions {
             // A marker may have the epoch after that of its transaction.
             self.broken.insert((facts.producer_id, facts.epoch - i16::from(facts.control)));
             self.broken.insert((facts.producer_id, facts.epoch));
-            self.hanging.insert((batch.tp, facts.producer_id));
+            if facts.control {
+                self.hanging.insert((batch.tp, facts.producer_id));
+            }
             self.lost.extend((facts.base_offset..=facts.last_offset).map(|offset| (batch.tp, offset)));
         }
     }

@@ -181,7 +181,7 @@ impl Oracle {
             let fork = fork.unwrap_or(history.end());
             if election.allowed || loses || has_gap || revives || election.skips_replicas {
                 history.adopt(election.epoch, log);
-                history.durability.lost_from(history.end());
+                history.durability.lost_from(history.end(), log.end());
             }
             if loses || has_gap || revives {
                 let later = history.batches.iter().filter(|batch| batch.facts.last_offset >= fork);
@@ -207,7 +207,7 @@ impl Oracle {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic).expect("the topic of an existing partition exists");
-            let is_asked = |risk| self.risks.has(risk, &topic.name, tp.partition);
+            let is_asked = |risk| self.risks.has(self.now, risk, &topic.name, tp.partition);
             let is_enabled =
                 before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true");
             let history = self.partitions.entry(*tp).or_default();
@@ -216,8 +216,9 @@ impl Oracle {
                 || is_asked(Risk::UncleanElection)
                 || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
-                !before.broker(*node).is_some_and(|broker| broker.is_active())
-                    || old.directory_of(*node) == Some(directory::WITHDRAWN)
+                let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
+                dir == directory::WITHDRAWN
+                    || !before.broker(*node).is_some_and(|it| it.is_active() && it.has_online_dir(dir))
             };
             // After the timeout, the election need not wait for a replica that stays away.
             let is_due = |node: &NodeId| {
