@@ -35,7 +35,12 @@ impl Loss {
     pub fn merge(earlier: Option<Self>, now: Option<Self>, log_end: Offset) -> Option<Self> {
         let both = || earlier.iter().chain(&now);
         let hole = both().filter_map(|loss| loss.hole).min().filter(|hole| *hole < log_end);
-        Some(Self { synced: both().map(|loss| loss.synced).max()?, hole })
+        let synced = match earlier {
+            // A log with a hole takes no records. A later recovery point only covers the remains of a crash.
+            Some(Self { synced, hole: Some(_) }) => synced,
+            _ => both().map(|loss| loss.synced).max()?,
+        };
+        Some(Self { synced, hole })
     }
 }
 

@@ -47,8 +47,7 @@ impl<'a> Ballot<'a> {
     /// crash](Self::common_crash).
     pub(super) fn winner(&self, timed_out: bool, is_common_crash: bool) -> Option<NodeId> {
         let (node, log) = self.most_complete()?;
-        let history = self.history(self.start()?);
-        if self.reports().any(|(other, it)| other != node && has_more_after_hole(it, log, history.as_ref())) {
+        if self.reports().any(|(other, it)| other != node && has_more_after_hole(it, log)) {
             return None;
         }
         if self.nodes(Presence::Absent).next().is_none() {
@@ -142,12 +141,11 @@ impl<'a> Ballot<'a> {
 }
 
 /// True if the election of `best` would remove more synced records of `log` than it would restore. A follower
-/// removes all records after its hole. Records before it do not count if the last leader has replaced them.
-fn has_more_after_hole(log: &LogReport, best: &LogReport, history: Option<&Epochs>) -> bool {
+/// removes all records after its hole. A hole without later synced records may come from a power cut.
+fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
     let synced = log.loss.filter(|loss| loss.hole.is_some()).map(|loss| loss.synced);
-    let is_replaced = history.is_some_and(|history| log.shared_end(history) < best.shared_end(history));
-    let kept = if is_replaced { best.end.max(log.end) } else { best.end };
-    synced.is_some_and(|synced| synced.saturating_sub(kept) > kept.saturating_sub(log.end).max(0))
+    let kept = best.end.max(log.end);
+    synced.is_some_and(|synced| synced.saturating_sub(kept) > kept.saturating_sub(log.end))
 }
 
 #[cfg(test)]
@@ -254,12 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn elects_when_only_replaced_records_come_before_a_hole() {
+    fn elects_when_no_synced_records_follow_a_hole() {
         let holed = |synced| LogReport { loss: Some(Loss { synced, hole: Some(68) }), ..log(&[(0, 0)], 68) };
         let current = log(&[(0, 0), (1, 47)], 66);
         assert_eq!(winner([&holed(68), &current, &current]), Some(3));
         assert_eq!(winner([&holed(1000), &current, &current]), None);
-        assert_eq!(winner([&holed(68), &current, &log(&[], 0)]), None, "the last leader has a new disk");
+        // The last leader has lost all its records.
+        assert_eq!(winner([&holed(68), &current, &log(&[], 0)]), Some(2));
+        assert_eq!(winner([&holed(69), &current, &log(&[], 0)]), None);
     }
 
     #[test]

@@ -80,6 +80,14 @@ fn merges_losses_of_two_starts() {
 }
 
 #[test]
+fn claims_no_more_records_when_a_hole_is_found_again() {
+    let segments = [whole(0, 10), whole(20, 30)];
+    let first = judge(&Expected { gaps: Gaps::NormalUpTo(0), ..known(0) }, &segments).loss;
+    let second = judge(&known(30), &segments).loss;
+    assert_eq!(Loss::merge(first, second, 30), Some(Loss { synced: 10, hole: Some(10) }));
+}
+
+#[test]
 fn lists_all_holes_when_several_files_are_lost() {
     let segments = [whole(5, 10), torn(10, 14), whole(20, 30), whole(40, 50)];
     assert_eq!(holes(&known(50), &segments), [0..5, 14..20, 30..40]);
