@@ -3,7 +3,11 @@
 //! A replica that *withdraws* tells the controller that its log is offline. It then leaves the in-sync set,
 //! and cannot be elected.
 
+mod source;
+
 use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
+
+pub use source::{Served, SourceRead};
 
 /// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
 const CONTROLLER_MS: i64 = 5_000;
@@ -83,7 +87,7 @@ pub enum Step {
     Wait(Millis),
     /// Copy the damaged batches from other replicas. Then call [`Repair::copied`].
     Copy,
-    /// Read this broker's whole log. Then call [`Repair::source_read`].
+    /// Read this broker's whole log, as [`SourceRead`] says. Then call [`Repair::source_read`].
     ReadSource(NodeId),
     /// Apply [`Event::StartOver`](crate::Event::StartOver).
     StartOver,

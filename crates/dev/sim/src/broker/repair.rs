@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ottla_metadata::{Partition, directory};
 use ottla_replica_core::{
     Event,
-    repair::{Copied, Facts, Repair, Step},
+    repair::{Copied, Facts, Repair, Served, SourceRead, Step},
 };
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
@@ -18,6 +18,7 @@ use crate::{
     env::{Env, Note},
     log::Log,
     message::{FetchPartition, FetchedPartition, Message, Reader, short},
+    replica::Replica,
 };
 
 /// The repair of one replica.
@@ -32,8 +33,8 @@ pub(super) struct Case {
 enum Job {
     /// Has the results by the last offset of each batch. The last entry of `untried` is being fetched.
     Copy { results: BTreeMap<Offset, Copied>, untried: Vec<(NodeId, Offset)> },
-    /// Reads the source's log from `next` to `end`.
-    Read { source: NodeId, next: Offset, end: Offset },
+    /// Reads the source's log.
+    Read { source: NodeId, read: SourceRead },
 }
 
 impl Case {
@@ -49,12 +50,13 @@ impl Case {
     }
 
     /// Goes on with the job after a response or a timeout.
-    fn resume(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, log: &mut Log) {
+    fn resume(&mut self, env: &mut Env<'_>, replica: &Replica, log: &mut Log) {
         let is_due = |(_, asked): &mut (Job, Asked)| self.response.is_some() || asked.deadline <= env.now;
         let Some((mut job, _)) = self.job.take_if(is_due) else { return };
-        match (&mut job, self.response.take().filter(|found| found.error == ErrorCode::NONE)) {
+        let response = self.response.take().ok_or(ErrorCode::NETWORK_EXCEPTION);
+        match (&mut job, response.and_then(|it| if it.error.is_ok() { Ok(it) } else { Err(it.error) })) {
             (Job::Copy { results, untried }, found) => {
-                if let Some(((_, last), found)) = untried.pop().zip(found)
+                if let Some(((_, last), found)) = untried.pop().zip(found.ok())
                     && let Some(copy) = found.batches.first()
                 {
                     let copied = log.repair(last, copy);
@@ -63,18 +65,24 @@ impl Case {
                     untried.retain(|(_, other)| *other != last);
                 }
             }
-            (Job::Read { next, end, .. }, Some(found)) => {
-                *next = found.batches.last().map_or(Offset::MAX, |batch| batch.facts.last_offset + 1);
-                *end = found.high_watermark.min(*end);
+            (Job::Read { source, read }, found) => {
+                let served = |FetchedPartition { log_start, high_watermark, batches, .. }| Served {
+                    log_start,
+                    high_watermark,
+                    last: batches.last().map(|it| it.facts.last_offset),
+                };
+                if let Some(is_healthy) = read.answered(found.map(served)) {
+                    return self.repair.source_read(env.now, *source, is_healthy);
+                }
             }
-            (Job::Read { source, .. }, None) => return self.repair.source_read(env.now, *source, false),
         }
-        self.run(env, tp, log, job);
+        self.run(env, replica, job);
     }
 
     /// Sends the job's next Fetch, or passes its result to the core.
-    fn run(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, log: &Log, job: Job) {
-        let (to, from) = match &job {
+    fn run(&mut self, env: &mut Env<'_>, replica: &Replica, mut job: Job) {
+        let own = &replica.partition;
+        let (to, from) = match &mut job {
             Job::Copy { results, untried } => match untried.last() {
                 Some(next) => *next,
                 None => {
@@ -83,11 +91,10 @@ impl Case {
                         .copied(env.now, results.values().copied().fold(Copied::All, Ord::max));
                 }
             },
-            Job::Read { source, next, end } if next < end => (*source, *next),
-            Job::Read { source, .. } => return self.repair.source_read(env.now, *source, true),
+            Job::Read { source, read } => (*source, read.offset(own.local_start(), own.high_watermark())),
         };
         let id = env.id();
-        let mut asked = FetchPartition::of_consumer(tp, from.max(log.start()));
+        let mut asked = FetchPartition::of_consumer(replica.tp, from.max(own.local_start()));
         asked.position.leader_only = false;
         env.send(to, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });
         self.job = Some((job, Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }));
@@ -122,7 +129,7 @@ impl Broker {
         let log = disk.logs.get_mut(&tp)?;
         let partition = topic.partition(tp.partition)?;
         let replica = self.replicas.get(&tp)?;
-        case.resume(env, tp, log);
+        case.resume(env, replica, log);
         if case.job.is_some() {
             return Some(());
         }
@@ -142,9 +149,9 @@ impl Broker {
         }
         match step {
             Step::Wait(_) => {}
-            Step::Copy => case.run(env, tp, log, self.copy_job(partition, log)),
+            Step::Copy => case.run(env, replica, self.copy_job(partition, log)),
             Step::ReadSource(source) => {
-                case.run(env, tp, log, Job::Read { source, next: 0, end: Offset::MAX })
+                case.run(env, replica, Job::Read { source, read: SourceRead::default() })
             }
             Step::StartOver => {
                 self.with_replica(env, disk, tp, |replica, env, log, done| {

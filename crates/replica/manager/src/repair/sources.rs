@@ -7,10 +7,12 @@ use bytes::Bytes;
 use ottla_codec::messages::{
     FetchRequest,
     fetch_request::{FetchPartition, FetchTopic},
+    fetch_response::PartitionData,
 };
 use ottla_records::batches_lenient;
+use ottla_replica_core::repair::{Served, SourceRead};
 use ottla_service::spawn_job_on;
-use ottla_types::{NodeId, Offset};
+use ottla_types::{ErrorCode, NodeId, Offset};
 use tokio::runtime::Handle;
 
 use crate::{LeaderLink, Replica, parts::Parts};
@@ -52,35 +54,45 @@ impl<'a> Sources<'a> {
             image.partition_by_id(id.topic, id.partition)?.replicas.iter().filter(is_other).collect();
         let offset = offset.max(self.replica.view().local_start);
         others.into_iter().find_map(|node| {
-            let (records, _) = self.fetch(*node, offset, bytes)?;
+            let records = self.fetch(*node, offset, bytes).filter(|it| it.error_code == 0)?.records?;
             batches_lenient(records.clone()).next()?.ok()?.verify_crc().ok().map(|()| records)
         })
     }
 
     /// True if a broker serves all its committed records without damage.
     pub(super) fn is_healthy(&mut self, node: NodeId, is_stopped: &dyn Fn() -> bool) -> bool {
-        let mut next = 0;
-        let mut end = Offset::MAX;
-        while next < end && !is_stopped() {
-            let from = next.max(self.replica.view().local_start);
-            let Some((records, high_watermark)) = self.fetch(node, from, MAX_BYTES) else { return false };
-            if records.is_empty() && from < high_watermark && self.replica.tiering().is_some() {
-                // The broker still waits for remote storage.
-                return false;
-            }
-            next = Offset::MAX;
-            end = end.min(high_watermark);
-            for batch in batches_lenient(records) {
-                let last = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
-                let Some(last) = last.ok().filter(|last| *last >= from) else { return false };
-                next = last.saturating_add(1);
+        let mut read = SourceRead::default();
+        while !is_stopped() {
+            let view = self.replica.view();
+            let from = read.offset(view.local_start, view.high_watermark);
+            if let Some(is_healthy) = read.answered(self.verify(node, from)) {
+                return is_healthy;
             }
         }
-        next >= end
+        false
     }
 
-    /// Returns records and the high watermark. `None` after an error.
-    fn fetch(&mut self, node: NodeId, offset: Offset, bytes: usize) -> Option<(Bytes, Offset)> {
+    /// Fetches batches from a broker, and checks them.
+    fn verify(&mut self, node: NodeId, from: Offset) -> Result<Served, ErrorCode> {
+        let answer = self.fetch(node, from, MAX_BYTES).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
+        if answer.error_code != 0 {
+            return Err(ErrorCode(answer.error_code));
+        }
+        let records = answer.records.unwrap_or_default();
+        if records.is_empty() && from < answer.high_watermark && self.replica.tiering().is_some() {
+            // The broker still waits for remote storage.
+            return Err(ErrorCode::REQUEST_TIMED_OUT);
+        }
+        let mut last = None;
+        for batch in batches_lenient(records) {
+            let sound = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
+            last = Some(sound.ok().filter(|last| *last >= from).ok_or(ErrorCode::CORRUPT_MESSAGE)?);
+        }
+        Ok(Served { log_start: answer.log_start_offset, high_watermark: answer.high_watermark, last })
+    }
+
+    /// Returns a broker's response for the partition. `None` if there is none.
+    fn fetch(&mut self, node: NodeId, offset: Offset, bytes: usize) -> Option<PartitionData> {
         let id = self.replica.id();
         let max_bytes = i32::try_from(bytes.min(MAX_BYTES)).ok()?;
         let partition = FetchPartition::default()
@@ -99,8 +111,7 @@ impl<'a> Sources<'a> {
             slot.take().inspect(|(link, _)| link.close());
             return None;
         };
-        let answer = response.responses.into_iter().next()?.partitions.into_iter().next()?;
-        (answer.error_code == 0).then(|| (answer.records.unwrap_or_default(), answer.high_watermark))
+        response.responses.into_iter().next()?.partitions.into_iter().next()
     }
 }
 

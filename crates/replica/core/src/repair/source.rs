@@ -1,0 +1,90 @@
+//! Decides whether another replica serves all its committed records.
+
+use ottla_types::{ErrorCode, Offset};
+
+/// A source's response to a Fetch, with sound batches.
+#[derive(Clone, Copy, Debug)]
+pub struct Served {
+    /// The source's log start.
+    pub log_start: Offset,
+    /// The source's high watermark.
+    pub high_watermark: Offset,
+    /// The last offset of the batches; `None` if there are none.
+    pub last: Option<Offset>,
+}
+
+/// The progress of [`Step::ReadSource`](super::Step::ReadSource).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SourceRead {
+    next: Offset,
+    /// The lowest high watermark of the responses.
+    end: Option<Offset>,
+    /// True if `next` was out of range. That error has no log start, so another Fetch must find it.
+    seeks_start: bool,
+}
+
+impl SourceRead {
+    /// Returns the offset of the next Fetch. The arguments describe the damaged replica.
+    pub fn offset(&mut self, local_start: Offset, high_watermark: Offset) -> Offset {
+        if self.seeks_start {
+            return high_watermark;
+        }
+        self.next = self.next.max(local_start);
+        self.next
+    }
+
+    /// Notes the response. Returns whether the source is healthy; `None` if another Fetch is needed.
+    pub fn answered(&mut self, answer: Result<Served, ErrorCode>) -> Option<bool> {
+        match (answer, std::mem::take(&mut self.seeks_start)) {
+            // A follower may have learned a later log start from an earlier leader.
+            (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
+            (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
+            (Ok(served), false) => {
+                let end = served.high_watermark.min(self.end.unwrap_or(Offset::MAX));
+                self.end = Some(end);
+                self.next = served.last.map_or(end, |last| last.saturating_add(1));
+                return (self.next >= end).then_some(true);
+            }
+            _ => return Some(false),
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads a source with batches of ten records, for a replica with the offsets 10 to 40. Returns the
+    /// verdict and the fetched offsets.
+    fn read(log_start: Offset, high_watermark: Offset, damaged: Option<Offset>) -> (bool, Vec<Offset>) {
+        let mut read = SourceRead::default();
+        let mut offsets = Vec::new();
+        loop {
+            let from = read.offset(10, 40);
+            offsets.push(from);
+            let answer = if !(log_start..=high_watermark).contains(&from) {
+                Err(ErrorCode::OFFSET_OUT_OF_RANGE)
+            } else if damaged == Some(from) {
+                Err(ErrorCode::KAFKA_STORAGE_ERROR)
+            } else {
+                Ok(Served { log_start, high_watermark, last: (from < high_watermark).then_some(from + 9) })
+            };
+            if let Some(is_healthy) = read.answered(answer) {
+                return (is_healthy, offsets);
+            }
+        }
+    }
+
+    #[test]
+    fn reads_from_the_start_of_the_source_when_it_is_later() {
+        assert_eq!(read(0, 40, None), (true, vec![10, 20, 30]));
+        assert_eq!(read(20, 50, None), (true, vec![10, 40, 20, 30, 40]));
+    }
+
+    #[test]
+    fn refuses_the_source_when_it_is_damaged_or_short() {
+        assert_eq!(read(20, 40, Some(30)), (false, vec![10, 40, 20, 30]));
+        assert_eq!(read(0, 0, None), (false, vec![10, 40]));
+    }
+}
