@@ -20,6 +20,7 @@ PLACED = {
     "group.share.max.session.timeout.ms": "600000",
 }
 JOBS, NOT_COORDINATOR = "jobs", 16
+UNKNOWN_SERVER_ERROR = -1
 
 
 class Queue:
@@ -64,6 +65,26 @@ class Queue:
         assert (taken.keys(), taken[first + 2]) == ({first + 1, first + 2}, 2)
         assert session.acknowledge(ack(first + 1, first + 2)) == 0
         until("no lag", lambda: self.group.progress(JOBS)[1] == 0)
+
+
+@pytest.mark.only("ottla", reason="Kafka delivers nothing until the offsets are reset")
+def test_delivers_all_records_again_when_state_is_lost(new_cluster):
+    """The leader is first on another node than the group's coordinator, and then on the same."""
+    queue = Queue(new_cluster("3", overrides=PLACED).start())
+    queue.group.write(JOBS, 3)
+    state = queue.group.state(JOBS)
+    for leader in (2, 1):
+        assert state.delete() == 0
+        queue.move(JOBS, leader)
+        with queue.session() as session:
+            assert session.take(3) == delivered(0, 2)
+            assert session.acknowledge(ack(0, 2)) == 0
+    queue.member.leave()
+    assert state.delete() == 0
+    queue.move(JOBS, 2)
+    with queue.session() as session:
+        until("a failed load", lambda: share.error(session.fetch(MaxWaitMs=200)) == UNKNOWN_SERVER_ERROR)
+    assert state.summary()["StartOffset"] == -1, "no member has the partition, so it gets no state"
 
 
 def test_keeps_state_when_leaders_and_coordinators_move(new_cluster):

@@ -1,34 +1,11 @@
 //! The work of an operator after losses from which no cluster recovers by itself.
 
-use ottla_share_core::{
-    ShareKey,
-    state::{Command, Initialize},
-};
-use ottla_types::SHARE_STATE_TOPIC;
-
-use crate::{OPERATOR, broker::coordinator_of, message::Message, sharing::GROUP, world::World};
-
-/// A state epoch above those of all runs.
-const RESET_EPOCH: i32 = 1 << 20;
+use crate::world::World;
 
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
     world.known.leaderless = world.oracle.needs_operator();
     restore_last_copies(world);
-    reset_queues(world);
-}
-
-/// Resets the offsets of share partitions that have lost their whole state.
-fn reset_queues(world: &mut World) {
-    for partition in world.oracle.shares.without_state() {
-        let key = ShareKey { group: GROUP.into(), partition };
-        if let Some((tp, to)) = coordinator_of(&world.oracle.image, SHARE_STATE_TOPIC, &key.to_string()) {
-            let command =
-                Box::new(Command::Initialize(Initialize { key, state_epoch: RESET_EPOCH, start: 0 }));
-            let id = world.id();
-            world.post(OPERATOR, to, Message::ShareState { id, partition: tp.partition, command });
-        }
-    }
 }
 
 /// Restores damaged batches whose healthy copies are deleted or destroyed, as an operator does from a backup.

@@ -55,8 +55,6 @@ pub(crate) enum ShareEvent {
     Closes { member: Arc<str> },
     /// The leader has read the state, which has this epoch.
     Loads { state_epoch: i32 },
-    /// The share coordinator has answered that it has no state.
-    LacksState,
     /// The leader has sent this start offset to the share coordinator.
     Writes { start: Offset },
     /// The share coordinator has answered that it has this start offset.

@@ -31,6 +31,11 @@ pub fn is_retriable(code: ErrorCode) -> bool {
     )
 }
 
+/// True if a read has failed because the share partition has no state.
+pub fn is_missing(code: ErrorCode) -> bool {
+    code == ErrorCode::INVALID_REQUEST
+}
+
 /// Translates an error of the share coordinator for a consumer, as Kafka does.
 pub fn error_for_client(code: ErrorCode) -> ErrorCode {
     match code {

@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica, View};
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
-    DeliverySettings, OffsetReset, ShareKey, UNKNOWN_START,
+    DeliverySettings, OffsetReset, ShareKey, StoredState, UNKNOWN_START,
     delivery::SharePartition,
-    errors::{error_for_client, is_retriable},
+    errors::{error_for_client, is_missing, is_retriable},
+    state::Initialize,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
@@ -103,7 +104,7 @@ impl Deliveries {
     /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.
     fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
         tracing::debug!("Cannot load the share partition {key}: {code}");
-        if code == ErrorCode::INVALID_REQUEST && self.warned.warns(self.parts.clock.ticks()) {
+        if is_missing(code) && self.warned.warns(self.parts.clock.ticks()) {
             let group = &key.group;
             let partition = replica.name();
             tracing::warn!(
@@ -113,13 +114,36 @@ impl Deliveries {
         }
     }
 
+    /// Reads the stored state. Creates it again if all replicas of the share coordinator have lost it.
+    async fn read_state(
+        &self,
+        key: &ShareKey,
+        replica: &Replica,
+        epoch: LeaderEpoch,
+    ) -> Result<StoredState, ErrorCode> {
+        let store = &self.parts.state_store;
+        let read = store.read(key, epoch).await.map_err(|error| error.code);
+        if !read.as_ref().is_err_and(|code| is_missing(*code)) || !self.parts.groups.has_assigned(key).await {
+            return read;
+        }
+        let Initialize { state_epoch, start, .. } = Initialize::after_loss(key.clone());
+        store.initialize(key, state_epoch, start).await.map_err(|error| error.code)?;
+        tracing::warn!(
+            "Share group {:?} has lost its state for {}, and gets all records of that partition again. To skip \
+             them, stop the group and set its offset with kafka-share-groups --reset-offsets",
+            key.group,
+            replica.name()
+        );
+        store.read(key, epoch).await.map_err(|error| error.code)
+    }
+
     async fn load(
         &self,
         key: &ShareKey,
         replica: &Replica,
         epoch: LeaderEpoch,
     ) -> Result<SharePartition, ErrorCode> {
-        let stored = self.parts.state_store.read(key, epoch).await.map_err(|error| error.code)?;
+        let stored = self.read_state(key, replica, epoch).await?;
         let settings = self.settings(&key.group);
         let reset =
             if stored.start > UNKNOWN_START { stored.start } else { self.first_offset(replica, &settings)? };

@@ -96,6 +96,14 @@ pub struct DescribeShareGroup(pub Arc<str>);
 /// a member are its `profile.details`.
 pub type DescribedShareGroup = Described<Share>;
 
+impl DescribedShareGroup {
+    /// True if a member has the partition. Its state was created before that.
+    #[must_use]
+    pub fn has_assigned(&self, partition: TopicPartitionId) -> bool {
+        self.members.iter().any(|member| member.current.assigned.contains_key(&partition))
+    }
+}
+
 /// Asks whether a share group has a member. The answer is false if there is no such share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HasShareMember {

@@ -1,4 +1,4 @@
-//! Share groups: requests to share coordinators, and the question of a partition's leader for a member.
+//! Share groups: requests to share coordinators, and the questions of a partition's leader.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use ottla_codec::{
 };
 use ottla_groups::{
     Groups,
-    share::{HasShareMember, StateChange, StateWork},
+    share::{DescribeShareGroup, HasShareMember, StateChange, StateWork},
 };
 use ottla_net::blocking::block_in_place_if;
 use ottla_share_core::ShareKey;
@@ -89,13 +89,42 @@ impl Coordinators<Groups> {
                 pending.outcome().map(|outcome| outcome.ok()?.ok()).boxed()
             }
             Some(broker) => {
-                let id = GroupId(StrBytes::from_string(group.to_string()));
-                let request = ShareGroupDescribeRequest::default().with_group_ids(vec![id]);
-                let response = self.world.parts.brokers.describe_share_groups(&image, broker, request);
+                let response =
+                    self.world.parts.brokers.describe_share_groups(&image, broker, describe(group));
                 response.map(move |response| has_member(&response?, &member_id)).boxed()
             }
         }
     }
+
+    /// Asks the coordinator of a share group, on whichever broker, whether a member has the partition. Returns
+    /// false if the coordinator does not answer.
+    pub fn has_assigned(&self, key: &ShareKey) -> BoxFuture<'static, bool> {
+        let image = self.world.image.get();
+        let ShareKey { ref group, partition } = *key;
+        match self.leader(&image, group) {
+            None => std::future::ready(false).boxed(),
+            Some(broker) if broker == self.node_id => {
+                let outcome = self.submit(group, DescribeShareGroup(group.clone())).outcome();
+                outcome.map(move |it| matches!(it, Ok(Ok(group)) if group.has_assigned(partition))).boxed()
+            }
+            Some(broker) => {
+                let response =
+                    self.world.parts.brokers.describe_share_groups(&image, broker, describe(group));
+                response.map(move |response| response.is_some_and(|it| has_assigned(&it, partition))).boxed()
+            }
+        }
+    }
+}
+
+fn describe(group: &str) -> ShareGroupDescribeRequest {
+    ShareGroupDescribeRequest::default()
+        .with_group_ids(vec![GroupId(StrBytes::from_string(group.to_owned()))])
+}
+
+fn has_assigned(response: &ShareGroupDescribeResponse, wanted: TopicPartitionId) -> bool {
+    let members = response.groups.iter().flat_map(|group| &group.members);
+    let mut topics = members.flat_map(|member| &member.assignment.topic_partitions);
+    topics.any(|topic| topic.topic_id == wanted.topic.0 && topic.partitions.contains(&wanted.partition))
 }
 
 fn has_member(response: &ShareGroupDescribeResponse, member_id: &str) -> Option<bool> {

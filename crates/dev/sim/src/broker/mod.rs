@@ -220,12 +220,13 @@ impl Broker {
                 }
                 self.marker_written(env, id, result.err().unwrap_or(ErrorCode::NONE))
             }
-            Message::GroupAnswer { id, answer } => {
-                let (Ok(groups_core::Answer::Done(error)) | Err(error)) = answer.map(|answer| *answer) else {
-                    return;
-                };
-                self.marker_written(env, id, error);
-            }
+            Message::GroupAnswer { id, answer } => match answer.map(|answer| *answer) {
+                Ok(groups_core::Answer::Done(error)) | Err(error) => self.marker_written(env, id, error),
+                Ok(groups_core::Answer::ShareDescribe(Ok(group))) => {
+                    self.state_store.group_answered(env, id, &group)
+                }
+                Ok(_) => {}
+            },
             Message::Metadata { id } => {
                 let image = Arc::clone(&self.image);
                 env.send(from, Message::MetadataIs { id, image });

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ottla_share_core::{
     DeadLetterSettings, DeliverySettings, RecordState, ReleaseDelay, ShareKey, StateBatch, StoredState,
     delivery::{self, Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
+    errors::is_missing,
     state::{Command, Read},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
@@ -136,8 +137,8 @@ impl Broker {
                 queue.load(env, stored, replica.partition.log_start());
                 true
             }
-            (Err(ErrorCode::INVALID_REQUEST), _) => {
-                queue.note(env, ShareEvent::LacksState);
+            (Err(code), _) if is_missing(code) => {
+                self.state_store.ask_group(env, &self.image, queue.key());
                 false
             }
             _ => false,

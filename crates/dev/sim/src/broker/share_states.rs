@@ -6,14 +6,16 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{
     Groups,
-    share::{StateChange, StateWork},
+    share::{DescribeShareGroup, DescribedShareGroup, StateChange, StateWork},
 };
+use ottla_metadata::Image;
 use ottla_share_core::{
     ShareKey, StoredState,
     errors::may_pass,
     state::{Answer, Command, Delete, Initialize, Prune, ShareStates, StateConfig},
 };
-use ottla_types::{ApiError, ErrorCode, Millis, SHARE_STATE_TOPIC, TopicPartitionId};
+use ottla_state_machine::Ask as _;
+use ottla_types::{ApiError, ErrorCode, Millis, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TopicPartitionId};
 
 use super::{
     Broker,
@@ -54,6 +56,8 @@ struct Job {
 pub(super) struct StateStore {
     requests: BTreeMap<u64, Request>,
     jobs: BTreeMap<u64, Job>,
+    /// Share partitions without state, by the id of the request to their group.
+    missing: BTreeMap<u64, ShareKey>,
 }
 
 impl StateStore {
@@ -64,6 +68,21 @@ impl StateStore {
     /// Plans a request. [`Broker::ask_share_coordinators`] sends it.
     pub(super) fn ask(&mut self, env: &mut Env<'_>, owner: u64, key: ShareKey, command: Command) {
         self.requests.insert(env.id(), Request { owner, key, command, attempts: 0, deadline: env.now });
+    }
+
+    /// Asks the group whether a member has a partition that has no state.
+    pub(super) fn ask_group(&mut self, env: &mut Env<'_>, image: &Image, key: ShareKey) {
+        let Some((tp, to)) = coordinator_of(image, OFFSETS_TOPIC, &key.group) else { return };
+        let id = env.id();
+        let command = Box::new(DescribeShareGroup(key.group.clone()).command());
+        env.send(to, Message::Group { id, partition: tp.partition, command });
+        self.missing.insert(id, key);
+    }
+
+    pub(super) fn group_answered(&mut self, env: &mut Env<'_>, id: u64, group: &DescribedShareGroup) {
+        if let Some(key) = self.missing.remove(&id).filter(|key| group.has_assigned(key.partition)) {
+            self.ask(env, id, key.clone(), Command::Initialize(Initialize::after_loss(key)));
+        }
     }
 
     pub(super) fn start_job(&mut self, env: &mut Env<'_>, shard: ShardId, work: StateWork) {

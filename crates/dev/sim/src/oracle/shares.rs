@@ -59,10 +59,10 @@ struct Queue {
     delivered: BTreeMap<Offset, LeaderEpoch>,
     stored_start: Offset,
     state_epoch: i32,
-    /// True if a loss allows one new start of the state.
+    /// True if a loss allows the group one new start of the state.
     may_restart: bool,
-    /// True while the share coordinator has no state.
-    lacks_state: bool,
+    /// True from a loss of state until a leader loads a state with epoch 0, which stands for a lost one.
+    may_be_lost: bool,
 }
 
 /// The leader that reports an event.
@@ -103,11 +103,6 @@ impl Shares {
         self.queues.values_mut().for_each(|queue| queue.may_restart = true);
     }
 
-    /// Returns the partitions whose whole state is lost. They wait until an operator resets their offsets.
-    pub(crate) fn without_state(&self) -> Vec<TopicPartitionId> {
-        self.queues.iter().filter(|(_, it)| it.may_restart && it.lacks_state).map(|(tp, _)| *tp).collect()
-    }
-
     /// Notes an allowed loss in one of the `count` partitions of `__share_group_state`.
     pub(super) fn lost_state(&mut self, partition: i32, count: i32, jobs: &Topic) {
         for (index, _) in jobs.iter() {
@@ -117,6 +112,7 @@ impl Shares {
                 let queue = self.queues.entry(tp).or_default();
                 queue.forget();
                 queue.may_restart = true;
+                queue.may_be_lost = true;
             }
         }
     }
@@ -186,13 +182,12 @@ impl Queue {
                     return wrong("share-start-passes-finished", what);
                 }
             }
-            ShareEvent::LacksState => self.lacks_state = true,
             ShareEvent::Loads { state_epoch } => {
-                if *state_epoch > self.state_epoch && std::mem::take(&mut self.may_restart) {
+                let restarts = *state_epoch > self.state_epoch && std::mem::take(&mut self.may_restart);
+                if restarts || (*state_epoch == 0 && std::mem::take(&mut self.may_be_lost)) {
                     self.forget();
                 }
                 self.state_epoch = self.state_epoch.max(*state_epoch);
-                self.lacks_state = false;
                 // A loss can make a leader load again, which ends its locks.
                 self.open
                     .retain(|(epoch, offset), _| *epoch != leader.epoch || !self.forgotten.contains(offset));
