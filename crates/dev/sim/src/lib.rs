@@ -70,7 +70,7 @@ use world::World;
 /// Options for one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of events during which faults happen. Runs with many features take up to four times as many.
+    /// Number of events during which faults happen. Runs with many features take up to five times as many.
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,

@@ -1,11 +1,40 @@
 //! The work of an operator after losses from which no cluster recovers by itself.
 
-use crate::world::World;
+use ottla_transactions::{Markers, Producer, Unwritten};
+use ottla_types::TopicPartition;
+
+use crate::{OPERATOR, message::Message, world::World};
 
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
     world.known.leaderless = world.oracle.needs_operator();
     restore_last_copies(world);
+    abort_hanging_transactions(world);
+}
+
+/// Aborts the transactions that have lost their markers or their state, as `kafka-transactions abort` does.
+fn abort_hanging_transactions(world: &mut World) {
+    let mut aborts = Vec::new();
+    let brokers = world.nodes.values().filter_map(|node| node.broker.as_ref());
+    for replica in brokers.flat_map(|broker| broker.replicas.values()).filter(|it| it.leads().is_some()) {
+        let Some(topic) = world.oracle.image.topic_by_id(replica.tp.topic) else { continue };
+        for (producer_id, state) in replica.partition.producers().iter() {
+            if state.transaction_start().is_some()
+                && world.oracle.transactions.may_hang((producer_id, state.epoch()))
+            {
+                let producer =
+                    Producer { transactional_id: "".into(), producer_id, producer_epoch: state.epoch() };
+                let partitions = vec![TopicPartition::new(topic.name.clone(), replica.tp.partition)];
+                let markers = Markers { producer, commit: false, partitions, client_version: 0 };
+                let markers = vec![(state.coordinator_epoch(), Unwritten::new((0, 0), markers))];
+                aborts.push((replica.partition.node(), markers));
+            }
+        }
+    }
+    for (leader, markers) in aborts {
+        let id = world.id();
+        world.post(OPERATOR, leader, Message::WriteMarkers { id, markers });
+    }
 }
 
 /// Restores damaged batches whose healthy copies are deleted or destroyed, as an operator does from a backup.

@@ -126,10 +126,15 @@ impl Variant {
         self.classic_group || !(self.transactions || self.modern_groups || self.share_groups)
     }
 
-    /// Returns the factor for the number of events. Several sessions of groups, segments of tiers or plans of
-    /// the balancer must fit into a run.
+    /// Returns the factor for the number of events. Several transactions, sessions of groups, segments of tiers
+    /// or plans of the balancer must fit into a run.
     pub(crate) fn length(&self) -> u64 {
-        let slow = [self.modern_groups, self.share_groups, self.tiers || self.balances || self.cuts];
+        let slow = [
+            self.transactions,
+            self.modern_groups,
+            self.share_groups,
+            self.tiers || self.balances || self.cuts,
+        ];
         1 + slow.into_iter().map(u64::from).sum::<u64>()
     }
 

@@ -47,8 +47,9 @@ struct Member {
     /// The used partitions that the member got under a lease.
     leased: BTreeSet<Assignable>,
     lease_end: Millis,
-    /// True from an allowed loss of `__consumer_offsets` until the member joins again.
-    is_forgotten: bool,
+    /// The member's assignment at an allowed loss of `__consumer_offsets`, until it gets another one or joins
+    /// again. The coordinator may not know this assignment.
+    forgotten: Option<BTreeSet<Assignable>>,
 }
 
 struct Coordinator {
@@ -76,7 +77,7 @@ impl Ownership {
         self.zombie_commits.clear();
         self.coordinator.iter_mut().for_each(|coordinator| coordinator.since = now);
         for member in self.members.values_mut() {
-            member.is_forgotten = true;
+            member.forgotten = Some(member.holding.assigned.clone());
             member.leased.clear();
         }
     }
@@ -103,13 +104,17 @@ impl Ownership {
         member.leased = &member.leased & &holding.used();
         if holding.epoch == 0 {
             member.lease_end = now;
-            member.is_forgotten = false;
+            member.forgotten = None;
+        }
+        if member.forgotten.as_ref().is_some_and(|assigned| *assigned != holding.assigned) {
+            // A former coordinator may have sent the new assignment.
+            member.forgotten = confirmation.is_none().then(|| holding.assigned.clone());
         }
         let Some(confirmation) = confirmation else { return Ok(()) };
         if confirmation.used.is_subset(&holding.assigned) {
             member.lease_end = confirmation.sent.plus(LEASE_MS);
         }
-        if member.lease_end <= now || member.is_forgotten {
+        if member.lease_end <= now || member.forgotten.is_some() {
             return Ok(());
         }
         member.leased.extend(holding.assigned.iter().cloned());

@@ -10,8 +10,8 @@
 //!   An accept may be lost with its leader. The record is then open again, from its next delivery on.
 //! - In the end, the stored start offset has passed all committed records.
 //!
-//! An allowed loss of records excuses their offsets, which are used again. After a loss of the group's state,
-//! the outcomes so far may be forgotten.
+//! An allowed loss of records excuses their offsets. New records there are excused only if the group had got that
+//! far. After a loss of the group's state, the outcomes so far may be forgotten.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,6 +47,10 @@ struct Queue {
     deleted: Offset,
     /// Offsets of lost records.
     lost: BTreeSet<Offset>,
+    /// Offsets of lost records that have new ones, and that the group had not reached.
+    reused: BTreeSet<Offset>,
+    /// No leader has delivered or passed an offset from this one on.
+    reached: Offset,
     /// A loss of state may have taken the outcomes of these offsets.
     forgotten: BTreeSet<Offset>,
     accepted: BTreeSet<Offset>,
@@ -80,7 +84,10 @@ impl Shares {
             let new = offsets.iter().filter(|offset| queue.dead_letters.insert(**offset));
             self.counts.dead_letters += new.count();
         } else if topic == JOBS {
-            self.queues.entry(batch.tp).or_default().keys.extend(keys(batch));
+            let queue = self.queues.entry(batch.tp).or_default();
+            queue.keys.extend(keys(batch));
+            let unreached = batch.facts.base_offset.max(queue.reached)..=batch.facts.last_offset;
+            queue.reused.extend(unreached.filter(|offset| queue.lost.remove(offset)));
         }
     }
 
@@ -129,6 +136,10 @@ impl Oracle {
         let deleted = self.deleted_before(tp);
         let queue = self.shares.queues.entry(tp).or_default();
         queue.deleted = deleted;
+        if self.partitions.get(&tp).is_some_and(|history| history.unclean.is_past(epoch)) {
+            // A replaced leader still works on the lost records.
+            queue.lost.append(&mut queue.reused);
+        }
         let leader = Leader { epoch, orders_keys: self.variant.orders_keys, counts: &mut self.shares.counts };
         queue.on(leader, event).map_err(|Violation { check, what }| Violation {
             check,
@@ -152,6 +163,7 @@ impl Queue {
         match event {
             ShareEvent::Delivers { member, at, offsets } => {
                 for offset in offsets {
+                    self.reached = self.reached.max(offset + 1);
                     self.check_delivery(&mut leader, *offset, *at)?;
                     let lock = Lock { member: member.clone(), until: at.plus(LOCK_MS.into()) };
                     self.open.insert((leader.epoch, *offset), Some(lock));
@@ -177,6 +189,7 @@ impl Queue {
                 }
             }
             ShareEvent::Writes { start } => {
+                self.reached = self.reached.max(*start);
                 if let Some(offset) = (self.stored_start..*start).find(|offset| !self.is_finished(*offset)) {
                     let what = format!("the start offset {start} passes the open record {offset}");
                     return wrong("share-start-passes-finished", what);

@@ -57,8 +57,6 @@ pub(crate) struct Transactions {
     lost: BTreeSet<(TopicPartitionId, Offset)>,
     /// Producer epochs that have lost records, markers or state.
     broken: BTreeSet<(ProducerId, ProducerEpoch)>,
-    /// Partitions in which a broken transaction may be open, until its producer's next sound marker.
-    hanging: BTreeSet<(TopicPartitionId, ProducerId)>,
 }
 
 impl Transactions {
@@ -79,9 +77,6 @@ impl Transactions {
             // A marker may have the epoch after that of its transaction.
             self.broken.insert((facts.producer_id, facts.epoch - i16::from(facts.control)));
             self.broken.insert((facts.producer_id, facts.epoch));
-            if facts.control {
-                self.hanging.insert((batch.tp, facts.producer_id));
-            }
             self.lost.extend((facts.base_offset..=facts.last_offset).map(|offset| (batch.tp, offset)));
         }
     }
@@ -97,6 +92,11 @@ impl Transactions {
                 self.broken.insert((value.producer_id, value.producer_epoch));
             }
         }
+    }
+
+    /// True if a loss may have left a transaction of this producer epoch open.
+    pub(crate) fn may_hang(&self, producer: (ProducerId, ProducerEpoch)) -> bool {
+        self.broken.contains(&producer)
     }
 
     fn is_broken(&self, transaction: u64) -> bool {
@@ -125,9 +125,6 @@ impl Transactions {
         let key = (tp, batch.facts.producer_id);
         match &*batch.payload {
             Payload::End(end) => {
-                if !self.broken.contains(&(batch.facts.producer_id, batch.facts.epoch)) {
-                    self.hanging.remove(&key);
-                }
                 let Some(part) = self.open.remove(&key) else { return Ok(Vec::new()) };
                 return self.ended(tp, part, end.marker == Marker::Commit);
             }
@@ -243,8 +240,7 @@ impl Transactions {
         }
         for (tp, offsets) in &self.visible {
             let read = self.read.get(tp).copied().unwrap_or(0).max(deleted(*tp));
-            let hangs = self.hanging.iter().chain(self.open.keys()).any(|(other, _)| other == tp);
-            if !hangs && offsets.range(read..).any(|offset| !self.is_doubtful(*tp, *offset)) {
+            if offsets.range(read..).any(|offset| !self.is_doubtful(*tp, *offset)) {
                 return wrong("committed-are-read", format!("{tp:?}: a consumer has read only up to {read}"));
             }
         }
