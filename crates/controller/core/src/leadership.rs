@@ -132,7 +132,8 @@ impl<'a> Change<'a> {
         let successor = self.complete_reassignment();
         let mut elr = self.eligible();
         self.elect(successor, &mut elr, &mut record);
-        if !self.rules.elr_enabled && !self.isr.is_empty() {
+        // The minimum may have fallen to one while there was no leader. The new leader then commits alone.
+        if !self.isr.is_empty() && (!self.rules.elr_enabled || self.isr.len() >= self.rules.min_isr) {
             elr.clear();
         }
         if record.leader == SAME_LEADER && old.replicas.iter().any(|node| !self.replicas.contains(node)) {

@@ -40,6 +40,13 @@ fn changes_nothing_when_nothing_is_requested() {
 }
 
 #[test]
+fn ends_eligibility_when_new_leader_may_commit_alone() {
+    let old = Partition { elr: vec![1, 2], ..partition(&[], NO_LEADER) };
+    let back = after(&old, Rules { min_isr: 1, ..RULES }, &[1], |_| {});
+    assert_eq!((back.leader, back.elr), (1, Vec::new()));
+}
+
+#[test]
 fn replicas_stay_eligible_when_isr_is_below_minimum() {
     let old = partition(&[1, 2], 1);
     let one = after(&old, RULES, &[2], |change| change.isr = vec![2]);
