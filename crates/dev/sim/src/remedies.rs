@@ -37,7 +37,7 @@ fn abort_hanging_transactions(world: &mut World) {
     }
 }
 
-/// Restores damaged batches whose healthy copies are deleted or destroyed, as an operator does from a backup.
+/// Restores damaged batches whose healthy copies are deleted, destroyed or moved away, as from a backup.
 fn restore_last_copies(world: &mut World) {
     let mut restored = Vec::new();
     for (id, node) in &world.nodes {
@@ -47,8 +47,9 @@ fn restore_last_copies(world: &mut World) {
                 logs.any(|other| other.damage.is_empty() && other.entry(last) == log.entry(last))
             };
             let is_hopeless = |last: &i64| {
-                *last < world.oracle.deleted_before(*tp)
-                    || (world.oracle.is_destroyed_beside(*id, *tp, *last) && !has_source(*last))
+                let has_lost_copy = world.oracle.is_destroyed_beside(*id, *tp, *last)
+                    || world.oracle.removals(*tp) > log.damage[last].removals;
+                *last < world.oracle.deleted_before(*tp) || (has_lost_copy && !has_source(*last))
             };
             restored.extend(log.damage.keys().copied().filter(is_hopeless).map(|last| (*id, *tp, last)));
         }

@@ -13,6 +13,8 @@ pub(crate) struct Damage {
     pub(crate) is_copyable: bool,
     /// True if the running process knows the damage.
     pub(crate) is_found: bool,
+    /// Number of replicas that moves had removed from the partition before the damage.
+    pub(crate) removals: usize,
 }
 
 impl Log {

@@ -28,6 +28,7 @@ impl Oracle {
         tp: TopicPartitionId,
         epoch: LeaderEpoch,
         to: Offset,
+        disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let history = self.partitions.entry(tp).or_default();
         if history.unclean.is_past(epoch) {
@@ -35,6 +36,11 @@ impl Oracle {
         }
         let committed = Offset::try_from(history.len()).expect("few");
         if to > committed {
+            // A follower keeps the records that an election has lost until it reaches the new leader.
+            let last = disks.log(node, tp).and_then(|log| log.read(0, to, usize::MAX).pop());
+            if last.is_some_and(|it| history.unclean.is_lost(it.facts.base_offset, it.content, 0)) {
+                return Ok(());
+            }
             let what = format!("{tp:?}: node {node} deletes up to {to}; {committed} records are committed");
             return wrong("deleted-are-committed", what);
         }

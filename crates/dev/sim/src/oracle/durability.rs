@@ -31,6 +31,8 @@ pub(super) struct Durability {
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
     hits: Vec<Hit>,
+    /// Number of replicas that moves have removed.
+    pub(super) removals: usize,
 }
 
 impl Durability {
@@ -179,6 +181,11 @@ impl Oracle {
                 .then(|| (Arc::clone(&topic.name), index))
         });
         waiting.min()
+    }
+
+    /// Returns the number of replicas that moves have removed from a partition.
+    pub(crate) fn removals(&self, tp: TopicPartitionId) -> usize {
+        self.partitions.get(&tp).map_or(0, |history| history.durability.removals)
     }
 
     /// True if another node than `node` has lost the record at `offset` with its files or its life.

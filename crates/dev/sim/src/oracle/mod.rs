@@ -164,7 +164,7 @@ impl Oracle {
                 Ok(())
             }
             Note::StartedOver { tp } => self.started_over(node, *tp, disks),
-            Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to),
+            Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
             Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
             Note::Acked { tp, base_offset, content, count, from } => {

@@ -193,7 +193,9 @@ impl History {
         let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&facts.producer_id));
         let skipped = lacking.map(|(offset, _)| *offset).fold(self.skipped, Offset::max);
         let forgotten = if self.unclean.has_happened() { self.deleted.max(skipped) } else { self.deleted };
-        if *next != facts.first_sequence && *end > forgotten {
+        // A batch behind a gap is committed again. It was checked against the losses of its own time.
+        let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
+        if *next != facts.first_sequence && *end > forgotten && !is_checked {
             let what = format!(
                 "{tp:?}: producer {} has sequence {} at offset {}, {next} was next",
                 facts.producer_id, facts.first_sequence, facts.base_offset
@@ -294,6 +296,7 @@ impl Oracle {
                 self.groups.offsets_committed(offsets);
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
                 self.groups.committed(&batch);
+                self.shares.group_changed(&batch);
             } else if let Some(topic) = topic {
                 self.shares.committed(&topic.name, &batch);
             }

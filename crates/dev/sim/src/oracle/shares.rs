@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_groups::{Record, modern::ModernRecord};
 use ottla_metadata::Topic;
 use ottla_share_core::ShareKey;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, partition_for_key};
@@ -32,6 +33,8 @@ use crate::{
 pub(crate) struct Shares {
     pub(crate) counts: ShareCounts,
     queues: BTreeMap<TopicPartitionId, Queue>,
+    /// The highest committed epoch of the group.
+    group_epoch: i32,
 }
 
 struct Lock {
@@ -63,8 +66,8 @@ struct Queue {
     delivered: BTreeMap<Offset, LeaderEpoch>,
     stored_start: Offset,
     state_epoch: i32,
-    /// True if a loss allows the group one new start of the state.
-    may_restart: bool,
+    /// A loss allows new states up to this epoch. The group's next record of initialized partitions sets it.
+    last_restart: i32,
     /// True from a loss of state until a leader loads a state with epoch 0, which stands for a lost one.
     may_be_lost: bool,
 }
@@ -105,9 +108,30 @@ impl Shares {
         }
     }
 
+    /// Notes a committed batch of `__consumer_offsets`.
+    pub(super) fn group_changed(&mut self, batch: &Batch) {
+        let Payload::Records(records) = &*batch.payload else { return };
+        for record in records.iter().filter_map(|(key, value)| Record::decode(key, value.as_deref()).ok()?) {
+            match record {
+                Record::Share(_, ModernRecord::Epoch(Some(it))) => {
+                    self.group_epoch = self.group_epoch.max(it.epoch)
+                }
+                Record::Share(_, ModernRecord::Own(Some(state))) => {
+                    for (&topic, initialized) in &state.initialized {
+                        for &partition in &initialized.partitions {
+                            let queue = self.queues.entry(TopicPartitionId { topic, partition }).or_default();
+                            queue.last_restart = queue.last_restart.min(self.group_epoch);
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Notes an allowed loss in `__consumer_offsets`. The group may create the state of its partitions again.
     pub(super) fn lost_group(&mut self) {
-        self.queues.values_mut().for_each(|queue| queue.may_restart = true);
+        self.queues.values_mut().for_each(|queue| queue.last_restart = i32::MAX);
     }
 
     /// Notes an allowed loss in one of the `count` partitions of `__share_group_state`.
@@ -118,7 +142,7 @@ impl Shares {
             if partition_for_key(&key.to_string(), count) == partition {
                 let queue = self.queues.entry(tp).or_default();
                 queue.forget();
-                queue.may_restart = true;
+                queue.last_restart = queue.last_restart.max(self.group_epoch);
                 queue.may_be_lost = true;
             }
         }
@@ -196,11 +220,12 @@ impl Queue {
                 }
             }
             ShareEvent::Loads { state_epoch } => {
-                let restarts = *state_epoch > self.state_epoch && std::mem::take(&mut self.may_restart);
+                let restarts =
+                    *state_epoch != self.state_epoch && (1..=self.last_restart).contains(state_epoch);
                 if restarts || (*state_epoch == 0 && std::mem::take(&mut self.may_be_lost)) {
                     self.forget();
                 }
-                self.state_epoch = self.state_epoch.max(*state_epoch);
+                self.state_epoch = *state_epoch;
                 // A loss can make a leader load again, which ends its locks.
                 self.open
                     .retain(|(epoch, offset), _| *epoch != leader.epoch || !self.forgotten.contains(offset));

@@ -19,7 +19,11 @@ use crate::{
     broker::UNCLEAN_ELECTION,
     env::Risk,
     log::{Entry, Log},
+    skew::Skew,
 };
+
+/// Longest time in ms that a healthy broker needs to report its logs.
+const REPORT_MS: i64 = 300;
 
 /// The election of a leader that was neither in sync nor eligible.
 struct Election {
@@ -192,8 +196,8 @@ impl Oracle {
         self.partitions.entry(tp).or_default().led(node, tp, epoch, log)
     }
 
-    /// Notes leaders that were elected from outside the in-sync and eligible replicas.
-    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
+    /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
+    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId], disks: &Disks<'_>) {
         for tp in tps {
             let (Some(old), Some(after)) = (
                 before.partition_by_id(tp.topic, tp.partition),
@@ -201,6 +205,8 @@ impl Oracle {
             ) else {
                 continue;
             };
+            let removed = old.replicas.iter().filter(|node| !after.is_replica(**node));
+            self.partitions.entry(*tp).or_default().durability.removals += removed.count();
             let new_leader = after.has_leader() && after.leader_epoch != old.leader_epoch;
             let new_member = after.isr.iter().any(|member| !old.is_in_sync(*member));
             if !(new_leader || new_member) || is_clean(old, after) {
@@ -217,7 +223,10 @@ impl Oracle {
                 || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
+                // A broker cannot report its log while its disk hangs, or while it gets no metadata.
+                let silent_until = disks.0.get(node).map_or(0, |it| it.hung_until.max(it.stale_until));
                 dir == directory::WITHDRAWN
+                    || self.now < Skew::TRUE.local(silent_until).plus(REPORT_MS)
                     || !before.broker(*node).is_some_and(|it| it.is_active() && it.has_online_dir(dir))
             };
             // After the timeout, the election need not wait for a replica that stays away.
