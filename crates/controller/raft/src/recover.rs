@@ -95,7 +95,9 @@ pub(crate) fn recover<M: Machine>(
         store.set_rejoining(true)?;
     }
     chosen.damaged.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
-    store.committed_at_least(applied);
+    // The stored voters prove that their change is committed. A leader can offer no snapshot before it has
+    // applied that change, and the quorum may need a voter that waits for a snapshot.
+    store.committed_at_least(applied.max(store.conf_index()));
     Ok(Recovered { replayed, store, log, files, applied, compaction_points })
 }
 

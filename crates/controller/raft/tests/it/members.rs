@@ -203,6 +203,31 @@ fn keeps_voters_when_changes_are_applied_twice() {
     world.agree();
 }
 
+#[test]
+fn sends_snapshot_when_power_fails_after_a_removal() {
+    let mut world = World::empty(1);
+    world.max_entries = 20;
+    let initial_voters = InitialVoters::Dynamic((1..=3).map(voter).collect());
+    (1..=3).for_each(|id| world.add(id, initial_voters.clone()));
+    world.broker();
+    let leader = world.elected();
+    let away = leader % 3 + 1;
+    let gone = away % 3 + 1;
+    world.kill(away, false);
+    for round in 0..40 {
+        world.create(&format!("topic-{round}"));
+    }
+    let token = world.change(leader, VoterChange::Remove { id: gone, directory_id: directory(gone) });
+    world.until(5000, |world| world.changed.contains_key(&token));
+    assert_eq!(world.changed[&token], Ok(()));
+    world.kill(leader, true);
+    world.kill(gone, true);
+    world.start(leader);
+    world.start(away);
+    world.run(10_000);
+    assert_eq!(world.topics(away), 40);
+}
+
 /// The leader dies before the removal is committed. Its successor commits it, and may be the removed voter
 /// itself.
 #[test]
