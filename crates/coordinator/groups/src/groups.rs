@@ -388,7 +388,7 @@ impl Coordinator for Groups {
             group.members.start_timers(&mut turn);
             match &mut group.members {
                 Members::Classic(group) => group.shrink_if_too_large(&mut turn),
-                Members::Consumer(group) => group.expel_second_owners(&mut turn),
+                Members::Consumer(group) => group.expel_inconsistent(&mut turn),
                 Members::Streams(group) => group.start_leading(&mut turn),
                 Members::Share(group) => group.start_leading(&mut turn),
             }

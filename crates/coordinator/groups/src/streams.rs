@@ -44,7 +44,7 @@ impl StreamsGroup {
 
     /// Prepares a loaded group.
     pub(crate) fn start_leading(&mut self, turn: &mut Turn<'_, '_>) {
-        self.expel_second_owners(turn);
+        self.expel_inconsistent(turn);
         // Members know an epoch from the last coordinator. If ours were equal, they would keep old endpoints.
         self.own.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
     }

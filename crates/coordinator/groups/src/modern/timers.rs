@@ -86,16 +86,34 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Ends the sessions of members whose partitions another member has with a higher epoch. Only a damaged
-    /// log has such members.
-    pub(crate) fn expel_second_owners(&self, turn: &mut Turn<'_, '_>) {
+    /// Ends the sessions of members that contradict the target assignment, or whose partitions another member
+    /// has with a higher epoch. Only a damaged log has such members. Their removal starts a new epoch.
+    pub(crate) fn expel_inconsistent(&self, turn: &mut Turn<'_, '_>) {
         for (id, current) in &self.currents {
             let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
             let mut items = current.assigned.keys().filter(|item| K::is_exclusive(item));
-            if items.any(|item| self.other_holders(id, item).any(outranks)) {
+            if items.any(|item| self.other_holders(id, item).any(outranks)) || self.contradicts_target(id) {
                 turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(0));
             }
         }
+    }
+
+    /// True if the log lacks a target assignment that this member or another one has followed.
+    fn contradicts_target(&self, id: &str) -> bool {
+        let current = self.current(id);
+        if current.epoch > self.target_epoch() {
+            return true;
+        }
+        if self.group_epoch() > self.target_epoch() {
+            return false;
+        }
+        let target = self.targets.get(id).cloned().unwrap_or_default();
+        let is_extra = |item| K::is_exclusive(item) && !target.contains(item);
+        let is_taken = |item| {
+            K::is_exclusive(item)
+                && self.other_holders(id, item).any(|other| self.is_reconciled(&self.current(other)))
+        };
+        (self.is_reconciled(&current) && current.assigned.keys().any(is_extra)) || target.iter().any(is_taken)
     }
 
     /// Returns the member that must be removed because its timer has expired, and the reason.

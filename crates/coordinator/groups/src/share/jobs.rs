@@ -308,6 +308,7 @@ impl ShareGroup {
 
     /// Finishes deletions that an earlier coordinator has begun. Heartbeats finish its other jobs.
     pub(crate) fn start_leading(&self, turn: &mut Turn<'_, '_>) {
+        self.expel_inconsistent(turn);
         if !self.own.state_partitions().deleting.is_empty() {
             turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
         }
