@@ -64,10 +64,13 @@ impl Groups {
         self.reused = self.owners.keys().map(|(_, generation)| *generation).max().unwrap_or(0) + 1;
     }
 
-    /// Notes the offsets of a transaction after its commit.
-    pub(super) fn offsets_committed(&mut self, offsets: Vec<(Key, i64)>) {
+    /// Notes the offsets of a transaction after its commit. A broken one may have lost them.
+    pub(super) fn offsets_committed(&mut self, offsets: Vec<(Key, i64)>, is_broken: bool) {
         for (key, offset) in offsets {
             self.commits += 1;
+            if is_broken && let Some(lost_at) = &mut self.lost_at {
+                *lost_at = self.commits;
+            }
             self.offsets.entry(key).or_default().push((self.commits, offset));
         }
     }

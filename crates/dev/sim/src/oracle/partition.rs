@@ -292,8 +292,9 @@ impl Oracle {
             self.partitions.entry(tp).or_default().commit(tp, epoch, &batch)?;
             let topic = self.image.topic_by_id(tp.topic);
             if batch.facts.transactional {
+                let is_broken = self.transactions.has_broken(tp, batch.facts.producer_id);
                 let offsets = self.transactions.written(tp, &batch)?;
-                self.groups.offsets_committed(offsets);
+                self.groups.offsets_committed(offsets, is_broken);
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
                 self.groups.committed(&batch);
                 self.shares.group_changed(&batch);

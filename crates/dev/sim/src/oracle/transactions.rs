@@ -99,6 +99,11 @@ impl Transactions {
         self.broken.contains(&producer)
     }
 
+    /// True if the producer's open transaction in this partition is broken.
+    pub(super) fn has_broken(&self, tp: TopicPartitionId, producer: ProducerId) -> bool {
+        self.open.get(&(tp, producer)).is_some_and(|part| self.is_broken(part.transaction))
+    }
+
     fn is_broken(&self, transaction: u64) -> bool {
         self.broken.contains(&self.begun[&transaction].producer)
     }
