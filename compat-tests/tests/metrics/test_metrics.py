@@ -138,6 +138,24 @@ def test_traffic_is_counted_as_in_kafka(monitored):
     assert {one: after[key] - before.get(key, 0) for one, key in keys.items()} == errors
 
 
+def test_invalid_records_are_counted_as_in_kafka(monitored):
+    topic = create_topic(monitored.broker.bootstrap, "invalid", 1, {"cleanup.policy": "compact"})
+    batches = [
+        build_batch([b"x"])[:-1] + b"?",
+        build_batch([b"x"], count=7),
+        build_batch([b"x"], producer_id=1, epoch=0),
+        build_batch([b"x"] * 3),
+        build_batch([b"x"], magic=1),
+    ]
+    before = monitored.samples()
+    with Connection(monitored.broker) as connection:
+        assert all(produce_v8(connection, topic, batch)[0] for batch in batches)
+    after = monitored.samples()
+    expected = {"invalidmessagecrc": 1, "invalidoffsetorsequence": 2, "nokeycompactedtopic": 3, "invalidmagicnumber": 0}
+    keys = {name: sample(f"kafka_server_brokertopicmetrics_{name}records_total") for name in expected}
+    assert {name: after[key] - before[key] for name, key in keys.items()} == expected
+
+
 def test_errors_are_counted_as_in_kafka(monitored):
     broker = monitored.broker
     topic = create_topic(broker.bootstrap, "errors")
@@ -294,6 +312,7 @@ def test_clients_with_quotas_show_their_use(monitored):
     # The rate falls to zero within seconds, and reading Kafka's MBeans takes longer.
     assert sample("kafka_server_quota_byte_rate", **labels) in found
     assert found[sample("kafka_server_quota_throttle_time", **labels)] > 0
+    assert sample("kafka_server_request_exempt_request_time") in found
     longest = sample("kafka_network_requestmetrics_throttletimems", request="Produce", quantile="0.999")
     until("the delay among the times of requests", lambda: monitored.samples()[longest] > 0)
     administrator.ask(

@@ -100,6 +100,13 @@ impl Meter {
         has_quotas.then(|| self.find(user, client_id, None).begin_charge(api_key, 0))
     }
 
+    /// Counts the time of a request that no quota limits. A node without quotas measures nothing.
+    pub(crate) fn add_exempt_time(&self, time: Duration) {
+        if self.quotas.generation() > 0 {
+            self.quotas.exempt().add(self.clock.ticks(), time.as_secs_f64() * PERCENT);
+        }
+    }
+
     fn find(
         self: &Arc<Self>,
         user: &Principal,
@@ -175,9 +182,9 @@ impl Charge {
     /// Counts the time that a thread has spent on the request. It has an effect from the client's next
     /// request on.
     pub(crate) fn add_time(&self, time: Duration) {
-        if let Some(usage) = self.client.quotas.of(QuotaType::Request)
-            && !self.client.is_follower.load(Ordering::Relaxed)
-        {
+        if self.client.is_follower.load(Ordering::Relaxed) {
+            self.client.meter.add_exempt_time(time);
+        } else if let Some(usage) = self.client.quotas.of(QuotaType::Request) {
             usage.add(self.client.now(), time.as_secs_f64() * PERCENT);
         }
     }
@@ -308,6 +315,16 @@ mod tests {
         assert_eq!(charge.add_fetch(1), (1000, true));
         charge.exempt_follower();
         assert_eq!(charge.add_fetch(1), (0, false));
+    }
+
+    #[test]
+    fn counts_time_as_exempt_when_client_is_a_follower() {
+        let (meter, connection) = limited(QuotaType::Request, 1.0);
+        let charge = client(&meter, &connection).begin_charge(api::FETCH, 1);
+        charge.add_time(Duration::from_secs(3));
+        charge.exempt_follower();
+        charge.add_time(Duration::from_secs(1));
+        assert_eq!(meter.quotas.exempt().rate(meter.clock.ticks()), 10.0, "one second of ten");
     }
 
     #[test]

@@ -179,8 +179,9 @@ impl Router {
         let name = entry.served.name;
         let handled = self.clock.monotonic();
         let local = handled.saturating_sub(arrived);
-        if let Some(charge) = &ctx.charge {
-            charge.add_time(local);
+        match &ctx.charge {
+            Some(charge) => charge.add_time(local),
+            None => self.meter.add_exempt_time(local),
         }
         let mut logged = Logged::new(&ctx, session, name);
         if !matches!(reply, Reply::Later { .. }) {

@@ -12,6 +12,8 @@ pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {
     if quotas.generation() == 0 {
         return;
     }
+    let help = "Time that requests without quotas take, such as those of followers, in percent of one thread";
+    text.gauge("kafka_server_request_exempt_request_time", help).value(quotas.exempt().rate(now));
     let mut used: Vec<(QuotaType, Labels, Arc<Usage>)> = Vec::new();
     for kind in QuotaType::ALL {
         let mut groups = quotas.used(kind, now);

@@ -11,7 +11,14 @@ use crate::Detail;
 const RATED: [Flow; 3] = [Flow::BytesIn, Flow::BytesOut, Flow::MessagesIn];
 
 /// Kinds of traffic that Kafka shows only for the whole broker.
-const BROKER_ONLY: [Flow; 2] = [Flow::ReplicationBytesIn, Flow::ReplicationBytesOut];
+const BROKER_ONLY: [Flow; 6] = [
+    Flow::ReplicationBytesIn,
+    Flow::ReplicationBytesOut,
+    Flow::InvalidMessageCrcRecords,
+    Flow::InvalidOffsetOrSequenceRecords,
+    Flow::NoKeyCompactedTopicRecords,
+    Flow::InvalidMagicNumberRecords,
+];
 
 /// Names of the averages in [`Rates`].
 const AVERAGES: [&str; 3] = ["OneMinuteRate", "FiveMinuteRate", "FifteenMinuteRate"];

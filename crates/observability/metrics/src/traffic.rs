@@ -29,6 +29,10 @@ flows! {
     FailedFetchRequests "Reads of partitions that failed with an unexpected error"
     ReplicationBytesIn "Bytes fetched from leaders"
     ReplicationBytesOut "Bytes sent to followers"
+    InvalidMessageCrcRecords "Refused batches with a wrong checksum"
+    InvalidOffsetOrSequenceRecords "Refused batches with an impossible count, offset or sequence number"
+    NoKeyCompactedTopicRecords "Refused records without a key, for compacted topics"
+    InvalidMagicNumberRecords "Batches with mixed formats. Always 0, as in Kafka 4, which takes only one format"
 }
 
 /// Counters of one topic.

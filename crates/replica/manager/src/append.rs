@@ -227,6 +227,7 @@ impl Replica {
         let wall = self.clock.wall();
         let validated = self.validate(records, &settings, options, wall).map_err(|refusal| {
             debug!("{}: refused a batch: {}", self.name, refusal.message);
+            self.count_invalid(&refusal);
             ProduceRefusal::of_batch(refusal, self.view().log_start)
         })?;
         let end = if validated.header().is_control() { transaction_end(&validated.batch) } else { None };

@@ -1,6 +1,7 @@
 //! Counts the traffic of topics, as Kafka does.
 
 use ottla_metrics::Flow;
+use ottla_records::validate::{Defect, Refusal};
 use ottla_types::ErrorCode;
 
 use crate::{Appended, ProduceRefusal, ReadAs, Replica};
@@ -37,6 +38,16 @@ impl Replica {
                 self.traffic.add(Flow::FailedProduceRequests, 1)
             }
             Err(_) => {}
+        }
+    }
+
+    /// Counts the cause of a failed validation.
+    pub(crate) fn count_invalid(&self, refusal: &Refusal) {
+        match refusal.defect {
+            Some(Defect::Checksum) => self.traffic.add(Flow::InvalidMessageCrcRecords, 1),
+            Some(Defect::OffsetOrSequence) => self.traffic.add(Flow::InvalidOffsetOrSequenceRecords, 1),
+            Some(Defect::MissingKeys(count)) => self.traffic.add(Flow::NoKeyCompactedTopicRecords, count),
+            None => {}
         }
     }
 

@@ -16,7 +16,7 @@ mod mutations;
 mod usage;
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError,
     atomic::{AtomicU64, Ordering},
 };
 
@@ -94,6 +94,7 @@ pub struct Quotas {
     /// again.
     generation: AtomicU64,
     books: Mutex<Books>,
+    exempt: OnceLock<Usage>,
 }
 
 #[derive(Debug, Default)]
@@ -201,6 +202,11 @@ impl Quotas {
             self.renew(&mut books);
         }
         used
+    }
+
+    /// Returns the time of requests that no quota limits, in the unit of [`QuotaType::Request`].
+    pub fn exempt(&self) -> &Usage {
+        self.exempt.get_or_init(|| Usage::new(self.window, None, Millis(0)))
     }
 
     fn renew(&self, books: &mut Books) {

@@ -61,7 +61,7 @@ use crate::{
     stamp::{self, Stamped},
 };
 
-pub use refusal::Refusal;
+pub use refusal::{Defect, Refusal};
 pub use split::{check_format, is_transactional, request_fault};
 
 /// The sender of a batch.
@@ -185,7 +185,7 @@ pub fn check_produce(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Valida
     let batch = split::only_batch(records, rules)?;
     let source = batch.compression().map_err(|error| Refusal::of_batch(&error))?;
     if rules.origin == Origin::Client {
-        header::check(&batch.header)?;
+        header::check(&batch.header).map_err(|refusal| refusal.with(Defect::OffsetOrSequence))?;
     }
     let validated = match rules.compression {
         // Control batches are never recompressed.

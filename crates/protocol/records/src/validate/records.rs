@@ -68,7 +68,7 @@ impl<'r> Checker<'r> {
     #[cold]
     fn no_key(&mut self, index: i32) {
         let partition = self.rules.partition;
-        self.errors.add(index, || {
+        self.errors.missing_key(index, || {
             format!("Compacted topic cannot accept message without key in topic partition {partition}")
         });
     }

@@ -14,12 +14,29 @@ pub struct Refusal {
     pub message: String,
     /// Invalid records, each with index and message (KIP-467). Empty if the batch as a whole is invalid.
     pub record_errors: Vec<(i32, Option<String>)>,
+    /// The cause, if it has a metric.
+    pub defect: Option<Defect>,
+}
+
+/// The causes of refusals that Kafka counts separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    /// The checksum is wrong, or the batch is shorter than a header.
+    Checksum,
+    /// The header has an impossible count, last offset or sequence number, or the control bit.
+    OffsetOrSequence,
+    /// This number of records for a compacted topic have no key.
+    MissingKeys(usize),
 }
 
 impl Refusal {
     /// Refuses the batch as a whole.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), record_errors: Vec::new() }
+        Self { code, message: message.into(), record_errors: Vec::new(), defect: None }
+    }
+
+    pub(crate) fn with(self, defect: Defect) -> Self {
+        Self { defect: Some(defect), ..self }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -65,6 +82,7 @@ pub(crate) struct RecordErrors {
     /// much larger than the request. Uncompressed batches never reach this limit.
     max_listed: usize,
     total: u64,
+    missing_keys: usize,
     timestamp: bool,
 }
 
@@ -82,6 +100,7 @@ impl RecordErrors {
             // A request can have a thousand tiny batches, which each decompress to a thousand records.
             max_listed: (USUALLY_LISTED + batch_size / SMALLEST_RECORD).min(batch_size / 2),
             total: 0,
+            missing_keys: 0,
             timestamp: false,
         }
     }
@@ -97,9 +116,14 @@ impl RecordErrors {
         self.add(index, message);
     }
 
-    /// Adds a record that is invalid for another reason.
+    /// Adds a record without a key.
     #[cold]
-    pub(crate) fn add(&mut self, index: i32, message: impl FnOnce() -> String) {
+    pub(crate) fn missing_key(&mut self, index: i32, message: impl FnOnce() -> String) {
+        self.missing_keys += 1;
+        self.add(index, message);
+    }
+
+    fn add(&mut self, index: i32, message: impl FnOnce() -> String) {
         self.total += 1;
         if self.errors.len() < self.max_listed {
             self.errors.push((index, Some(message())));
@@ -129,6 +153,7 @@ impl RecordErrors {
             );
             (ErrorCode::INVALID_RECORD, message)
         };
-        Err(Refusal { code, message, record_errors: self.errors })
+        let defect = (self.missing_keys > 0).then_some(Defect::MissingKeys(self.missing_keys));
+        Err(Refusal { code, message, record_errors: self.errors, defect })
     }
 }

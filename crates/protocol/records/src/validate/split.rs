@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ottla_types::ErrorCode;
 
-use super::{Origin, ProduceRules, refusal::Refusal};
+use super::{Defect, Origin, ProduceRules, refusal::Refusal};
 use crate::{
     batch::Batch,
     compression::Codec,
@@ -123,5 +123,5 @@ fn check_base_and_size(bytes: &Bytes, rules: &ProduceRules<'_>) -> Result<(), Re
 }
 
 fn corrupt(error: &BatchError, rules: &ProduceRules<'_>) -> Refusal {
-    Refusal::corrupt(format!("a batch for {} is corrupt: {error}", rules.partition))
+    Refusal::corrupt(format!("a batch for {} is corrupt: {error}", rules.partition)).with(Defect::Checksum)
 }
