@@ -266,3 +266,14 @@ def test_defaults_for_topics_take_effect_at_once(new_broker):
         with Connection(broker) as producer:
             assert produce_v8(producer, topic, records)[0] == expected, change
     asked.close()
+
+
+def test_new_topic_names_source_when_unit_differs(new_broker):
+    broker = new_broker({"log.roll.hours": "2", "log.retention.minutes": "3"}).start()
+    new = {"Name": "sourced", "NumPartitions": 1, "ReplicationFactor": 1}
+    with Connection(broker) as connection:
+        (topic,) = connection.ask("CreateTopics", 7, {"Topics": [new], "timeoutMs": 30_000})["Topics"]
+    found = {config["Name"]: (config["Value"], SOURCES[config["ConfigSource"]]) for config in topic["Configs"]}
+    assert found["segment.ms"] == ("7200000", "static")
+    assert found["retention.ms"] == ("180000", "static")
+    assert found["segment.jitter.ms"] == ("0", "default")

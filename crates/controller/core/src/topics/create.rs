@@ -15,7 +15,9 @@ use ottla_codec::{
     persisted::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord},
     text::wire,
 };
-use ottla_config::{ConfigSource, Layers, Overrides, describe_topic, validate_topic_overrides};
+use ottla_config::{
+    ConfigSource, Layers, Overrides, describe_topic, of_broker_key, of_topic_key, validate_topic_overrides,
+};
 use ottla_metadata::{ConfigValues, Fact, ResourceType};
 use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
 
@@ -310,10 +312,25 @@ fn defaults(layers: &Layers) -> Vec<CreatableTopicConfigs> {
             .with_name(wire(&entry.name))
             .with_value(entry.value.as_deref().map(wire))
             .with_read_only(entry.read_only)
-            .with_config_source(entry.source as i8)
+            .with_config_source(source_of_default(&entry.name, layers) as i8)
             .with_is_sensitive(entry.is_sensitive)
     };
     describe_topic(&Overrides::new(), layers).into_iter().map(entry).collect()
+}
+
+/// Returns the highest layer that sets the default of a topic key. As in Kafka, a broker key with another
+/// unit counts here, such as `log.retention.hours`. DescribeConfigs calls such a value a default.
+fn source_of_default(key: &str, layers: &Layers) -> ConfigSource {
+    let names = of_topic_key(key).map(of_broker_key).unwrap_or_default();
+    if names.iter().any(|name| layers.broker.contains_key(*name)) {
+        ConfigSource::DynamicBroker
+    } else if names.iter().any(|name| layers.cluster.contains_key(*name)) {
+        ConfigSource::DynamicDefaultBroker
+    } else if names.iter().any(|name| layers.fixed.text(name).is_some()) {
+        ConfigSource::StaticBroker
+    } else {
+        ConfigSource::Default
+    }
 }
 
 /// True if the topics have more partitions than one request may create. Kafka then refuses every entry of the
