@@ -14,6 +14,7 @@ from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
 from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.ports import free_port
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 TOOLS = "org.apache.kafka.tools."
 #: Listeners with TLS. Only MUTUAL demands certificates of clients.
@@ -239,6 +240,44 @@ def test_changes_certificate_without_restart(secure, tools, tmp_path):
     until("the new certificate", lambda: serial() not in ("", before))
     alter(["--delete-config", "listener.name.ssl.ssl.keystore.location,listener.name.ssl.ssl.keystore.type"]).ok()
     until("the old certificate", lambda: serial() == before)
+
+
+def with_tls_between_brokers(broker, stores: dict[str, str]):
+    """Starts the broker. Returns a function that validates new settings of its listener, and returns the error code."""
+    address = f"SSL://127.0.0.1:{free_port()}"
+    for key in ("listeners", "advertised.listeners"):
+        broker.properties[key] += f",{address}"
+    broker.properties["listener.security.protocol.map"] += ",SSL:SSL"
+    broker.properties |= stores | {"inter.broker.listener.name": "SSL", "ssl.client.auth": "required"}
+    broker.write_config()
+    broker.start()
+
+    def validate(changes: dict[str, str]) -> int:
+        configs = [{"Name": f"listener.name.ssl.{key}", "Value": value} for key, value in changes.items()]
+        body = {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": configs}], "ValidateOnly": True}
+        with Connection(broker) as connection:
+            return connection.ask("IncrementalAlterConfigs", 1, body)["Responses"][0]["ErrorCode"]
+
+    return validate
+
+
+def test_refuses_stores_when_brokers_could_not_connect(new_broker, tmp_path):
+    ca = CA(tmp_path / "ca")
+    stranger = CA(tmp_path / "stranger", "Stranger")
+    stores = key_store(ca.issue("server")) | trust_store(ca)
+    validate = with_tls_between_brokers(new_broker({"ssl.allow.dn.changes": "true"}), stores)
+    foreign = key_store(stranger.issue("server"))
+    for changes in (foreign, trust_store(stranger), foreign | trust_store(stranger)):
+        assert validate(changes) == 42, changes  # INVALID_REQUEST
+    assert validate(key_store(ca.issue("renewed"))) == 0
+
+
+@pytest.mark.only("ottla", reason="Kafka does not start with an expired certificate between brokers")
+def test_accepts_store_when_the_old_one_has_expired(new_broker, tmp_path):
+    ca = CA(tmp_path / "ca")
+    stores = key_store(ca.issue("server", expired=True)) | trust_store(ca)
+    validate = with_tls_between_brokers(new_broker({"ssl.allow.dn.changes": "true"}), stores)
+    assert validate(key_store(ca.issue("renewed"))) == 0
 
 
 @pytest.mark.only("ottla", reason="Kafka reads dynamic values at the start only if a metadata snapshot has them")

@@ -154,8 +154,9 @@ impl Security {
     pub(crate) fn check(&self, config: &BrokerConfig) -> Result<(), TlsError> {
         let known = self.listeners.current.lock().clone();
         for wanted in wanted(config).into_iter().filter(|wanted| !wanted.is_optional) {
+            let is_between_brokers = config.listeners.inter_broker.as_deref() == Some(wanted.name);
             match known.iter().find(|known| known.name == *wanted.name) {
-                Some(known) => known.tls.validate(known.settings(&config.layers))?,
+                Some(known) => known.tls.validate(known.settings(&config.layers), is_between_brokers)?,
                 None => drop(Secure::new(&wanted, &config.layers)?),
             }
         }

@@ -10,6 +10,7 @@ mod decrypted;
 mod files;
 pub(crate) mod offload;
 pub(crate) mod session;
+mod trial;
 
 use std::{
     collections::BTreeSet,
@@ -138,18 +139,22 @@ impl Tls {
         Ok(next)
     }
 
-    /// Checks whether new settings can be used. Reads files.
+    /// Checks whether new settings can be used. Reads files. On the listener between brokers, they must also
+    /// work with the old settings, which other brokers still have.
     ///
     /// # Errors
     /// The reason why they cannot be used.
-    pub fn validate(&self, config: TlsConfig) -> Result<(), TlsError> {
+    pub fn validate(&self, config: TlsConfig, is_between_brokers: bool) -> Result<(), TlsError> {
         let now = self.current.load_full();
         if *now.stores.settings.config() == config {
             return Ok(());
         }
-        let stores = self.next_stores(&now.stores, config);
-        let lists = stores.and_then(|stores| Lists::read(&stores, stores.settings.config()));
-        lists.map(drop).map_err(|problem| TlsError::new(&self.listener, problem))
+        let error = |problem| TlsError::new(&self.listener, problem);
+        let next = self.next_stores(&now.stores, config).map_err(error)?;
+        if is_between_brokers {
+            trial::check(&now.stores.settings, &next.settings).map_err(error)?;
+        }
+        Lists::read(&next, next.settings.config()).map(drop).map_err(error)
     }
 
     /// Returns the time at which the first revocation list expires, in seconds since 1970. `None` if none

@@ -126,6 +126,14 @@ impl Settings {
         Ok(client)
     }
 
+    /// Returns the configuration for a trial of these settings. It checks neither host names nor revocation.
+    ///
+    /// # Errors
+    /// The cipher suites do not fit the versions of TLS.
+    pub fn trial_client(&self) -> Result<ClientConfig, SettingsError> {
+        self.client_with(Arc::new(Servers::nodes(self.trust.clone(), Arc::default(), false)))
+    }
+
     /// Returns the configuration for connections to an identity provider. rustls' own rules check its chain.
     ///
     /// # Errors
