@@ -167,6 +167,18 @@ def test_pipelined_requests_are_answered_in_order(broker, connection, topic):
     assert all([connection.response() for _ in sent])
 
 
+def test_lists_new_end_when_a_fetch_waits_before_it(broker, connection, topic):
+    name = topic()
+    waiting = requests.fetch(4, name, MaxWaitMs=3_600_000)
+    connection.send(requests.API_VERSIONS, waiting, requests.list_offsets(1, name, -1))
+    # This response shows that the requests have arrived.
+    connection.response()
+    with Connection(broker) as producer:
+        assert produced(producer.ask(*produce(name, 0, acks=-1)), name) == (0, 0)
+    assert connection.response()["Responses"][0]["Partitions"][0]["HighWatermark"] == 1
+    assert connection.response()["Topics"][0]["Partitions"][0]["Offset"] == 1
+
+
 def test_pipelined_produce_keeps_its_order(connection, topic):
     name = topic()
     connection.send(*(produce(name, i, acks=-1) for i in range(50)))

@@ -252,13 +252,13 @@ impl<'a> ActiveConnection<'a> {
         while self.has_room(session) {
             let Some(Arrived { frame, permit }) = self.arrived.pop_front() else { break };
             let work = session.work(&frame);
-            if work == Work::Long && !self.answers.is_empty() {
+            if matches!(work, Work::Query | Work::Long) && !self.answers.is_empty() {
                 self.arrived.push_front(Arrived { frame, permit });
                 self.held = true;
                 break;
             }
             let mut turn = Turn::Free;
-            if work != Work::Quick {
+            if !work.is_quick() {
                 // The request holds memory during this write.
                 std::mem::take(&mut outbox).send(self.shared, self.transport, true).await?;
                 // Boxed, so that the futures of all other connections stay small.

@@ -79,6 +79,9 @@ impl Outcome {
 pub enum Work {
     /// A few milliseconds at most.
     Quick,
+    /// The same as `Quick`, but the call waits until the connection's earlier responses are sent. So its
+    /// response never shows an older state than they do (docs/adr/0017).
+    Query,
     /// A step of a login that may block its thread.
     Login,
     /// A large request whose work grows only with its size, or a request for the controller.
@@ -88,6 +91,12 @@ pub enum Work {
     /// Work and response may grow with the node's state. The call waits until the connection's earlier
     /// responses are sent, and until there is memory for responses.
     Long,
+}
+
+impl Work {
+    pub(crate) fn is_quick(self) -> bool {
+        matches!(self, Self::Quick | Self::Query)
+    }
 }
 
 /// Serves frames. One value serves all connections.
@@ -148,7 +157,7 @@ pub struct Limits {
     /// `socket.request.max.bytes`: a longer frame closes the connection.
     pub request_max_bytes: usize,
     /// `queued.max.request.bytes`: memory for requests that are being read or served, over all connections.
-    /// A quarter of it is reserved for finishing half-read requests.
+    /// About a quarter of it is reserved for finishing half-read requests.
     pub queued_max_bytes: usize,
     /// Memory for each of the two kinds of unsent responses, unless `queued_max_bytes` is less.
     pub unsent_max_bytes: usize,

@@ -68,7 +68,7 @@ impl ServerState {
     /// Waits until a call may begin. The call keeps the result until it ends.
     pub(crate) async fn turn(&self, work: Work) -> Turn {
         match work {
-            Work::Quick => Turn::Free,
+            Work::Quick | Work::Query => Turn::Free,
             Work::Login => Turn::Held { _permit: self.turns.logins.clone().acquire_owned().await.ok() },
             Work::Large => turn(&self.turns.large, None).await,
             Work::Cluster => turn(&self.turns.cluster, None).await,
@@ -78,9 +78,9 @@ impl ServerState {
 
     /// Calls the service. Unless the work is quick, other connections move to another thread.
     pub(crate) fn call(&self, session: &mut dyn AnySession, frame: Bytes, work: Work) -> Outcome {
-        let outcome = block_in_place_if(work != Work::Quick, || session.call(frame));
+        let outcome = block_in_place_if(!work.is_quick(), || session.call(frame));
         match work {
-            Work::Quick | Work::Login => outcome,
+            Work::Quick | Work::Query | Work::Login => outcome,
             Work::Large | Work::Cluster => outcome.map_later(|mut answer| {
                 poll_fn(move |context| block_in_place(|| answer.poll_unpin(context))).boxed()
             }),

@@ -64,7 +64,7 @@ impl Handler for ListOffsets {
         if request.topics.iter().flat_map(|topic| &topic.partitions).any(searches) {
             Work::Long
         } else {
-            Work::Quick
+            Work::Query
         }
     }
 

@@ -125,7 +125,7 @@ impl Handler for OffsetFetch {
         let names_topics = |(request, _): (OffsetFetchRequest, i16)| {
             request.topics.is_some() && request.groups.iter().all(|group| group.topics.is_some())
         };
-        if request.decode_if_small().is_some_and(names_topics) { Work::Quick } else { Work::Long }
+        if request.decode_if_small().is_some_and(names_topics) { Work::Query } else { Work::Long }
     }
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
