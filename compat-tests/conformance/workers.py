@@ -40,7 +40,9 @@ class Pool:
         self.logs.mkdir(parents=True, exist_ok=True)
         for _, group in itertools.groupby(tests, suite.class_of):
             of_class = list(group)
-            self.jobs.extend(of_class[start : start + JOB_SIZE] for start in range(0, len(of_class), JOB_SIZE))
+            # A class of Streams has one static cluster, which cannot start twice in a JVM.
+            size = len(of_class) if suite.area_of(of_class[0]) == "Kafka Streams" else JOB_SIZE
+            self.jobs.extend(of_class[start : start + size] for start in range(0, len(of_class), size))
         async with asyncio.TaskGroup() as tasks:
             for number in range(min(self.size, len(self.jobs))):
                 tasks.create_task(self._work(number))

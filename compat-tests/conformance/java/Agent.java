@@ -31,6 +31,9 @@ public final class Agent implements ClassFileTransformer {
     private static final Set<String> OPENED =
         Set.of("KafkaRaftClient", "QuorumController", "KafkaRaftLog", "Metrics", "QuotaFactory$QuotaManagers");
 
+    /** Classes that the tests of 4.3.1 use from another package. They and their methods become public. */
+    private static final Set<String> PUBLISHED = Set.of("ConfigCommand", "ConfigCommand$ConfigCommandOptions");
+
     /** Classes that the tests of 4.3.1 know under an old name. */
     private static final Map<String, String> MOVED = Map.of(
         "kafka/admin/ConfigCommand", "org/apache/kafka/tools/ConfigCommand",
@@ -50,6 +53,7 @@ public final class Agent implements ClassFileTransformer {
         Stream.of(Hooks.REPLACED, Hooks.FILTERED.keySet(), MetricsView.REPLACED)
             .flatMap(Set::stream)
             .forEach(method -> CHANGED.add(method.substring(0, method.indexOf('.'))));
+        CHANGED.addAll(PUBLISHED);
         CHANGED.add("KafkaClusterTestKit$Builder");
         jvm.addTransformer(new Agent());
     }
@@ -96,7 +100,7 @@ public final class Agent implements ClassFileTransformer {
         @Override
         public void visit(int version, int access, String name, String signature, String parent, String[] interfaces) {
             int newAccess = OPENED.contains(simple(owner)) ? access & ~Opcodes.ACC_FINAL : access;
-            super.visit(version, newAccess, name, signature, parent, interfaces);
+            super.visit(version, published(newAccess), name, signature, parent, interfaces);
             if (isEmptied) {
                 Bytecode.addViewField(cv);
             }
@@ -104,7 +108,7 @@ public final class Agent implements ClassFileTransformer {
 
         @Override
         public MethodVisitor visitMethod(int access, String name, String types, String signature, String[] thrown) {
-            MethodVisitor next = super.visitMethod(access, name, types, signature, thrown);
+            MethodVisitor next = super.visitMethod(published(access), name, types, signature, thrown);
             var code = new GeneratorAdapter(next, access, name, types);
             String method = simple(owner) + "." + name;
             if (isEmptied && Bytecode.goesToView(access, name)) {
@@ -117,6 +121,11 @@ public final class Agent implements ClassFileTransformer {
                 return new MethodChanges(next, code, method);
             }
             return null;
+        }
+
+        private int published(int access) {
+            boolean isOfPackage = (access & (Opcodes.ACC_PRIVATE | Opcodes.ACC_PROTECTED)) == 0;
+            return isOfPackage && PUBLISHED.contains(simple(owner)) ? access | Opcodes.ACC_PUBLIC : access;
         }
     }
 
@@ -150,6 +159,8 @@ public final class Agent implements ClassFileTransformer {
             } else if (name.equals("createSslConfig") && owner.endsWith("/SslManager")) {
                 callHook(name, withReceiver);
             } else if (owner.endsWith("/LogManager") && types.contains(")Lscala/")) {
+                callHook(name, withReceiver);
+            } else if (name.equals("isDone") && method.equals("QuotaTestClients.produceUntilThrottled")) {
                 callHook(name, withReceiver);
             } else if (name.equals("clearYammerMetrics") && opcode == Opcodes.INVOKESTATIC) {
                 callHook(name, types);

@@ -1,5 +1,6 @@
 package conformance;
 
+import java.io.File;
 import java.io.ObjectInputStream;
 import java.io.ObjectOutputStream;
 import java.net.InetSocketAddress;
@@ -11,13 +12,16 @@ import java.util.AbstractMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Future;
 
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.test.SslManager;
+import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.server.common.MetadataVersion;
 import org.apache.kafka.server.metrics.KafkaYammerMetrics;
 import org.apache.kafka.storage.internals.log.LogManager;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
+import scala.jdk.javaapi.CollectionConverters;
 
 /** Changes of the code around the tests. They apply to Ottla and to the control alike. */
 public final class Hooks {
@@ -107,6 +111,12 @@ public final class Hooks {
                 return config.entrySet();
             }
         };
+    }
+
+    /** Waits a moment in a busy loop. On a small machine, that loop slows a producer until it is below its quota. */
+    public static boolean isDone(Future<?> future) {
+        Utils.sleep(1);
+        return future.isDone();
     }
 
     /** Empties the JVM's registry of metrics. The tests of 4.3.1 call this in a class that has lost the method. */

@@ -16,6 +16,9 @@ public final class MetricsView {
     /** Methods with which tests read a metric. Each becomes a call of the static method with the same name here. */
     static final Set<String> REPLACED = Set.of("TestUtils$.totalMetricValue");
 
+    /** The most reads of a replica's missing metric. After them, the test fails. */
+    private static final int ATTEMPTS = 50;
+
     private final Node node;
 
     MetricsView(Node node) {
@@ -31,21 +34,29 @@ public final class MetricsView {
             .orElseThrow(() -> new AssertionError("the node has no metric " + ownName));
     }
 
-    /** Returns a metric of the whole node, or -1 if the metric is missing. */
+    /** Returns a metric of the whole node, or -1 for an unknown state, as during a start. */
     long ofNode(String name) {
         return (long) samples(name, Map.of()).findFirst().orElse(-1);
     }
 
-    /** Returns a metric of a replica, or -1 if the metric is missing. */
+    /** Returns a metric of a replica. Waits for a missing one, because the node makes a replica's directory first. */
     long ofReplica(String name, TopicPartition partition) {
         var labels = Map.of("topic", partition.topic(), "partition", String.valueOf(partition.partition()));
-        return (long) samples(name, labels).findFirst().orElse(-1);
+        for (int attempt = 0; attempt < ATTEMPTS && node.isAlive(); attempt++) {
+            var found = samples(name, labels).findFirst();
+            if (found.isPresent()) {
+                return (long) found.getAsDouble();
+            }
+            Utils.sleep(100);
+        }
+        throw new AssertionError("node " + node.id + " has no metric " + name + " for " + partition);
     }
 
     /** Returns the values with this name and these labels. A stopped node has none. */
     DoubleStream samples(String name, Map<String, String> labels) {
         List<String> wanted = labels.keySet().stream().map(key -> key + "=\"" + labels.get(key) + "\"").toList();
-        return page(labels.containsKey("partition") ? "" : "?detail=broker").lines()
+        String detail = name.matches(".*_(quota|exempt)_.*") ? "topic" : "broker";
+        return page(labels.containsKey("partition") ? "" : "?detail=" + detail).lines()
             .filter(line -> line.startsWith(name) && " {".indexOf(line.charAt(name.length())) >= 0)
             .filter(line -> wanted.stream().allMatch(line::contains))
             .mapToDouble(line -> Double.parseDouble(line.substring(line.lastIndexOf(' '))));

@@ -181,6 +181,10 @@ final class Node {
                 command.environment().merge("KAFKA_OPTS", " -D" + key + "=" + path, String::concat);
             }
         }
+        // This test expects the level that the tests of Kafka's tools have in their configuration of Log4j.
+        if (Reporter.testClass().endsWith(".ConfigCommandIntegrationTest")) {
+            command.environment().put("KAFKA_LOG4J_LOGGERS", "org.apache.kafka=ERROR");
+        }
         return command.redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.appendTo(log.toFile()));
     }
 

@@ -5,6 +5,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.OptionalDouble;
+import java.util.function.Supplier;
 
 import org.apache.kafka.common.MetricName;
 import org.apache.kafka.common.metrics.KafkaMetric;
@@ -37,6 +38,15 @@ record QuotasView(Node node) {
         return new Manager(node, "controller_mutation_rate");
     }
 
+    MetricName metricName(String name, String group) {
+        return new MetricName(name, group, "", Map.of());
+    }
+
+    /** The last argument is a description, or the tags. */
+    MetricName metricName(String name, String group, Object last) {
+        return last instanceof String ? metricName(name, group) : metricName(name, group, "", last);
+    }
+
     @SuppressWarnings("unchecked")
     MetricName metricName(String name, String group, String description, Object tags) {
         var map = tags instanceof String[] pairs ? MetricsUtils.getTags(pairs) : (Map<String, String>) tags;
@@ -54,6 +64,9 @@ record QuotasView(Node node) {
 
     /** Returns a metric of a client's quota, or null if the node has not measured the client. */
     KafkaMetric get(MetricName name) {
+        if (name.name().equals("exempt-request-time")) {
+            return read(name, "kafka_server_request_exempt_request_time", Map.of());
+        }
         if (!name.name().matches("throttle-time|byte-rate|request-time")) {
             throw StandIn.internals("Metrics." + name.name());
         }
@@ -61,10 +74,13 @@ record QuotasView(Node node) {
         labels.put("user", Sanitizer.desanitize(name.tags().get("user")));
         labels.put("clientId", name.tags().get("client-id"));
         labels.values().removeIf(String::isEmpty);
-        String ownName = "kafka_server_quota_" + name.name().replace('-', '_');
-        OptionalDouble found = node.metrics.samples(ownName, labels).findFirst();
-        Measurable value = (config, now) -> found.getAsDouble();
-        return found.isEmpty() ? null : new KafkaMetric(this, name, value, new MetricConfig(), Time.SYSTEM);
+        return read(name, "kafka_server_quota_" + name.name().replace('-', '_'), labels);
+    }
+
+    private KafkaMetric read(MetricName name, String ownName, Map<String, String> labels) {
+        Supplier<OptionalDouble> found = () -> node.metrics.samples(ownName, labels).findFirst();
+        Measurable value = (config, now) -> found.get().orElseThrow();
+        return found.get().isEmpty() ? null : new KafkaMetric(this, name, value, new MetricConfig(), Time.SYSTEM);
     }
 
     /** The quotas with one key. Tests ask for them to wait until a change has reached the broker. */

@@ -19,8 +19,8 @@ import com.yammer.metrics.core.MetricsRegistry;
 public final class RegistryView {
 
     /** The classes that read only the metrics below. Other tests could pass just because a metric is missing. */
-    private static final Set<String> READERS =
-        Set.of("EndToEndAuthorizationTest", "QuotaTestClients", "ShareConsumerTest", "UncleanLeaderElectionTest");
+    private static final Set<String> READERS = Set.of(
+        "EndToEndAuthorizationTest", "ProduceRequestTest", "QuotaTestClients", "ShareConsumerTest", "UncleanLeaderElectionTest");
 
     private static final List<Bean> BEANS = List.of(
         new Bean(Gauge.class, "kafka.network:type=SocketServer,name=ExpiredConnectionsKilledCount",
@@ -31,6 +31,8 @@ public final class RegistryView {
             "kafka_network_requestmetrics_throttletimems", Map.of("request", "Fetch")),
         new Bean(Meter.class, "kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec,ackType=Renew",
             "kafka_server_sharegroupmetrics_recordacknowledgements_total", Map.of("ackType", "Renew")),
+        new Bean(Meter.class, "kafka.server:type=BrokerTopicMetrics,name=InvalidMessageCrcRecordsPerSec",
+            "kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total", Map.of()),
         new Bean(Meter.class, "kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec",
             "kafka_controller_controllerstats_uncleanleaderelections_total", Map.of()));
 
@@ -39,8 +41,9 @@ public final class RegistryView {
 
     /** Replaces the calls of the registry's method with this name. */
     public static Map<MetricName, Metric> allMetrics(MetricsRegistry registry) throws ReflectiveOperationException {
-        Class<?> reader = StackWalker.getInstance(StackWalker.Option.RETAIN_CLASS_REFERENCE).getCallerClass();
-        if (!READERS.contains(reader.getSimpleName())) {
+        boolean hasReader = StackWalker.getInstance()
+            .walk(frames -> frames.anyMatch(frame -> READERS.contains(frame.getClassName().replaceAll(".*\\.", ""))));
+        if (!hasReader) {
             throw StandIn.internals("MetricsRegistry.allMetrics");
         }
         Map<MetricName, Metric> metrics = new HashMap<>();

@@ -18,6 +18,7 @@ import org.apache.kafka.common.record.internal.FileRecords;
 import org.apache.kafka.metadata.PartitionRegistration;
 import org.apache.kafka.metadata.Replicas;
 import org.apache.kafka.storage.internals.checkpoint.PartitionMetadataFile;
+import org.apache.kafka.storage.internals.log.FetchDataInfo;
 import org.apache.kafka.storage.internals.log.LogConfig;
 import org.apache.kafka.storage.internals.log.LogFileUtils;
 import org.apache.kafka.storage.internals.log.LogSegment;
@@ -143,6 +144,13 @@ record ReplicaView(BrokerView broker, TopicPartition topicPartition) {
 
         FileRecords log() throws IOException {
             return FileRecords.open(file, false);
+        }
+
+        /** Returns the batches from an offset on, or null if there are none. */
+        FetchDataInfo read(long offset, int maxBytes) throws IOException {
+            FileRecords records = log();
+            var first = records.searchForOffsetFromPosition(offset, 0);
+            return first == null ? null : new FetchDataInfo(null, records.slice(first.position, maxBytes));
         }
     }
 }

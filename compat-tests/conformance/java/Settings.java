@@ -59,6 +59,7 @@ final class Settings {
         settings.replaceAuthorizer();
         settings.replaceRemoteStorage();
         settings.replaceSwitchesForTests();
+        settings.completeLogins();
         settings.fixGroupIntervals();
         settings.values.put("ottla.http.address", "127.0.0.1:" + node.httpPort);
         settings.values.put("ottla.console.mode", "off");
@@ -161,14 +162,22 @@ final class Settings {
                 values.put("share.coordinator.state.topic." + key, "1");
             }
         }
+        // The default is one directory for all tests.
+        if (!values.containsKey("log.dir")) {
+            values.putIfAbsent("log.dirs", node.config.metadataLogDir());
+        }
+    }
+
+    private void completeLogins() {
         // Kafka serves SCRAM without its login module here, because the test's client loads that class into the same JVM.
         if (Reporter.testClass().endsWith(".ConsumerGroupCommandSaslAuthenticationTest")) {
             String module = ScramLoginModule.class.getName() + " required;";
             values.put("listener.name.external.scram-sha-256.sasl.jaas.config", module);
         }
-        // The default is one directory for all tests.
-        if (!values.containsKey("log.dir")) {
-            values.putIfAbsent("log.dirs", node.config.metadataLogDir());
+        // These brokers have no token for each other, which Ottla refuses at the start. They get one that is useless, too.
+        if (Reporter.testClass().endsWith(".ClientOAuthIntegrationTest")) {
+            String module = OAuthBearerLoginModule.class.getName() + " required unsecuredLoginStringClaim_sub=\"broker\";";
+            values.replace("listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config", module);
         }
     }
 

@@ -139,6 +139,9 @@ public final class StandIn {
             return Plugin.wrapInstance(convert(value, itemType), null, "");
         }
         if (value instanceof List<?> list) {
+            if (type == scala.collection.immutable.Set.class) {
+                return CollectionConverters.asScala(list).toSet();
+            }
             return type == Set.class ? new HashSet<>(list) : CollectionConverters.asScala(list).toList();
         }
         if (type == Properties.class && value instanceof Map<?, ?> map) {
