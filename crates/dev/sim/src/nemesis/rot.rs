@@ -32,6 +32,9 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     let log = world.nodes.get(&victim)?.disk.logs.get(&tp)?;
     let committed = log.read(log.local_start(), log.high_watermark(), usize::MAX);
     let last = committed.get(world.rng.index(committed.len()))?.facts.last_offset;
+    if log.damage.contains_key(&last) {
+        return None;
+    }
     let entry = log.entry(last);
     // Only old records rot. A start takes damage behind the recovery point for a torn end.
     for log in world.nodes.values_mut().filter_map(|node| node.disk.logs.get_mut(&tp)) {

@@ -25,6 +25,9 @@ pub(super) struct History {
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
+    /// The same, with the deletions of replicas that have missed an unclean election. These count once such a
+    /// log leads.
+    pub(super) deleted_anywhere: Offset,
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
@@ -65,6 +68,7 @@ impl History {
         if self.unclean.is_past(epoch) {
             return Ok(());
         }
+        self.deleted = self.deleted.max(log.start().min(self.deleted_anywhere));
         // A leader may learn late of its own election. It need not have the records that later leaders
         // committed.
         let due = |offset: &Offset| self.committed[at(*offset)].1 < epoch;
