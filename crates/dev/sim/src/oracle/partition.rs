@@ -244,7 +244,7 @@ impl Oracle {
         }
         if history.unclean.is_past(epoch) {
             for offset in from..if leads { to } else { from } {
-                log.entry(offset).into_iter().for_each(|entry| history.unclean.note_lost(offset, entry));
+                history.unclean.note_lost(offset, log.entry(offset).unwrap_or(Entry::GAP));
             }
             if leads {
                 let batches = log.read(from, to, usize::MAX);
@@ -302,8 +302,9 @@ impl Oracle {
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
                 self.groups.committed(&batch);
                 self.shares.group_changed(&batch);
-            } else if let Some(topic) = topic {
-                self.shares.committed(&topic.name, &batch);
+            } else {
+                // A leader takes dead letters until it learns that their topic is deleted.
+                self.shares.committed(topic.map_or("", |topic| &topic.name), &batch);
             }
         }
         self.note_replacements(tp, disks);

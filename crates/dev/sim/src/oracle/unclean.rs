@@ -129,11 +129,11 @@ impl History {
         is_allowed
     }
 
-    /// Commits records again that an earlier unclean election lost and that the new leader still has. The
-    /// leader's high watermark may already be past these records.
+    /// Commits records and gaps again that an earlier unclean election lost and that the new leader still
+    /// has. The leader's high watermark may already be past these records.
     fn recommit(&mut self, from: Offset, elected: LeaderEpoch, log: &Log) {
-        for offset in from.. {
-            let Some(entry) = log.entry(offset) else { break };
+        for offset in from..log.end() {
+            let entry = log.entry(offset).unwrap_or(Entry::GAP);
             // A producer may have sent one batch to two leaders, which have stored it at the same offset.
             if !self.unclean.lost.remove(&(offset, entry.content, entry.index, entry.leader_epoch)) {
                 break;
