@@ -126,8 +126,8 @@ impl Variant {
         self.classic_group || !(self.transactions || self.modern_groups || self.share_groups)
     }
 
-    /// Returns the factor for the number of events. Several transactions, sessions of groups, segments of tiers
-    /// or plans of the balancer must fit into a run.
+    /// Returns the factor for the number of events. Several transactions, sessions of groups, segments of
+    /// tiers or plans of the balancer must fit into a run.
     pub(crate) fn length(&self) -> u64 {
         let slow = [
             self.transactions,

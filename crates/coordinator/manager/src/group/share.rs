@@ -96,8 +96,8 @@ impl Coordinators<Groups> {
         }
     }
 
-    /// Asks the coordinator of a share group, on whichever broker, whether a member has the partition. Returns
-    /// false if the coordinator does not answer.
+    /// Asks the coordinator of a share group, on whichever broker, whether a member has the partition.
+    /// Returns false if the coordinator does not answer.
     pub fn has_assigned(&self, key: &ShareKey) -> BoxFuture<'static, bool> {
         let image = self.world.image.get();
         let ShareKey { ref group, partition } = *key;

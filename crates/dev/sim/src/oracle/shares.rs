@@ -10,8 +10,8 @@
 //!   An accept may be lost with its leader. The record is then open again, from its next delivery on.
 //! - In the end, the stored start offset has passed all committed records.
 //!
-//! An allowed loss of records excuses their offsets. New records there are excused only if the group had got that
-//! far. After a loss of the group's state, the outcomes so far may be forgotten.
+//! An allowed loss of records excuses their offsets. New records there are excused only if the group had got
+//! that far. After a loss of the group's state, the outcomes so far may be forgotten.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -25,8 +25,8 @@ impl Initialize {
     /// Returns the request of a partition's leader that replaces lost state. State is lost if it is
     /// [missing](crate::errors::is_missing) although a member has the partition.
     ///
-    /// Group coordinators use higher epochs, so a late request replaces none of their states. Deliveries begin
-    /// at the log start, because any record may be unfinished.
+    /// Group coordinators use higher epochs, so a late request replaces none of their states. Deliveries
+    /// begin at the log start, because any record may be unfinished.
     #[must_use]
     pub fn after_loss(key: ShareKey) -> Self {
         Self { key, state_epoch: 0, start: 0 }
