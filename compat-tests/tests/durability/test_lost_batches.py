@@ -1,8 +1,9 @@
-"""A leader does not acknowledge the retry of a batch that the partition lacks. No test here needs root."""
+"""A leader does not acknowledge the retry of a batch that the partition lacks."""
 
 import pytest
 
 from harness.disks import rot
+from harness.disks.calls import failing_calls
 from harness.disks.client import error_in
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
@@ -106,3 +107,23 @@ def test_repeats_log_start_when_a_follower_has_diverged(new_machines):
     assert requests.only_partition(first, TOPIC)["DivergingEpoch"]["EndOffset"] == 3
     second = fetch(3, SessionId=first["SessionId"], SessionEpoch=1)
     assert requests.only_partition(second, TOPIC)["LogStartOffset"] == 3
+
+
+@pytest.mark.long
+@pytest.mark.root("strace attaches to the broker")
+def test_follower_joins_when_its_disk_had_refused_the_start(new_machines):
+    machines = new_machines("1+2", overrides={"replica.lag.time.max.ms": "3600000"})
+    (leader, follower), numbers = machines.brokers, Numbers(machines, [2, 3], {"min.insync.replicas": "1"})
+    numbers.write(3)
+    served = lambda: requests.only_partition(numbers.client.ask(follower, *requests.fetch(11, TOPIC)), TOPIC)
+    machines.until("the follower's high watermark", lambda: served()["HighWatermark"] == 3)
+    machines.terminate(follower)
+    numbers.delete_before(3)
+    machines.terminate(leader)
+    machines.boot(follower)
+    store = follower.data / "__cluster_metadata-2147483647"
+    with failing_calls(follower, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC") as trace:
+        machines.boot(leader)
+        machines.until("the refused write", lambda: "INJECTED" in trace.read_text())
+        machines.watch()
+    numbers.until_in_sync()

@@ -155,7 +155,8 @@ impl Store {
 
     /// Syncs all earlier changes, so that they survive a power cut.
     pub fn sync(&self) -> Result<(), Fault> {
-        if self.inner.has_failed_write.load(Ordering::Acquire) {
+        let Inner { has_failed_write, refuses_writes, .. } = &*self.inner;
+        if has_failed_write.load(Ordering::Acquire) || refuses_writes.load(Ordering::Acquire) {
             // Debian's RocksDB has assertions, and a plain sync would now abort the process.
             return self.changes().commit_synced();
         }

@@ -45,8 +45,8 @@ pub struct Partition {
     unclean: bool,
     /// True if the replica has caught up or led since it was opened.
     is_proven: bool,
-    /// See [`matches_leader`](Self::matches_leader).
-    matches_leader: bool,
+    /// A follower's records before this offset [match those of its leader](Self::matches_leader).
+    matched_end: Offset,
     loss: Option<Box<Loss>>,
 }
 
@@ -76,7 +76,7 @@ impl Partition {
             verifications: OnDemand::default(),
             unclean: false,
             is_proven: false,
-            matches_leader: false,
+            matched_end: 0,
             loss: None,
         };
         partition.high_watermark_moved(high_watermark);
@@ -358,7 +358,7 @@ impl Partition {
         self.high_watermark = at;
         self.epochs = LeaderEpochs::default();
         self.producers = OnDemand::default();
-        self.matches_leader = true;
+        self.matched_end = Offset::MAX;
         self.close_hole(out);
         out.moved = true;
     }

@@ -195,7 +195,11 @@ impl Replica {
         self.wake(wakeup);
         self.place().dir.agenda.appended(bytes);
         self.traffic.add(Flow::ReplicationBytesIn, bytes);
-        result
+        match result? {
+            // The disk has refused the new log start. Without a retry, the replica could not get in sync.
+            it if it.log_start < sent.log_start && sent.log_start == it.log_end => Err(FollowError::DiskFull),
+            position => Ok(position),
+        }
     }
 
     /// Syncs fetched records if the next Fetch must not report them otherwise. `None` if the sync fails.

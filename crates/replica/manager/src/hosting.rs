@@ -341,7 +341,9 @@ impl Hosting {
             replica.on(Event::Follow { leader: assigned.leader, leader_epoch });
         }
         if !assigned.has_leader() && assigned.replicas.len() > 1 && leader_epoch != before.leader_epoch {
-            let history = replica.with(|owned| owned.log.as_ref().map(Log::history));
+            let history = replica.with(|owned| {
+                owned.unstored_history.clone().map(Ok).or_else(|| owned.log.as_ref().map(Log::history))
+            });
             let history = history.and_then(|read| replica.place().dir.check(read));
             self.changes.leaderless.push((replica.id(), history.unwrap_or_default()));
         }

@@ -13,21 +13,23 @@ impl Partition {
     /// True if this follower's records are committed, or come from its leader, or were compared with that
     /// leader's. Otherwise, the follower must not append.
     pub fn matches_leader(&self) -> bool {
-        self.matches_leader
+        self.complete_end() <= self.matched_end
     }
 
     pub(super) fn begin_comparison(&mut self, leader_epoch: LeaderEpoch) {
-        let Position { log_end, last_epoch, .. } = self.position();
-        self.matches_leader = log_end <= self.high_watermark || last_epoch == leader_epoch;
+        let is_from_leader = self.position().last_epoch == leader_epoch;
+        self.matched_end = if is_from_leader { Offset::MAX } else { self.high_watermark };
     }
 
     /// Gives up all records if the leader could not compare them. The leader has deleted all their offsets.
     pub(super) fn leader_answered(&mut self, leader_start: Offset, out: &mut Effects) {
         let Position { log_start, log_end, .. } = self.position();
-        self.matches_leader |= leader_start < log_end || log_start == log_end;
-        if !self.matches_leader {
+        if !self.matches_leader() && log_start < log_end && log_end <= leader_start {
             out.start_over_at = Some(log_end);
-        } else if let Some(hole) = self.hole() {
+            return;
+        }
+        self.matched_end = Offset::MAX;
+        if let Some(hole) = self.hole() {
             self.truncate(hole, out);
         }
     }
@@ -77,7 +79,8 @@ impl Partition {
     /// Removes records that the leader may lack. A cut below the high watermark shows an unclean election,
     /// which may have replaced earlier records, too.
     pub(super) fn cut_back(&mut self, end: Offset, out: &mut Effects) {
-        self.matches_leader = end == self.high_watermark;
+        let committed = if end < self.high_watermark { 0 } else { self.high_watermark };
+        self.matched_end = self.matched_end.min(committed);
         self.truncate(end, out);
     }
 }
@@ -125,6 +128,13 @@ mod tests {
             on(&mut partition, Event::Truncated { end: 15, producers: Box::default() });
             assert_eq!(starts_over(&mut partition, 15), expected, "{high_watermark}");
         }
+    }
+
+    #[test]
+    fn starts_over_when_the_disk_has_refused_the_cut() {
+        let mut partition = follower(15, 2);
+        on(&mut partition, Event::Diverged(EpochEnd { epoch: 1, end_offset: 15 }));
+        assert_eq!(starts_over(&mut partition, 20), Some(20));
     }
 
     #[test]
