@@ -51,9 +51,9 @@ def test_fires_when_clients_read_no_responses(new_broker, page, watch):
 
 
 def test_fires_when_requests_fill_their_memory(new_broker, page, watch):
-    """Two frames fill three quarters of the 8 MiB. They are too fast to be closed for 45 s."""
+    """Two frames fill 71 % of the 8 MiB. They are too fast to be closed for 45 s."""
     broker = new_broker(page | {"ottla.memory.bytes": 64 << 20}).start()
-    prometheus, size = watch(broker), 3_100_000
+    prometheus, size = watch(broker), 2_990_000
     prometheus.until_silent("MemoryRunsOut")
     with Connection(broker) as first, Connection(broker) as second:
         for client in (first, second):

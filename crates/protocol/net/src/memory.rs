@@ -57,63 +57,72 @@ pub(crate) struct Memory {
     finishing: Reserve,
     /// Replaces `finishing` for Fetch requests. Produce requests keep memory until followers have fetched.
     fetches: Reserve,
-    /// Replaces `finishing` for medium frames. Each reserve serves in order of arrival, so they would otherwise
-    /// wait until a whole burst of large requests has reached the disk.
+    /// Replaces `finishing` for medium frames. Each reserve serves in order of arrival, so they would
+    /// otherwise wait until a whole burst of large requests has reached the disk.
     medium: Reserve,
     /// Replaces `finishing` for larger frames. As in Kafka, one such frame at a time may exceed the budget.
     oversized: Reserve,
     /// Further budget for unfinished TLS handshakes. So they take nothing from requests.
     handshakes: Reserve,
-    events: Events,
-}
-
-/// A number of bytes beside the main budget.
-struct Reserve {
-    free: Arc<Semaphore>,
-    total: usize,
-}
-
-impl Reserve {
-    fn new(total: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(total)), total }
-    }
-
-    fn used(&self) -> usize {
-        self.total - self.free.available_permits()
-    }
-}
-
-struct Events {
-    /// Number of frames that were finished with memory from a reserve.
-    finished: AtomicU64,
-    /// Number of times that a slow sender was seen with memory from a reserve.
-    slow: AtomicU64,
     /// Admits warnings about ten clients, and then none for a minute.
     warnings: WarningLimit<10, 60_000>,
     /// Start of the clock for `warnings`.
     since: Instant,
 }
 
+/// A number of bytes beside the main budget.
+struct Reserve {
+    free: Arc<Semaphore>,
+    total: usize,
+    /// Number of frames that were finished with this memory.
+    finished: AtomicU64,
+    /// Number of times that a slow sender was seen with this memory.
+    slow: AtomicU64,
+}
+
+impl Reserve {
+    fn new(total: usize) -> Self {
+        let free = Arc::new(Semaphore::new(total));
+        Self { free, total, finished: AtomicU64::new(0), slow: AtomicU64::new(0) }
+    }
+
+    fn used(&self) -> usize {
+        self.total - self.free.available_permits()
+    }
+
+    /// Waits until slow senders have kept this reserve from finishing a frame for [`MEMORY_TIMEOUT`]. If
+    /// complete requests hold this reserve, this node is slow itself, and clients go on waiting.
+    async fn stalled(&self) {
+        let Self { finished, slow, .. } = self;
+        loop {
+            let finished_before = finished.load(Ordering::Relaxed);
+            let slow_before = slow.load(Ordering::Relaxed);
+            sleep(MEMORY_TIMEOUT).await;
+            if finished.load(Ordering::Relaxed) == finished_before
+                && slow.load(Ordering::Relaxed) > slow_before
+            {
+                return;
+            }
+        }
+    }
+}
+
 impl Memory {
     pub(crate) fn new(pool: Arc<BufferPool>, queued_max_bytes: usize) -> Self {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
         let sixteenth = all / 16;
-        let total = all - 5 * sixteenth;
+        let total = all - 4 * sixteenth - sixteenth / 2;
         Self {
             pool,
             budget: Arc::new(Semaphore::new(total)),
             total,
             finishing: Reserve::new(3 * sixteenth),
             fetches: Reserve::new(sixteenth),
-            medium: Reserve::new(sixteenth),
+            medium: Reserve::new(sixteenth / 2),
             oversized: Reserve::new(2 * sixteenth),
             handshakes: Reserve::new(2 * sixteenth),
-            events: Events {
-                finished: AtomicU64::new(0),
-                slow: AtomicU64::new(0),
-                warnings: WarningLimit::default(),
-                since: Instant::now(),
-            },
+            warnings: WarningLimit::default(),
+            since: Instant::now(),
         }
     }
 
@@ -125,7 +134,7 @@ impl Memory {
 
     /// True if the log may name this client now, because of memory.
     pub(crate) fn warns_about(&self, client: SocketAddr) -> bool {
-        self.events.warnings.admits(client, self.events.since.elapsed().into())
+        self.warnings.admits(client, self.since.elapsed().into())
     }
 
     /// Names a client in the log after [`LONG_WAIT`]. Never returns.
@@ -166,13 +175,13 @@ impl Memory {
         len: usize,
         start: &[u8],
     ) -> Option<()> {
-        if self.is_finishing(held) {
+        if self.reserve_of(held).is_some() {
             return Some(());
         }
         let more = size.min(self.total).saturating_sub(held.num_permits());
         let (reserve, whole) = if start.starts_with(&FETCH.to_be_bytes()) && len <= self.fetches.total / 2 {
             (&self.fetches, len)
-        } else if len <= MEDIUM_MAX.min(self.medium.total / 4) {
+        } else if len <= MEDIUM_MAX.min(self.medium.total / 2) {
             (&self.medium, len)
         } else if len <= self.finished_max() {
             (&self.finishing, len)
@@ -185,7 +194,7 @@ impl Memory {
             biased;
             permit = self.reserve(more) => held.merge(permit),
             permit = finishing => *held = permit.expect("the semaphore is never closed"),
-            () = self.stalled() => return None,
+            () = reserve.stalled() => return None,
         }
         Some(())
     }
@@ -194,38 +203,22 @@ impl Memory {
         FINISHED_MAX.min(self.finishing.total / 2)
     }
 
-    fn is_finishing(&self, held: &OwnedSemaphorePermit) -> bool {
+    fn reserve_of(&self, held: &OwnedSemaphorePermit) -> Option<&Reserve> {
         let reserves = [&self.finishing, &self.fetches, &self.medium, &self.oversized];
-        reserves.iter().any(|reserve| Arc::ptr_eq(held.semaphore(), &reserve.free))
-    }
-
-    /// Waits until slow senders have kept the reserves from finishing a frame for [`MEMORY_TIMEOUT`]. If
-    /// complete requests hold the reserves, this node is slow itself, and clients go on waiting.
-    async fn stalled(&self) {
-        let Events { finished, slow, .. } = &self.events;
-        loop {
-            let finished_before = finished.load(Ordering::Relaxed);
-            let slow_before = slow.load(Ordering::Relaxed);
-            sleep(MEMORY_TIMEOUT).await;
-            if finished.load(Ordering::Relaxed) == finished_before
-                && slow.load(Ordering::Relaxed) > slow_before
-            {
-                return;
-            }
-        }
+        reserves.into_iter().find(|reserve| Arc::ptr_eq(held.semaphore(), &reserve.free))
     }
 
     /// Notes that the frame with this reservation is complete.
     pub(crate) fn note_finished(&self, held: &OwnedSemaphorePermit) {
-        if self.is_finishing(held) {
-            self.events.finished.fetch_add(1, Ordering::Relaxed);
+        if let Some(reserve) = self.reserve_of(held) {
+            reserve.finished.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Notes that the frame with this reservation has long waited for its sender.
     pub(crate) fn note_slow(&self, held: &OwnedSemaphorePermit) {
-        if self.is_finishing(held) {
-            self.events.slow.fetch_add(1, Ordering::Relaxed);
+        if let Some(reserve) = self.reserve_of(held) {
+            reserve.slow.fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -73,5 +73,9 @@ async fn gives_up_only_when_slow_senders_hold_the_reserve() {
     let mut waiting = Box::pin(memory.extend(&mut fourth, 1 << 20, 1 << 20, &[]));
     assert!(timeout(HANGS, &mut waiting).await.is_err(), "gave up although only the node is slow");
     memory.note_slow(&first);
+    // The progress of another reserve does not help this frame.
+    let mut medium = memory.nothing();
+    assert_eq!(memory.extend(&mut medium, 20_000, 20_000, &[]).await, Some(()));
+    memory.note_finished(&medium);
     assert_eq!(timeout(HANGS, &mut waiting).await, Ok(None));
 }

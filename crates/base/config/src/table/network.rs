@@ -59,7 +59,7 @@ keys! { NETWORK: Broker;
     needless "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
         "Kafka's threads that read and write connections. Ottla has one thread per processor for all connections."
     done "queued.max.request.bytes": Long = "-1", Any, Medium, ReadOnly;
-        "Maximum memory for unanswered requests of all connections, -1 for an eighth of ottla.memory.bytes, at most 256 MiB. A quarter is reserved for finishing half-read requests. One very large request, and 16 KiB per connection, may exceed the limit. TLS handshakes get another eighth."
+        "Maximum memory for unanswered requests of all connections, -1 for an eighth of ottla.memory.bytes, at most 256 MiB. About a quarter is reserved for finishing half-read requests. One very large request, and 16 KiB per connection, may exceed the limit. TLS handshakes get another eighth."
     needless "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly;
         "Requests that may wait before reading stops. Ottla limits their bytes instead: queued.max.request.bytes."
     done "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
