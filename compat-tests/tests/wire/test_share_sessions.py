@@ -137,6 +137,11 @@ def test_serves_each_partition_when_first_has_backlog(shares, wide):
     assert len(served) < 100
 
 
+def test_reports_unknown_partition_when_max_bytes_is_zero(session):
+    response = session.fetch(Topics=session.topics({9: []}), MaxBytes=0)
+    assert [found["ErrorCode"] for found in results(response)] == [share.UNKNOWN_TOPIC_OR_PARTITION]
+
+
 def test_serves_good_partition_when_others_are_unknown(shares, jobs, session):
     shares.write(jobs)
     unknown = {"TopicId": UNKNOWN_ID, "Partitions": [{"PartitionIndex": 5}]}

@@ -91,13 +91,16 @@ impl ShareFetch {
         if request.share_session_epoch == CLOSE {
             parts.deliveries.close_session(&member);
         }
-        // A request for no bytes only acknowledges. Each renewal of locks is such a request.
-        let mut partitions = if request.max_bytes == 0 { Vec::new() } else { selection.partitions };
+        let mut partitions = if request.is_renew_ack { Vec::new() } else { selection.partitions };
         block_in_place_if(partitions.len() > FEW_ENTRIES as usize, || {
             partitions.retain(|id| {
                 readable.check(*id).map_err(|code| reply.partition(*id).delivered.error = code).is_ok()
             })
         });
+        // As in Kafka, a request for no bytes acquires nothing.
+        if request.max_bytes == 0 {
+            partitions.clear();
+        }
         let mut fetch = Fetch {
             member,
             request: selection.request,
