@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_config::{BrokerConfig, BrokerResource, check_inherited, check_tiering_is_on, stored};
+use ottla_config::{
+    BrokerConfig, BrokerResource, Value, check_inherited, check_tiering_is_on, stored, table,
+};
 use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{MetadataLog as _, RaftError, SegmentLog, checkpoint};
 use tracing::{error, warn};
@@ -36,9 +38,25 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
 ///
 /// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
+    for values in [image.configs.broker_default(), image.configs.broker(config.node_id)] {
+        values.iter().try_for_each(|(name, text)| check_placeholder(name, text))?;
+    }
     let current = config.reconfigure(image.configs.broker_default(), image.configs.broker(config.node_id));
     let topics = image.topics.iter().map(|topic| (&*topic.name, &**image.topic_config(&topic.name)));
     check_inherited(&current.layers, config.is_broker.then_some(topics).into_iter().flatten())
+}
+
+/// Refuses a value that is valid only after Kafka has replaced its placeholder. Ignoring it could shorten the
+/// retention, or open a listener.
+fn check_placeholder(name: &str, text: &str) -> Result<(), String> {
+    let is_invalid =
+        table::find_broker(name).is_some_and(|key| key.is_dynamic() && Value::parse(key, text).is_err());
+    if is_invalid && text.contains("${") {
+        return Err(format!(
+            "The dynamic value of {name} has a placeholder. Set the value itself while Kafka runs"
+        ));
+    }
+    Ok(())
 }
 
 /// Logs the topics that became tiered since the image `before`, if this broker has no store.
@@ -224,5 +242,16 @@ mod tests {
         // The file's map has no protocol for the listener C.
         assert_eq!(config.listeners, fixed.listeners);
         assert!(config.broken.iter().any(|rule| rule.problem.contains("listener C")), "{:?}", config.broken);
+    }
+
+    #[test]
+    fn refuses_placeholder_only_when_it_would_be_ignored() {
+        let config = Arc::new(load(&Default::default()).expect("valid").broker);
+        let mut image = Image::new();
+        image.apply(&set("", "log.segment.bytes", "14"));
+        image.apply(&set(&config.node_id.to_string(), "listener.name.a.ssl.key.password", "${file:/a:b}"));
+        assert_eq!(check(&config, &image), Ok(()));
+        image.apply(&set("", "log.retention.ms", "${file:/a:b}"));
+        assert!(check(&config, &image).is_err_and(|why| why.contains("log.retention.ms has a placeholder")));
     }
 }
