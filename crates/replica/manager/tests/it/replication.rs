@@ -290,7 +290,7 @@ async fn moves_partitions_when_number_of_fetchers_changes() {
 async fn chaos(seed: u32, deletes: bool) {
     let cluster = Cluster::start(3, 1, 500);
     if deletes {
-        cluster.set_on_topic("segment.bytes", "300");
+        cluster.set_on_topic("internal.segment.bytes", "300");
     }
     for _ in 0..seed {
         cluster.chance(2);
