@@ -12,7 +12,8 @@ use house::{Crate, Source, code, crates, lines_without_tests, sources};
 const LAYERS: &[&[&str]] = &[
     &["types", "metrics"],
     &["state-machine", "codec", "records", "report", "clock"],
-    &["metadata", "replica-core", "config"],
+    &["metadata", "config"],
+    &["replica-core"],
     &[
         "controller-core",
         "groups",
@@ -46,7 +47,7 @@ const BESIDE: &[(&str, &str)] = &[
 const TOOLS: &[&str] = &["xtask", "bench", "fuzz", "sim"];
 
 /// The highest pure layer. Crates up to here get bytes and events, and return values, without I/O.
-const PURE: usize = 3;
+const PURE: usize = 4;
 
 /// Libraries for I/O or async runtimes, which pure crates must not use.
 const IMPURE_DEPENDENCIES: &[&str] =

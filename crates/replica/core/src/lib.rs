@@ -15,6 +15,7 @@ mod producers;
 pub mod recovery;
 pub mod repair;
 mod replication;
+pub mod requests;
 pub mod retention;
 pub mod standing;
 mod tiers;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use crate::Rules;
@@ -24,6 +25,13 @@ impl Brokers {
     /// Creates the list from all registered brokers. Unregistered brokers may not join an in-sync set.
     pub fn new(registered: impl IntoIterator<Item = (NodeId, BrokerRegistration)>) -> Self {
         Self(Some(Arc::new(registered.into_iter().collect())))
+    }
+
+    /// Returns the registered brokers of the metadata.
+    pub fn of(image: &Image) -> Self {
+        Self::new(image.brokers.values().map(|broker| {
+            (broker.id, BrokerRegistration { epoch: broker.epoch, active: broker.is_active() })
+        }))
     }
 
     /// True if the epoch belongs to an earlier start of the broker. An epoch of -1 is never stale.
@@ -75,6 +83,23 @@ pub struct LeaderTerm {
     pub rules: Rules,
 }
 
+impl LeaderTerm {
+    /// Returns the term of a partition's leader. All arguments must come from the same metadata image.
+    pub fn of(assigned: &Assigned, brokers: Brokers, rules: Rules) -> Self {
+        Self {
+            leader_epoch: assigned.leader_epoch,
+            partition_epoch: assigned.partition_epoch,
+            replicas: assigned.replicas.clone(),
+            isr: assigned.isr.clone(),
+            newcomers: assigned.newcomers().collect(),
+            awaits_sync: assigned.awaits_sync(),
+            recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
+            brokers,
+            rules,
+        }
+    }
+}
+
 /// A proposed change of the in-sync set, for an AlterPartition request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
@@ -124,12 +149,17 @@ pub enum IsrOutcome {
     /// The proposal must be sent again.
     Retry,
     /// The metadata of this broker or of the controller is out of date. The next image has the in-sync set.
-    Dropped,
+    Dropped(ErrorCode),
 }
 
 impl IsrOutcome {
     /// Interprets the fields of the response.
-    pub fn of(error: ErrorCode, leader_epoch: LeaderEpoch, partition_epoch: i32, isr: Vec<NodeId>) -> Self {
+    pub(crate) fn of(
+        error: ErrorCode,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: i32,
+        isr: Vec<NodeId>,
+    ) -> Self {
         match error {
             ErrorCode::NONE => Self::Answered(IsrAnswer::Decided { leader_epoch, partition_epoch, isr }),
             ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED => {
@@ -140,7 +170,7 @@ impl IsrOutcome {
             | ErrorCode::FENCED_LEADER_EPOCH
             | ErrorCode::INVALID_UPDATE_VERSION
             | ErrorCode::INVALID_REQUEST
-            | ErrorCode::NEW_LEADER_ELECTED => Self::Dropped,
+            | ErrorCode::NEW_LEADER_ELECTED => Self::Dropped(error),
             _ => Self::Retry,
         }
     }

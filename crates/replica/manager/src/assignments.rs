@@ -1,17 +1,12 @@
 //! Reports to the controller which log dirs hold this broker's replicas (AssignReplicasToDirs, KIP-858).
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Arc, OnceLock, Weak, atomic::Ordering},
-};
+use std::sync::{Arc, OnceLock, Weak, atomic::Ordering};
 
-use ottla_codec::messages::{
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId,
-    assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
-};
+use ottla_codec::messages::AssignReplicasToDirsResponse;
 use ottla_metadata::{directory, feature};
+use ottla_replica_core::requests::{self, ReplicaDirs};
 use ottla_service::Task;
-use ottla_types::{Backoff, ErrorCode, NodeId, TopicId, TopicPartitionId};
+use ottla_types::{Backoff, ErrorCode, TopicId, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -26,16 +21,13 @@ const MAX_REPLICAS: usize = 2_250;
 /// Wait before a retry.
 const BACKOFF: Backoff = Backoff::from_millis(50, 10_000);
 
-/// Ids of replicas' log dirs.
-type Dirs = BTreeMap<TopicPartitionId, Uuid>;
-
 /// Dirs that the controller does not know yet.
 #[derive(Default)]
 struct Pending {
     /// For later requests.
-    queued: Dirs,
+    queued: ReplicaDirs,
     /// In the current request.
-    sent: Dirs,
+    sent: ReplicaDirs,
 }
 
 impl Pending {
@@ -50,8 +42,8 @@ impl Pending {
 
     /// Fills the next request. `assigned` returns the dir in the metadata; `None` for deleted partitions.
     /// Returns the dirs that need no request, because the metadata already has them.
-    fn fill_request(&mut self, assigned: impl Fn(TopicPartitionId) -> Option<Uuid>) -> Dirs {
-        let mut known = Dirs::new();
+    fn fill_request(&mut self, assigned: impl Fn(TopicPartitionId) -> Option<Uuid>) -> ReplicaDirs {
+        let mut known = ReplicaDirs::new();
         while self.sent.len() < MAX_REPLICAS
             && let Some((id, dir)) = self.queued.pop_first()
         {
@@ -65,7 +57,7 @@ impl Pending {
     }
 
     /// Ends the current request. Failed dirs are queued again, unless a newer dir of the replica is queued.
-    fn finish_request(&mut self, failed: Dirs) {
+    fn finish_request(&mut self, failed: ReplicaDirs) {
         self.sent.clear();
         for (id, dir) in failed {
             self.queued.entry(id).or_insert(dir);
@@ -158,7 +150,7 @@ impl Assignments {
     }
 
     /// Returns the dirs for the next request.
-    fn next_request(&self) -> Dirs {
+    fn next_request(&self) -> ReplicaDirs {
         let (known, sent) = self.update(|pending| {
             // The image is read under the lock. If a newer image has another dir, `assign` then queues this
             // broker's dir again.
@@ -181,7 +173,11 @@ impl Assignments {
     }
 
     /// Processes a response. True if some dirs must be sent again.
-    fn finish(&self, mut sent: Dirs, response: Result<AssignReplicasToDirsResponse, ErrorCode>) -> bool {
+    fn finish(
+        &self,
+        mut sent: ReplicaDirs,
+        response: Result<AssignReplicasToDirsResponse, ErrorCode>,
+    ) -> bool {
         let response = response.and_then(|response| match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response),
             error => Err(error),
@@ -225,7 +221,7 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Ar
             signal.notified().await;
             continue;
         };
-        let response = controller.assign_dirs(request(node, broker_epoch, &sent)).await;
+        let response = controller.assign_dirs(requests::assign_dirs(node, broker_epoch, &sent)).await;
         let Some(strong) = assignments.upgrade() else { return };
         let retry = strong.finish(sent, response);
         drop(strong);
@@ -235,24 +231,6 @@ async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Ar
             backoff.reset();
         }
     }
-}
-
-fn request(node: NodeId, broker_epoch: i64, sent: &Dirs) -> AssignReplicasToDirsRequest {
-    let mut dirs: HashMap<Uuid, HashMap<TopicId, Vec<PartitionData>>> = HashMap::new();
-    for (id, dir) in sent {
-        let partition = PartitionData::default().with_partition_index(id.partition);
-        dirs.entry(*dir).or_default().entry(id.topic).or_default().push(partition);
-    }
-    let dirs = dirs.into_iter().map(|(dir, topics)| {
-        let topics = topics
-            .into_iter()
-            .map(|(id, partitions)| TopicData::default().with_topic_id(id.0).with_partitions(partitions));
-        DirectoryData::default().with_id(dir).with_topics(topics.collect())
-    });
-    AssignReplicasToDirsRequest::default()
-        .with_broker_id(BrokerId(node))
-        .with_broker_epoch(broker_epoch)
-        .with_directories(dirs.collect())
 }
 
 #[cfg(test)]
@@ -269,13 +247,16 @@ mod tests {
         assert!(!pending.add(id(0), a));
         // The cluster knows the dir of partition 0.
         let known = pending.fill_request(|partition| Some(if partition == id(0) { a } else { b }));
-        assert_eq!((known, &pending.sent), (Dirs::from([(id(0), a)]), &Dirs::from([(id(1), a)])));
+        assert_eq!(
+            (known, &pending.sent),
+            (ReplicaDirs::from([(id(0), a)]), &ReplicaDirs::from([(id(1), a)]))
+        );
         assert!(!pending.add(id(1), a));
         assert!(pending.add(id(0), a), "the next image has another dir");
         assert!(pending.add(id(1), b));
         // The request failed, and partition 1 has a newer dir.
-        pending.finish_request(Dirs::from([(id(1), a)]));
-        assert_eq!(pending.fill_request(|_| Some(Uuid::nil())), Dirs::new());
-        assert_eq!(pending.sent, Dirs::from([(id(0), a), (id(1), b)]));
+        pending.finish_request(ReplicaDirs::from([(id(1), a)]));
+        assert_eq!(pending.fill_request(|_| Some(Uuid::nil())), ReplicaDirs::new());
+        assert_eq!(pending.sent, ReplicaDirs::from([(id(0), a), (id(1), b)]));
     }
 }

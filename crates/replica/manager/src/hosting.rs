@@ -15,7 +15,7 @@ use std::{
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta};
 use ottla_metrics::Counter;
-use ottla_replica_core::{BrokerRegistration, Brokers, Event, Rules, recovery::Epochs};
+use ottla_replica_core::{Brokers, Event, Rules, recovery::Epochs};
 use ottla_storage::Log;
 use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
@@ -125,7 +125,7 @@ impl Hosting {
             moves.wake();
         }
         if brokers_changed {
-            self.brokers = brokers(image);
+            self.brokers = Brokers::of(image);
         }
         if !delta.is_empty() {
             self.apply_topics(&delta);
@@ -404,12 +404,4 @@ impl Hosting {
 fn removes_needed_copy(before: &Assigned, after: &Assigned, settings: &TopicConfig) -> bool {
     after.isr.len() < settings.min_insync_replicas.max(2)
         && before.isr.iter().any(|node| !after.is_replica(*node))
-}
-
-fn brokers(image: &Image) -> Brokers {
-    Brokers::new(
-        image.brokers.values().map(|broker| {
-            (broker.id, BrokerRegistration { epoch: broker.epoch, active: broker.is_active() })
-        }),
-    )
 }

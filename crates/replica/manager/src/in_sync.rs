@@ -4,19 +4,19 @@
 //! reads the proposals when it writes the request, because they may have changed.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
-use ottla_codec::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, BrokerId,
-    alter_partition_request::{BrokerState, PartitionData, TopicData},
-};
+use ottla_codec::messages::AlterPartitionResponse;
 use ottla_metrics::Metrics;
-use ottla_replica_core::{Event, IsrAnswer, IsrOutcome, IsrProposal};
+use ottla_replica_core::{
+    Event, IsrAnswer, IsrOutcome, IsrProposal,
+    requests::{self, Proposals},
+};
 use ottla_service::{Task, spawn_job};
-use ottla_types::{ErrorCode, FirstFew, Millis, NodeId, TopicId, TopicPartitionId};
+use ottla_types::{ErrorCode, FirstFew, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify};
 
@@ -24,8 +24,6 @@ use crate::{ControllerLink, DiskState, Replica, dirs::Dir, followed::Followed, r
 
 /// Wait before a retry, as in Kafka.
 const RETRY: Duration = Duration::from_millis(50);
-
-type Proposals = HashMap<TopicPartitionId, IsrProposal>;
 
 /// Leaders with followers, and their proposals.
 pub(crate) struct InSync {
@@ -159,41 +157,30 @@ impl InSync {
 
     /// Processes a response. True if the next request must wait, because a proposal was refused or must be
     /// repeated.
-    fn finish(&self, mut proposals: Proposals, response: Result<AlterPartitionResponse, ErrorCode>) -> bool {
+    fn finish(&self, proposals: Proposals, response: Result<AlterPartitionResponse, ErrorCode>) -> bool {
+        let response =
+            response.unwrap_or_else(|error| AlterPartitionResponse::default().with_error_code(error.0));
+        if response.error_code != 0 {
+            tracing::debug!("AlterPartition failed: {}", ErrorCode(response.error_code));
+        }
         let mut pause = false;
         let mut answers = Vec::new();
-        let response = response.and_then(|response| match ErrorCode(response.error_code) {
-            ErrorCode::NONE => Ok(response),
-            error => Err(error),
-        });
-        let topics = response.map(|response| response.topics).unwrap_or_else(|error| {
-            tracing::debug!("AlterPartition failed: {error}");
-            Vec::new()
-        });
-        for (topic, partition) in
-            topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)))
-        {
-            let id =
-                TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
-            let Some(asked) = proposals.remove(&id) else { continue };
-            let error = ErrorCode(partition.error_code);
-            let isr = partition.isr.iter().map(|broker| broker.0).collect();
-            match IsrOutcome::of(error, partition.leader_epoch, partition.partition_epoch, isr) {
+        for (id, asked, outcome) in requests::isr_outcomes(proposals, &response) {
+            match outcome {
                 IsrOutcome::Answered(answer) => {
                     pause |= answer == IsrAnswer::Refused;
                     answers.push((id, asked, answer));
                 }
                 IsrOutcome::Retry => {
-                    proposals.insert(id, asked);
+                    pause = true;
+                    self.proposals.lock().insert(id);
                 }
-                IsrOutcome::Dropped => {
+                IsrOutcome::Dropped(error) => {
                     tracing::debug!("The in-sync set of {id:?} is not proposed again: {error}");
                 }
             }
         }
         self.answered(answers);
-        pause |= !proposals.is_empty();
-        self.proposals.lock().extend(proposals.into_keys());
         pause
     }
 }
@@ -212,7 +199,8 @@ async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn Con
             signal.notified().await;
             continue;
         };
-        let response = controller.alter_partition(request(node, broker_epoch, &proposals)).await;
+        let response =
+            controller.alter_partition(requests::alter_partition(node, broker_epoch, &proposals)).await;
         let Some(strong) = in_sync.upgrade() else { return };
         let pause = strong.finish(proposals, response);
         drop(strong);
@@ -220,30 +208,4 @@ async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn Con
             tokio::time::sleep(RETRY).await;
         }
     }
-}
-
-fn request(node: NodeId, broker_epoch: i64, proposals: &Proposals) -> AlterPartitionRequest {
-    let mut topics: HashMap<TopicId, Vec<PartitionData>> = HashMap::new();
-    for (id, asked) in proposals {
-        let members = asked.isr.iter().zip(&asked.broker_epochs).map(|(broker, epoch)| {
-            let epoch = if *broker == node { broker_epoch } else { *epoch };
-            BrokerState::default().with_broker_id(BrokerId(*broker)).with_broker_epoch(epoch)
-        });
-        topics.entry(id.topic).or_default().push(
-            PartitionData::default()
-                .with_partition_index(id.partition)
-                .with_leader_epoch(asked.leader_epoch)
-                .with_partition_epoch(asked.partition_epoch)
-                .with_new_isr_with_epochs(members.collect())
-                // A leader that proposes a set has recovered from an unclean election (KIP-704).
-                .with_leader_recovery_state(0),
-        );
-    }
-    let topics = topics
-        .into_iter()
-        .map(|(id, partitions)| TopicData::default().with_topic_id(id.0).with_partitions(partitions));
-    AlterPartitionRequest::default()
-        .with_broker_id(BrokerId(node))
-        .with_broker_epoch(broker_epoch)
-        .with_topics(topics.collect())
 }

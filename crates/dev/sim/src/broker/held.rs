@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ottla_replica_core::{Effects, Event, Partition, RemoteHead};
+use ottla_replica_core::{Brokers, Effects, Event, LeaderTerm, Partition, RemoteHead};
 use ottla_state_machine::Marker;
 use ottla_tiered_core::{
     Segments,
@@ -14,11 +14,7 @@ use ottla_tiered_core::{
 };
 use ottla_types::{ErrorCode, TopicPartitionId};
 
-use super::{
-    Broker,
-    coordinator::marker_batch,
-    hosting::{rules, term},
-};
+use super::{Broker, coordinator::marker_batch, hosting::rules};
 use crate::{
     disk::Disk,
     env::{Env, Note},
@@ -41,7 +37,7 @@ impl Broker {
         let topic = self.image.topic_by_id(tp.topic)?;
         let assigned =
             topic.partition(tp.partition).filter(|it| Some(it.leader_epoch) == partition.held_in())?;
-        let term = term(&self.image, assigned, rules(&self.image, &topic.name));
+        let term = LeaderTerm::of(assigned, Brokers::of(&self.image), rules(&self.image, &topic.name));
         let newer = newer_log(env, self.tiers.segments(tp)?, partition).ok()?;
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             if let Some((head, last)) = newer {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_groups::Groups;
-use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, Topic, TopicsDelta, feature};
-use ottla_replica_core::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
+use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, feature};
+use ottla_replica_core::{Brokers, Event, LeaderTerm, Rules};
 use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::{TopicPartition, TopicPartitionId, is_internal_topic};
@@ -63,7 +63,7 @@ impl Broker {
         }
         if !Arc::ptr_eq(&before.brokers, &image.brokers) {
             self.reconnect_fetchers(&before);
-            let brokers = registrations(image);
+            let brokers = Brokers::of(image);
             let leading: Vec<_> =
                 self.replicas.values().filter(|it| it.leads().is_some()).map(|it| it.tp).collect();
             for tp in leading {
@@ -154,7 +154,7 @@ impl Broker {
             && assigned.has_leader()
             && assigned.is_in_sync(self.id);
         let event = if assigned.leader == self.id || usurps {
-            Event::Lead(term(image, assigned, rules))
+            Event::Lead(LeaderTerm::of(assigned, Brokers::of(image), rules))
         } else {
             Event::Follow { leader: assigned.leader, leader_epoch: assigned.leader_epoch }
         };
@@ -195,28 +195,6 @@ impl Broker {
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
         }
     }
-}
-
-pub(super) fn term(image: &Image, assigned: &Assigned, rules: Rules) -> LeaderTerm {
-    LeaderTerm {
-        leader_epoch: assigned.leader_epoch,
-        partition_epoch: assigned.partition_epoch,
-        replicas: assigned.replicas.clone(),
-        isr: assigned.isr.clone(),
-        newcomers: assigned.newcomers().collect(),
-        awaits_sync: assigned.awaits_sync(),
-        recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
-        brokers: registrations(image),
-        rules,
-    }
-}
-
-fn registrations(image: &Image) -> Brokers {
-    Brokers::new(
-        image.brokers.values().map(|broker| {
-            (broker.id, BrokerRegistration { epoch: broker.epoch, active: broker.is_active() })
-        }),
-    )
 }
 
 pub(crate) fn rules(image: &Image, topic: &str) -> Rules {

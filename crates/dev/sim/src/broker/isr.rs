@@ -1,15 +1,12 @@
 //! AlterPartition: leaders propose in-sync sets to the active controller and apply its answers.
 
-use std::collections::BTreeMap;
-
-use ottla_codec::messages::{
-    AlterPartitionRequest, BrokerId,
-    alter_partition_request::{BrokerState, PartitionData, TopicData},
-    alter_partition_response,
-};
+use ottla_codec::messages::AlterPartitionResponse;
 use ottla_controller_core::{Answer, Command};
-use ottla_replica_core::{Event, IsrAnswer, IsrOutcome, IsrProposal};
-use ottla_types::{ErrorCode, Millis, NodeId, TopicId, TopicPartitionId};
+use ottla_replica_core::{
+    Event, IsrAnswer, IsrOutcome,
+    requests::{self, Proposals},
+};
+use ottla_types::{Millis, NodeId};
 
 use super::{Broker, Lifecycle, REQUEST_TIMEOUT_MS};
 use crate::{PlantedFault, disk::Disk, env::Env, message::Message};
@@ -19,8 +16,8 @@ use crate::{PlantedFault, disk::Disk, env::Env, message::Message};
 pub(super) struct Altering {
     pub(super) id: u64,
     pub(super) deadline: Millis,
-    asked: BTreeMap<TopicPartitionId, IsrProposal>,
-    answer: Option<Vec<(TopicPartitionId, alter_partition_response::PartitionData)>>,
+    asked: Proposals,
+    answer: Option<AlterPartitionResponse>,
 }
 
 impl Broker {
@@ -56,44 +53,15 @@ impl Broker {
                 log.sync_to(end);
             }
         }
-        let request = self.alter_request(env, &asked);
+        let mut request = requests::alter_partition(self.id, self.epoch, &asked);
+        if env.has(PlantedFault::IgnoreBrokerEpochs) || env.has(PlantedFault::FencedIntoIsr) {
+            let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+            partitions.flat_map(|it| &mut it.new_isr_with_epochs).for_each(|member| member.broker_epoch = -1);
+        }
         let id = env.id();
         env.send(self.hint, Message::Command { id, command: Box::new(Command::AlterPartition(request)) });
         let deadline = env.now.plus(REQUEST_TIMEOUT_MS);
         self.altering = Some(Altering { id, deadline, asked, answer: None });
-    }
-
-    fn alter_request(
-        &self,
-        env: &Env<'_>,
-        asked: &BTreeMap<TopicPartitionId, IsrProposal>,
-    ) -> AlterPartitionRequest {
-        let blind = env.has(PlantedFault::IgnoreBrokerEpochs) || env.has(PlantedFault::FencedIntoIsr);
-        let mut topics: BTreeMap<TopicId, Vec<PartitionData>> = BTreeMap::new();
-        for (tp, proposal) in asked {
-            let members = proposal.isr.iter().zip(&proposal.broker_epochs).map(|(id, epoch)| {
-                let epoch = if *id == self.id { self.epoch } else { *epoch };
-                BrokerState::default().with_broker_id(BrokerId(*id)).with_broker_epoch(if blind {
-                    -1
-                } else {
-                    epoch
-                })
-            });
-            topics.entry(tp.topic).or_default().push(
-                PartitionData::default()
-                    .with_partition_index(tp.partition)
-                    .with_leader_epoch(proposal.leader_epoch)
-                    .with_partition_epoch(proposal.partition_epoch)
-                    .with_new_isr_with_epochs(members.collect()),
-            );
-        }
-        let topics = topics.into_iter().map(|(topic, partitions)| {
-            TopicData::default().with_topic_id(topic.0).with_partitions(partitions)
-        });
-        AlterPartitionRequest::default()
-            .with_broker_id(BrokerId(self.id))
-            .with_broker_epoch(self.epoch)
-            .with_topics(topics.collect())
     }
 
     pub(super) fn retry_alter(&mut self, env: &mut Env<'_>) {
@@ -108,14 +76,8 @@ impl Broker {
     pub(super) fn altered(&mut self, env: &mut Env<'_>, answer: Result<Box<Answer>, Option<NodeId>>) {
         match answer.map(|answer| *answer) {
             Ok(Answer::AlterPartition(answer)) if answer.error_code == 0 => {
-                let of_topic = |topic: alter_partition_response::TopicData| {
-                    let id = TopicId(topic.topic_id);
-                    let tp = move |partition| TopicPartitionId { topic: id, partition };
-                    topic.partitions.into_iter().map(move |it| (tp(it.partition_index), it))
-                };
-                let reported = answer.topics.into_iter().flat_map(of_topic).collect();
                 if let Some(altering) = &mut self.altering {
-                    altering.answer = Some(reported);
+                    altering.answer = Some(answer);
                 }
             }
             Ok(_) => self.retry_alter(env),
@@ -132,20 +94,16 @@ impl Broker {
             return;
         }
         let Some(Altering { asked, answer: Some(reported), .. }) = self.altering.take() else { return };
-        for (tp, reported) in reported {
-            let Some(asked) = asked.get(&tp).cloned() else { continue };
-            let code = ErrorCode(reported.error_code);
-            let forget = env.has(PlantedFault::ForgetProposal) && code != ErrorCode::NONE;
-            let isr = reported.isr.iter().map(|id| id.0).collect();
-            let answer = match IsrOutcome::of(code, reported.leader_epoch, reported.partition_epoch, isr) {
+        for (tp, asked, outcome) in requests::isr_outcomes(asked, &reported) {
+            let answer = match outcome {
                 IsrOutcome::Answered(answer) => answer,
-                _ if forget => IsrAnswer::Refused,
+                _ if env.has(PlantedFault::ForgetProposal) => IsrAnswer::Refused,
                 IsrOutcome::Retry => {
                     self.proposals.entry(tp).or_insert(asked);
                     self.alter_retry = env.now.plus(50);
                     continue;
                 }
-                IsrOutcome::Dropped => continue,
+                IsrOutcome::Dropped(_) => continue,
             };
             let event = Event::IsrAnswered { asked, answer };
             self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));

@@ -4,12 +4,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_codec::messages::{
-    AssignReplicasToDirsRequest, BrokerId,
-    assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
-};
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::{Image, directory};
+use ottla_replica_core::requests::{self, ReplicaDirs};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS, dirs::log_dir};
@@ -31,7 +28,7 @@ pub(super) struct Hang {
 #[derive(Default)]
 pub(super) struct Assignments {
     pub(super) queued: BTreeSet<TopicPartitionId>,
-    pub(super) sent: Option<(Asked, Vec<TopicPartitionId>)>,
+    pub(super) sent: Option<(Asked, ReplicaDirs)>,
 }
 
 impl Broker {
@@ -58,14 +55,13 @@ impl Broker {
 
     /// Reports the dirs that differ from the metadata, one request at a time.
     pub(super) fn report_dirs(&mut self, env: &mut Env<'_>, disk: &Disk) {
-        if let Some((_, tps)) = self.assignments.sent.take_if(|(asked, _)| asked.deadline <= env.now) {
-            self.assignments.queued.extend(tps);
+        if let Some((_, dirs)) = self.assignments.sent.take_if(|(asked, _)| asked.deadline <= env.now) {
+            self.assignments.queued.extend(dirs.into_keys());
         }
         if self.assignments.sent.is_some() {
             return;
         }
-        let mut tps = Vec::new();
-        let mut dirs = Vec::new();
+        let mut dirs = ReplicaDirs::new();
         for tp in std::mem::take(&mut self.assignments.queued) {
             let Some(place) = disk.dirs.get(&tp) else { continue };
             let withdraws = self.hang.as_ref().is_some_and(|hang| hang.withdrawn.contains(&tp))
@@ -73,23 +69,17 @@ impl Broker {
             let dir = if withdraws { directory::WITHDRAWN } else { log_dir(self.id, *place) };
             let partition = self.image.partition_by_id(tp.topic, tp.partition);
             if partition.and_then(|it| it.directory_of(self.id)).is_some_and(|known| known != dir) {
-                let partitions = vec![PartitionData::default().with_partition_index(tp.partition)];
-                let topic = TopicData::default().with_topic_id(tp.topic.0).with_partitions(partitions);
-                dirs.push(DirectoryData::default().with_id(dir).with_topics(vec![topic]));
-                tps.push(tp);
+                dirs.insert(tp, dir);
             }
         }
-        if tps.is_empty() {
+        if dirs.is_empty() {
             return;
         }
-        let request = AssignReplicasToDirsRequest::default()
-            .with_broker_id(BrokerId(self.id))
-            .with_broker_epoch(self.epoch)
-            .with_directories(dirs);
         let id = env.id();
-        let command = Box::new(Command::AssignReplicasToDirs(request));
+        let command =
+            Box::new(Command::AssignReplicasToDirs(requests::assign_dirs(self.id, self.epoch, &dirs)));
         env.send(self.hint, Message::Command { id, command });
-        self.assignments.sent = Some((Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }, tps));
+        self.assignments.sent = Some((Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }, dirs));
     }
 
     /// Ends the request, or lets it be sent again soon.

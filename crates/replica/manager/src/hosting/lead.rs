@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_config::TopicConfig;
-use ottla_metadata::{LeaderRecoveryState, Partition as Assigned, directory::WITHDRAWN};
+use ottla_metadata::{Partition as Assigned, directory::WITHDRAWN};
 use ottla_replica_core::{Doubt, Event, LeaderTerm};
 
 use super::Hosting;
@@ -11,17 +11,7 @@ use crate::{Held, Replica};
 
 impl Hosting {
     pub(super) fn term(&self, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
-        LeaderTerm {
-            leader_epoch: assigned.leader_epoch,
-            partition_epoch: assigned.partition_epoch,
-            replicas: assigned.replicas.clone(),
-            isr: assigned.isr.clone(),
-            newcomers: assigned.newcomers().collect(),
-            awaits_sync: assigned.awaits_sync(),
-            recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
-            brokers: self.brokers.clone(),
-            rules: self.rules(settings),
-        }
+        LeaderTerm::of(assigned, self.brokers.clone(), self.rules(settings))
     }
 
     pub(super) fn lead_or_hold(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
