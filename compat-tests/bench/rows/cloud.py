@@ -98,6 +98,7 @@ def _measure_mix(run: Run, nodes: Brokers) -> None:
 def _scrubbed(run: Run, nodes: Brokers) -> float:
     """Returns the bytes that the scrubs of all nodes have read. Kafka has no scrub."""
     pages = [] if run.is_kafka else [metrics.parse(node.page("/metrics")[1]) for node in nodes.nodes]
+    assert all(pages), "a node has not sent its metrics"
     return sum(value for page in pages for (name, _), value in page.items() if name == _SCRUBBED)
 
 
