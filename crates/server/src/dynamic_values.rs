@@ -38,10 +38,12 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
 ///
 /// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
-    for values in [image.configs.broker_default(), image.configs.broker(config.node_id)] {
-        values.iter().try_for_each(|(name, text)| check_placeholder(name, text))?;
-    }
-    let current = config.reconfigure(image.configs.broker_default(), image.configs.broker(config.node_id));
+    let own = image.configs.broker(config.node_id);
+    let defaults = image.configs.broker_default();
+    // A controller must start, so that an operator can correct a default.
+    let inherited = defaults.iter().filter(|(name, _)| config.is_broker && !own.contains_key(*name));
+    own.iter().chain(inherited).try_for_each(|(name, text)| check_placeholder(name, text))?;
+    let current = config.reconfigure(defaults, own);
     let topics = image.topics.iter().map(|topic| (&*topic.name, &**image.topic_config(&topic.name)));
     check_inherited(&current.layers, config.is_broker.then_some(topics).into_iter().flatten())
 }
@@ -53,7 +55,8 @@ fn check_placeholder(name: &str, text: &str) -> Result<(), String> {
         table::find_broker(name).is_some_and(|key| key.is_dynamic() && Value::parse(key, text).is_err());
     if is_invalid && text.contains("${") {
         return Err(format!(
-            "The dynamic value of {name} has a placeholder. Set the value itself while Kafka runs"
+            "The dynamic value of {name} has a placeholder. Set the value itself with kafka-configs, through \
+             a broker or a controller that still runs"
         ));
     }
     Ok(())
@@ -253,5 +256,7 @@ mod tests {
         assert_eq!(check(&config, &image), Ok(()));
         image.apply(&set("", "log.retention.ms", "${file:/a:b}"));
         assert!(check(&config, &image).is_err_and(|why| why.contains("log.retention.ms has a placeholder")));
+        image.apply(&set(&config.node_id.to_string(), "log.retention.ms", "1000"));
+        assert_eq!(check(&config, &image), Ok(()));
     }
 }
