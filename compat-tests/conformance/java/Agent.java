@@ -64,7 +64,8 @@ public final class Agent implements ClassFileTransformer {
 
     @Override
     public byte[] transform(ClassLoader loader, String name, Class<?> old, ProtectionDomain domain, byte[] bytes) {
-        if (name == null || !name.contains("kafka/") || domain == null || domain.getCodeSource() == null) {
+        boolean mayChange = name != null && (name.contains("kafka/") || name.contains("/kerberos/"));
+        if (!mayChange || domain == null || domain.getCodeSource() == null) {
             return null;
         }
         String jar = String.valueOf(domain.getCodeSource().getLocation());

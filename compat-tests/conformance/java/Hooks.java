@@ -21,6 +21,7 @@ import org.apache.kafka.server.common.MetadataVersion;
 import org.apache.kafka.server.metrics.KafkaYammerMetrics;
 import org.apache.kafka.storage.internals.log.LogManager;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
+import org.apache.mina.core.session.IoSession;
 import scala.jdk.javaapi.CollectionConverters;
 
 /** Changes of the code around the tests. They apply to Ottla and to the control alike. */
@@ -32,6 +33,7 @@ public final class Hooks {
         "QuorumTestHarness$.verifyNoUnexpectedThreads",
         "TestUtils$.verifyNoUnexpectedThreads",
         "DetectThreadLeak.of",
+        "KerberosProtocolHandler.inputClosed",
         "TestSslUtils.generateKeyPair");
 
     /** Methods with the position of an argument that first goes through `filter`. */
@@ -78,6 +80,11 @@ public final class Hooks {
                 return List.of();
             }
         };
+    }
+
+    /** Closes a connection of the tests' Kerberos server. That server would spin on each one that a client has closed. */
+    static void inputClosed(IoSession connection) {
+        connection.closeNow();
     }
 
     /** Returns keys from a directory that all workers share. */

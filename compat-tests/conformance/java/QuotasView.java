@@ -5,7 +5,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.OptionalDouble;
-import java.util.function.Supplier;
 
 import org.apache.kafka.common.MetricName;
 import org.apache.kafka.common.metrics.KafkaMetric;
@@ -77,10 +76,11 @@ record QuotasView(Node node) {
         return read(name, "kafka_server_quota_" + name.name().replace('-', '_'), labels);
     }
 
+    /** Returns a metric that keeps its present value. A new read for each record would slow a producer below its quota. */
     private KafkaMetric read(MetricName name, String ownName, Map<String, String> labels) {
-        Supplier<OptionalDouble> found = () -> node.metrics.samples(ownName, labels).findFirst();
-        Measurable value = (config, now) -> found.get().orElseThrow();
-        return found.get().isEmpty() ? null : new KafkaMetric(this, name, value, new MetricConfig(), Time.SYSTEM);
+        OptionalDouble found = node.metrics.samples(ownName, labels).findFirst();
+        Measurable value = (config, now) -> found.getAsDouble();
+        return found.isEmpty() ? null : new KafkaMetric(this, name, value, new MetricConfig(), Time.SYSTEM);
     }
 
     /** The quotas with one key. Tests ask for them to wait until a change has reached the broker. */

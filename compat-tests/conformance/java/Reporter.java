@@ -96,6 +96,12 @@ final class Reporter implements TestExecutionListener {
             .limit(4)
             .map(Throwable::toString)
             .forEach(text -> messages.add(text.substring(0, Math.min(text.length(), MESSAGE_LENGTH))));
+        // The place tells apart assertions without a message.
+        thrown.stream()
+            .flatMap(error -> Stream.of(error.getStackTrace()))
+            .filter(frame -> frame.getClassName().equals(testClass))
+            .findFirst()
+            .ifPresent(frame -> messages.add("at line " + frame.getLineNumber()));
         errors.add(String.join("; ", messages).replaceAll("\\s+", " "));
         log.write("== " + test.getDisplayName() + "\n");
         thrown.ifPresent(error -> error.printStackTrace(new PrintWriter(log)));
