@@ -10,7 +10,7 @@ pub(super) fn key(partition: i32) -> TopicPartitionId {
 }
 
 pub(super) fn at(log_end: Offset) -> Position {
-    Position { log_start: 0, log_end, last_epoch: 0 }
+    Position { log_start: 0, log_end, last_epoch: 0, has_hole: false }
 }
 
 /// Returns a core that follows partitions 0 to `partitions` in epoch 3.
@@ -62,6 +62,16 @@ fn sends_only_changed_partitions_in_a_session() {
     assert_eq!(ids, (9, 0, 2), "closes the old session");
     assert!(!core.answered(Millis(6), ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
     assert!(matches!(core.next(Millis(6)), Step::Wait(Some(_))), "waits after the second error in a row");
+}
+
+#[test]
+fn reports_its_log_start_only_when_the_hole_is_closed() {
+    let mut core = core(0);
+    core.assign(key(0), 3, Position { has_hole: true, ..at(10) });
+    assert_eq!(fetch(&mut core, 0).partitions[0].1.log_start, START_WITH_HOLE);
+    assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
+    core.progressed(&key(0), 3, at(10));
+    assert_eq!(fetch(&mut core, 1).partitions[0].1.log_start, 0);
 }
 
 #[test]
@@ -253,7 +263,7 @@ fn reports_a_higher_log_start_only_after_its_sync() {
 #[test]
 fn syncs_new_records_before_it_reports_them() {
     let id = TopicPartitionId { topic: ottla_types::TopicId::METADATA, partition: 0 };
-    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1 };
+    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1, has_hole: false };
     let mut core = Core::new(1000).syncing(true);
     core.assign(id, 1, at(5));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]), "an earlier process may have written them");

@@ -7,7 +7,10 @@
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition};
-use crate::{EpochEnd, FollowerFetch, fetcher::Position};
+use crate::{
+    EpochEnd, FollowerFetch,
+    fetcher::{Position, START_WITH_HOLE},
+};
 
 impl Partition {
     /// True if this follower's records are committed, or come from its leader, or were compared with that
@@ -34,10 +37,11 @@ impl Partition {
         }
     }
 
-    /// True if a follower has records, and this leader has deleted all their offsets. That follower must not
-    /// be elected before it has applied a response.
+    /// True if a follower has records after a hole, or only at offsets that this leader has deleted. That
+    /// follower must not be elected before it has applied a response.
     pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
-        fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start)
+        fetch.log_start == START_WITH_HOLE
+            || (fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start))
     }
 
     /// Truncates to the last offset at which both logs are equal (KIP-279).
@@ -169,6 +173,6 @@ mod tests {
             let fetch = FollowerFetch { broker: 2, broker_epoch: 5, offset: 20, log_start };
             on(&mut leader, Event::FollowerFetched(fetch)).propose_isr.is_some()
         };
-        assert_eq!([0, 20].map(is_proposed), [false, true]);
+        assert_eq!([0, START_WITH_HOLE, 20].map(is_proposed), [false, false, true]);
     }
 }

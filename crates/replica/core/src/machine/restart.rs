@@ -39,7 +39,12 @@ impl Partition {
             None => self.epochs.latest().map(|(epoch, _)| epoch),
         };
         let log_end = self.complete_end();
-        Position { log_start: self.log_start.min(log_end), log_end, last_epoch: last_epoch.unwrap_or(-1) }
+        Position {
+            log_start: self.log_start.min(log_end),
+            log_end,
+            last_epoch: last_epoch.unwrap_or(-1),
+            has_hole: self.hole().is_some(),
+        }
     }
 
     /// Returns the report for the controller. `None` if the partition has a leader. `history` is the one that
@@ -136,7 +141,10 @@ mod tests {
     #[test]
     fn reports_only_records_before_a_hole() {
         let partition = with_hole();
-        assert_eq!(partition.position(), Position { log_start: 0, log_end: 10, last_epoch: 1 });
+        assert_eq!(
+            partition.position(),
+            Position { log_start: 0, log_end: 10, last_epoch: 1, has_hole: true }
+        );
         let report = partition.report(&Vec::new()).expect("there is no leader");
         assert_eq!((report.end, report.epochs, report.loss), (10, vec![(1, 0)], partition.loss()));
         assert_eq!(partition.high_watermark(), 10);
