@@ -41,7 +41,7 @@ impl Log {
 
     /// Deletes the files before `offset`. The log start and the epochs stay. The change is synced.
     pub(crate) fn offload(&mut self, offset: Offset) {
-        self.remote_start = Some(self.start());
+        self.remote_start = Some(self.first_offset());
         self.start = offset;
         self.files.retain(|file| file.end > offset);
         self.damage.retain(|last, _| *last >= offset);

@@ -31,7 +31,7 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let history = self.partitions.entry(tp).or_default();
-        history.deleted_anywhere = history.deleted_anywhere.max(to);
+        history.log_starts.insert(to);
         if history.unclean.is_past(epoch) {
             return Ok(());
         }

@@ -1,6 +1,9 @@
 //! Checks of groups: committed offsets do not go back, and each partition has one owner per generation.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ottla_groups::{Record, modern::ModernRecord};
 use ottla_types::{NodeId, OFFSETS_TOPIC, TopicPartitionId, partition_for_key};
@@ -26,6 +29,8 @@ pub(crate) struct Groups {
     pub(crate) downgrades: usize,
     /// Number of commits at the last allowed loss. An offset is checked again from its next commit on.
     lost_at: Option<usize>,
+    /// Numbers of the commits whose transactions have ended after a loss that may have taken them.
+    doubtful: BTreeSet<usize>,
     /// Generations up to this one may be used twice, because their records were lost.
     reused: i32,
 }
@@ -68,8 +73,8 @@ impl Groups {
     pub(super) fn offsets_committed(&mut self, offsets: Vec<(Key, i64)>, is_broken: bool) {
         for (key, offset) in offsets {
             self.commits += 1;
-            if is_broken && let Some(lost_at) = &mut self.lost_at {
-                *lost_at = self.commits;
+            if is_broken && self.lost_at.is_some() {
+                self.doubtful.insert(self.commits);
             }
             self.offsets.entry(key).or_default().push((self.commits, offset));
         }
@@ -95,7 +100,9 @@ impl Groups {
         let history =
             self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
         let oldest = if leads || stable { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
-        if self.lost_at.is_some_and(|lost_at| oldest.is_none_or(|oldest| history[oldest].0 <= lost_at)) {
+        if self.lost_at.is_some_and(|lost_at| oldest.is_none_or(|oldest| history[oldest].0 <= lost_at))
+            || oldest.is_some_and(|oldest| self.doubtful.contains(&history[oldest].0))
+        {
             return Ok(());
         }
         let allowed = &history[oldest.unwrap_or(0)..];

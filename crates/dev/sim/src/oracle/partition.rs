@@ -1,7 +1,7 @@
 //! Checks of partitions: one leader per epoch, no lost records, equal replicas, and batches of producers once
 //! and in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::LeaderRecoveryState;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
@@ -25,9 +25,9 @@ pub(super) struct History {
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
-    /// The same, with the deletions of replicas that have missed an unclean election. These count once such a
-    /// log leads.
-    pub(super) deleted_anywhere: Offset,
+    /// The log starts after all deletions. Those of replicas that have missed an unclean election count only
+    /// once a leader starts exactly there.
+    pub(super) log_starts: BTreeSet<Offset>,
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
@@ -68,7 +68,9 @@ impl History {
         if self.unclean.is_past(epoch) {
             return Ok(());
         }
-        self.deleted = self.deleted.max(log.start().min(self.deleted_anywhere));
+        if self.log_starts.contains(&log.start()) {
+            self.deleted = self.deleted.max(log.start());
+        }
         // A leader may learn late of its own election. It need not have the records that later leaders
         // committed.
         let due = |offset: &Offset| self.committed[at(*offset)].1 < epoch;

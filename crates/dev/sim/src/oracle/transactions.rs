@@ -57,6 +57,8 @@ pub(crate) struct Transactions {
     lost: BTreeSet<(TopicPartitionId, Offset)>,
     /// Producer epochs that have lost records, markers or state.
     broken: BTreeSet<(ProducerId, ProducerEpoch)>,
+    /// Those that have lost markers or state. No coordinator may end their transactions.
+    abandoned: BTreeSet<(ProducerId, ProducerEpoch)>,
 }
 
 impl Transactions {
@@ -74,8 +76,9 @@ impl Transactions {
     pub(super) fn lost(&mut self, batch: &Batch) {
         let facts = &batch.facts;
         if facts.transactional {
-            // A marker may have the epoch after that of its transaction.
-            self.broken.insert((facts.producer_id, facts.epoch - i16::from(facts.control)));
+            if facts.control {
+                self.abandon(facts.producer_id, facts.epoch);
+            }
             self.broken.insert((facts.producer_id, facts.epoch));
             self.lost.extend((facts.base_offset..=facts.last_offset).map(|offset| (batch.tp, offset)));
         }
@@ -88,15 +91,21 @@ impl Transactions {
             if let Ok(Some(StateRecord::Transaction { value, .. })) =
                 StateRecord::decode(key, value.as_deref())
             {
-                self.broken.insert((value.producer_id, value.producer_epoch - 1));
-                self.broken.insert((value.producer_id, value.producer_epoch));
+                self.abandon(value.producer_id, value.producer_epoch);
             }
         }
     }
 
+    /// Notes a lost marker or state. Either may have the epoch after that of its transaction.
+    fn abandon(&mut self, producer: ProducerId, epoch: ProducerEpoch) {
+        let epochs = [(producer, epoch - 1), (producer, epoch)];
+        self.broken.extend(epochs);
+        self.abandoned.extend(epochs);
+    }
+
     /// True if a loss may have left a transaction of this producer epoch open.
     pub(crate) fn may_hang(&self, producer: (ProducerId, ProducerEpoch)) -> bool {
-        self.broken.contains(&producer)
+        self.abandoned.contains(&producer)
     }
 
     /// True if the producer's open transaction in this partition is broken.
