@@ -135,6 +135,15 @@ mod tests {
     }
 
     #[test]
+    fn keeps_old_log_start_when_first_files_are_lost() {
+        let epochs = LeaderEpochs::new([(2, 0)]);
+        let partition = Partition::new(1, Rules::default(), (10, 20), 20, epochs, Default::default());
+        let mut partition = partition.after_restart(true, Some(Loss { synced: 20, hole: Some(3) }));
+        on(&mut partition, Event::Hold { leader_epoch: 4 });
+        assert_eq!(partition.lineage().log_start, 3);
+    }
+
+    #[test]
     fn refuses_consumers_when_held() {
         let mut partition = opened(&[], 0);
         on(&mut partition, Event::Hold { leader_epoch: 4 });

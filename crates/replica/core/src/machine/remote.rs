@@ -24,6 +24,8 @@ impl Partition {
     /// Returns the offsets and epochs of the log.
     pub fn lineage(&self) -> Lineage {
         let Self { log_start, local_start, log_end, .. } = *self;
+        // The loss of the first files has moved the log start. The bucket may still have their records.
+        let log_start = if self.held_in().is_some() { self.position().log_start } else { log_start };
         Lineage { epochs: self.epochs.clone(), log_start, local_start, log_end }
     }
 
