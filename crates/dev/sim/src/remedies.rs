@@ -3,7 +3,7 @@
 use ottla_transactions::{Markers, Producer, Unwritten};
 use ottla_types::TopicPartition;
 
-use crate::{OPERATOR, message::Message, world::World};
+use crate::{OPERATOR, log::Log, message::Message, world::World};
 
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
@@ -44,7 +44,12 @@ fn restore_last_copies(world: &mut World) {
         for (tp, log) in &node.disk.logs {
             let has_source = |last| {
                 let mut logs = world.nodes.values().filter_map(|other| other.disk.logs.get(tp));
-                logs.any(|other| other.damage.is_empty() && other.entry(last) == log.entry(last))
+                // A replica serves no records after its hole.
+                let serves =
+                    |other: &Log| other.loss.and_then(|loss| loss.hole).is_none_or(|hole| last < hole);
+                logs.any(|other| {
+                    other.damage.is_empty() && serves(other) && other.entry(last) == log.entry(last)
+                })
             };
             let is_hopeless = |last: &i64| {
                 let has_lost_copy = world.oracle.is_destroyed_beside(*id, *tp, *last)
