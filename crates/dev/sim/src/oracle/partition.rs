@@ -150,7 +150,7 @@ impl History {
         let mut next = from;
         for batch in batches {
             let base = batch.facts.base_offset;
-            if (next..base).any(|offset| !self.is_gap(offset)) {
+            if (next..base).any(|offset| !self.is_gap(offset) && !self.may_differ(offset)) {
                 return wrong(
                     "consumed-is-committed",
                     format!("{tp:?}: a consumer at offset {next} received offset {base}"),

@@ -8,7 +8,7 @@
 //! When the new leader starts, the records that its log lacks are lost. Later reports from earlier epochs do
 //! not change the committed records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
@@ -47,6 +47,8 @@ pub(super) struct Unclean {
     pub(super) damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
+    /// Offsets in the gaps of elected logs, each with the epoch of the last such election.
+    gaps: BTreeMap<Offset, LeaderEpoch>,
     /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
 }
@@ -91,15 +93,21 @@ impl History {
     }
 
     /// True if replicas may differ at `offset`. A leader with a gap there was elected without a comparison of
-    /// all logs. Its followers keep their records in the gap.
+    /// all logs. Its followers keep their records in the gap, or copy the gap. Either kind may lead later.
     pub(super) fn may_differ(&self, offset: Offset) -> bool {
-        self.unclean.skipped_logs && self.is_gap(offset)
+        let committed = usize::try_from(offset).ok().and_then(|at| self.committed.get(at));
+        let was_in_gap = committed
+            .zip(self.unclean.gaps.get(&offset))
+            .is_some_and(|((entry, _), elected)| entry.leader_epoch < *elected);
+        self.unclean.skipped_logs && (self.is_gap(offset) || was_in_gap)
     }
 
     /// Lets the log of the leader that was `elected` in this epoch define what is committed.
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
         self.unclean.epoch = Some(elected);
         self.unclean.damaged_before = log.end();
+        let gaps = (log.first_offset()..log.end()).filter(|offset| log.entry(*offset).is_none());
+        self.unclean.gaps.extend(gaps.map(|offset| (offset, elected)));
         let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
         for (offset, (entry, _)) in (fork..).zip(self.committed.split_off(kept)) {
