@@ -210,6 +210,13 @@ mod tests {
     }
 
     #[test]
+    fn elects_longest_log_when_it_has_deleted_shared_epochs() {
+        let last = LogReport { start: 15, ..log(&[(6, 15)], 17) };
+        let longer = LogReport { start: 17, ..log(&[(7, 17)], 19) };
+        assert_eq!(winner([&longer, &last, &last]), Some(1));
+    }
+
+    #[test]
     fn keeps_records_of_last_leader_when_their_epoch_is_old() {
         // Broker 1 wrote in epoch 2. Broker 3 then led, and committed offsets 10 and 11 of epoch 1.
         let last = |end| LogReport { history: vec![(1, 0), (3, 12)], ..log(&[(1, 0)], end) };

@@ -47,6 +47,7 @@ impl LogReport {
 
     /// Returns the offset up to which this log has the records of a leader's [`history`](Self::history).
     /// Records before the first epoch of `history` count as the same, and so do those of omitted epochs.
+    /// Deleted records count, too, because they were committed.
     pub fn shared_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
         let end_in = |epochs: &[(LeaderEpoch, Offset)], epoch, end| {
             let place = epochs.iter().position(|(known, _)| *known == epoch)?;
@@ -56,7 +57,7 @@ impl LogReport {
             Some(end_in(&self.epochs, *epoch, self.end)?.min(end_in(history, *epoch, Offset::MAX)?))
         });
         let before_history = history.first().map_or(0, |(_, first)| self.end.min(*first));
-        shared.max().unwrap_or_else(|| before_history.max(self.omitted_end(history)))
+        shared.max().unwrap_or_else(|| before_history.max(self.omitted_end(history)).max(self.start))
     }
 
     /// Returns the offset up to which both this log and `history` have only epochs that are too old for this
