@@ -32,6 +32,8 @@ pub(crate) enum Risk {
 /// An event that the checks or the trace need to know.
 #[derive(Clone, Debug)]
 pub(crate) enum Note {
+    /// A controller has received the report about a log without a leader in `epoch`.
+    Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
     /// This broker starts to lead in this epoch.
     Led { tp: TopicPartitionId, epoch: LeaderEpoch },
     /// A replica's high watermark moved.

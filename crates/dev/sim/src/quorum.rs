@@ -4,12 +4,14 @@ mod observers;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_controller_core::{Answer, Command, Evidence, Settings, State, bootstrap_features};
 use ottla_metadata::{Fact, records};
 use ottla_raft::{
     Change, Codec, Core, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog, Options, Output, Pair,
     PeerInfo, RaftError, SubmitError, Visitor, Voter, VoterEndpoint, node_of, raft_id,
 };
+use ottla_replica_core::recovery::{REPORTS_TAG, decode_reports};
 use ottla_state_machine::Token;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use uuid::Uuid;
@@ -194,6 +196,14 @@ fn codec() -> Codec<Faulty> {
     }
 }
 
+/// Tells the oracle of the reports about logs in a heartbeat.
+fn note_reports(env: &mut Env<'_>, request: &BrokerHeartbeatRequest) {
+    let reports = request.unknown_tagged_fields.get(&REPORTS_TAG).and_then(|bytes| decode_reports(bytes));
+    for (tp, report) in reports.unwrap_or_default() {
+        env.note(Note::Reported { broker_epoch: request.broker_epoch, tp, epoch: report.leader_epoch });
+    }
+}
+
 fn directory(node: NodeId) -> Uuid {
     Uuid::from_u128(u128::from(node.unsigned_abs()))
 }
@@ -323,6 +333,7 @@ impl Controller {
             Message::Command { id, command } => {
                 if let Command::BrokerHeartbeat(request) = &*command {
                     self.heard.insert(request.broker_id.0, request.broker_epoch);
+                    note_reports(env, request);
                 }
                 let token = Token(env.id());
                 self.asked.insert(token, (from, id));

@@ -106,6 +106,8 @@ pub(crate) struct Oracle {
     partitions: BTreeMap<TopicPartitionId, partition::History>,
     /// The active controller of each term.
     active_controllers: BTreeMap<LeaderEpoch, NodeId>,
+    /// The reports about logs that have reached the active controller: broker epoch, partition, leader epoch.
+    reports: BTreeSet<(i64, TopicPartitionId, LeaderEpoch)>,
     topics: topics::Topics,
     risks: losses::Risks,
     /// The true time of the latest note.
@@ -206,7 +208,14 @@ impl Oracle {
             Note::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
             Note::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
             Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
+            Note::Reported { broker_epoch, tp, epoch } => {
+                if self.active_controllers.values().next_back() == Some(&node) {
+                    self.reports.insert((*broker_epoch, *tp, *epoch));
+                }
+                Ok(())
+            }
             Note::Active { term } => {
+                self.reports.clear();
                 let first = *self.active_controllers.entry(*term).or_insert(node);
                 if first != node {
                     let what = format!("controllers {first} and {node} are both active in term {term}");

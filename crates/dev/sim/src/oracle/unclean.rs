@@ -19,11 +19,7 @@ use crate::{
     broker::UNCLEAN_ELECTION,
     env::Risk,
     log::{Entry, Log},
-    skew::Skew,
 };
-
-/// Longest time in ms that a healthy broker needs to report its logs.
-const REPORT_MS: i64 = 300;
 
 /// The election of a leader that was neither in sync nor eligible.
 struct Election {
@@ -205,7 +201,7 @@ impl Oracle {
     }
 
     /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
-    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId], disks: &Disks<'_>) {
+    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
         for tp in tps {
             let (Some(old), Some(after)) = (
                 before.partition_by_id(tp.topic, tp.partition),
@@ -231,11 +227,13 @@ impl Oracle {
                 || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
-                // A broker cannot report its log while its disk hangs, or while it gets no metadata.
-                let silent_until = disks.0.get(node).map_or(0, |it| it.hung_until.max(it.stale_until));
+                // A hung disk, old metadata or lost messages can keep a broker from reporting its log.
+                let has_reported =
+                    |broker_epoch| self.reports.contains(&(broker_epoch, *tp, old.leader_epoch));
                 dir == directory::WITHDRAWN
-                    || self.now < Skew::TRUE.local(silent_until).plus(REPORT_MS)
-                    || !before.broker(*node).is_some_and(|it| it.is_active() && it.has_online_dir(dir))
+                    || !before
+                        .broker(*node)
+                        .is_some_and(|it| it.is_active() && it.has_online_dir(dir) && has_reported(it.epoch))
             };
             // After the timeout, the election need not wait for a replica that stays away.
             let is_due = |node: &NodeId| {
