@@ -102,8 +102,6 @@ impl History {
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
         self.unclean.epoch = Some(elected);
         self.unclean.damaged_before = log.end();
-        let gaps = (log.first_offset()..log.end()).filter(|offset| log.entry(*offset).is_none());
-        self.unclean.gaps.extend(gaps.map(|offset| (offset, elected)));
         let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
         for (offset, (entry, _)) in (fork..).zip(self.committed.split_off(kept)) {
@@ -113,9 +111,14 @@ impl History {
         // The high watermark begins at the first offset of the log, without a move.
         while self.end() < log.first_offset() && log.entry(self.end()).is_none() && self.commit_gap(elected) {
         }
+        let gaps: Vec<_> =
+            (log.first_offset()..log.end()).filter(|offset| log.entry(*offset).is_none()).collect();
+        self.unclean.gaps.extend(gaps.iter().map(|offset| (*offset, elected)));
         self.producers.clear();
         let end = Offset::try_from(self.committed.len()).expect("few");
-        for batch in log.read(0, end, usize::MAX) {
+        // As in `commit_gap`, the next sequence numbers are unknown after a gap.
+        let last_gap = gaps.into_iter().rfind(|offset| *offset < end);
+        for batch in log.read(last_gap.unwrap_or(0), end, usize::MAX) {
             if batch.facts.producer_id >= 0 {
                 let next = (batch.facts.last_offset + 1, batch.facts.last_sequence + 1);
                 self.producers.insert(batch.facts.producer_id, next);
