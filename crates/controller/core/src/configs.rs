@@ -242,12 +242,16 @@ fn set(
     let fact = |setting: &Setting| state.fact(record(resource, &setting.name, setting.value.as_deref()));
     let mut facts: Vec<Fact> = written.map(fact).collect();
     if min_isr_changed && state.elr_enabled() {
-        // An empty topic name means all topics.
-        let topic_name = wire(&resource.name);
-        facts.push(state.fact(ClearElrRecord { topic_name, ..Default::default() }));
-        facts.extend(restore_elr(state, &resource.name));
+        facts.extend(clear_elr(state, &resource.name));
     }
     Ok(facts)
+}
+
+/// Returns records that end the eligibility of replicas, in the partitions that have in-sync replicas. An
+/// empty topic name means all topics.
+pub(crate) fn clear_elr(state: &State, topic: &str) -> Vec<Fact> {
+    let clear = state.fact(ClearElrRecord { topic_name: wire(topic), ..Default::default() });
+    std::iter::once(clear).chain(restore_elr(state, topic)).collect()
 }
 
 /// Returns records that restore the eligible leader replicas after a [`ClearElrRecord`], for partitions

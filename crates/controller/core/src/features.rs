@@ -14,8 +14,8 @@ use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release, bootstrap::MIN_ISR, releases::levels,
-    settings::supported_features,
+    DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release, bootstrap::MIN_ISR, configs::clear_elr,
+    releases::levels, settings::supported_features,
 };
 
 // Upgrade types of the request (KIP-584).
@@ -66,6 +66,9 @@ impl DecisionBuilder<'_, '_> {
             let mut pinned = self.pin_min_isr();
             pinned.append(&mut facts);
             facts = pinned;
+            if self.has_outdated_elr() {
+                facts.extend(clear_elr(self.state, ""));
+            }
         }
         if !request.validate_only {
             self.facts.append(&mut facts);
@@ -181,6 +184,14 @@ impl DecisionBuilder<'_, '_> {
         let own = self.state.settings.node_id;
         let unknown = ids.find(|id| *id != own && !self.image().controllers.contains_key(id))?;
         Some(format!("controller {unknown} has not registered, and may not support this feature"))
+    }
+
+    /// True if eligible leader replicas are left from before the feature was disabled. Their leaders may have
+    /// committed records without them since.
+    fn has_outdated_elr(&self) -> bool {
+        let mut partitions = self.image().topics.iter().flat_map(|topic| topic.iter());
+        !self.state.elr_enabled()
+            && partitions.any(|(_, it)| !it.elr.is_empty() || !it.last_known_elr.is_empty())
     }
 
     /// Moves `min.insync.replicas` to the cluster level. Eligible leader replicas need the same minimum on
