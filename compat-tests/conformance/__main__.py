@@ -24,16 +24,22 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("patterns", nargs="*", metavar="PATTERN", help="only tests whose full name has this regular expression")
     add("--short", action="store_true", help="run the tests of short.txt anew")
-    add("--again", action="store_true", help="also run tests that have passed or are excluded")
-    add("--failed", action="store_true", help="run only the tests that have failed")
-    add("--report", action="store_true", help="run nothing, and judge the stored results")
-    add("--publish", action="store_true", help="write docs/compatibility.md, and the counts in README.md")
+    due = parser.add_mutually_exclusive_group().add_argument
+    due("--again", action="store_true", help="also run tests that have passed or are excluded")
+    due("--failed", action="store_true", help="run only the tests that have failed")
+    due("--report", action="store_true", help="run nothing, and judge the stored results")
+    add("--publish", action="store_true", help="after the run, write docs/compatibility.md, and the counts in README.md")
     add("--out", type=Path, help="directory of results and logs (default: in the cache, one for each binary)")
     add("--commit", help="the commit of OTTLA_BIN, for the page")
     add("--workers", type=int, help="number of JVMs, each with 0.4 to 2 GB (default: 8, with --short 2)")
     arguments = parser.parse_args()
     if arguments.publish and (arguments.short or arguments.patterns):
         parser.error("--publish describes all tests, so it takes neither --short nor a pattern")
+    for pattern in arguments.patterns:
+        try:
+            re.compile(pattern)
+        except re.error as error:
+            parser.error(f"{pattern} is no regular expression: {error}")
     return arguments
 
 

@@ -87,7 +87,8 @@ def _excluded(exclusions: list[Exclusion]) -> list[str]:
     ]
     for kind, title in KINDS.items():
         reasons = Counter(exclusion.reason for exclusion in exclusions if exclusion.kind == kind)
-        sections += [f"### {title}: {reasons.total()}", _table(["Reason", "Tests"], reasons.most_common())]
+        if reasons:
+            sections += [f"### {title}: {reasons.total()}", _table(["Reason", "Tests"], reasons.most_common())]
     return sections
 
 
