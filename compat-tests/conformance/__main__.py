@@ -28,7 +28,7 @@ def parse_arguments() -> argparse.Namespace:
     due("--again", action="store_true", help="also run tests that have passed or are excluded")
     due("--failed", action="store_true", help="run only the tests that have failed")
     due("--report", action="store_true", help="run nothing, and judge the stored results")
-    add("--publish", action="store_true", help="after the run, write docs/compatibility.md, and the counts in README.md")
+    add("--publish", action="store_true", help="after the run, write docs/compatibility.md and the counts in README")
     add("--out", type=Path, help="directory of results and logs (default: in the cache, one for each binary)")
     add("--commit", help="the commit of OTTLA_BIN, for the page")
     add("--workers", type=int, help="number of JVMs, each with 0.4 to 2 GB (default: 8, with --short 2)")
