@@ -100,7 +100,12 @@ impl Oracle {
         }
         let durability = &mut history.durability;
         durability.acknowledged = durability.acknowledged.max(end);
-        let last = log.batch_at(end - 1).map(|batch| (batch.facts.base_offset, batch.leader_epoch));
+        // The replica may have started over since it committed the batch.
+        let committed = || history.batches.iter().rfind(|batch| batch.facts.last_offset == end - 1);
+        let last = log
+            .batch_at(end - 1)
+            .or_else(committed)
+            .map(|batch| (batch.facts.base_offset, batch.leader_epoch));
         let is_copied = last.is_some_and(|last| durability.copied.contains(&last));
         let durable = log.durable_end();
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
