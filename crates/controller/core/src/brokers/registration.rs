@@ -146,9 +146,7 @@ impl DecisionBuilder<'_, '_> {
         }
         let is_gone = |dir| !is_reserved(dir) && !dirs.contains(&dir);
         let unclean = |partition: &Partition| {
-            // Replicas can stay eligible after the feature was disabled.
-            (elr_enabled || partition.elr.contains(&id))
-                && (!clean || partition.directory_of(id).is_some_and(is_gone))
+            elr_enabled && (!clean || partition.directory_of(id).is_some_and(is_gone))
         };
         let within = |partition: &Partition| {
             partition.is_in_sync(id)
