@@ -31,7 +31,7 @@ pub(super) struct Durability {
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
     hits: Vec<Hit>,
-    /// Number of replicas that moves have removed.
+    /// Number of moves and elections that have removed copies of committed records.
     pub(super) removals: usize,
 }
 
@@ -188,7 +188,7 @@ impl Oracle {
         waiting.min()
     }
 
-    /// Returns the number of replicas that moves have removed from a partition.
+    /// Returns the number of moves and elections that have removed copies of committed records.
     pub(crate) fn removals(&self, tp: TopicPartitionId) -> usize {
         self.partitions.get(&tp).map_or(0, |history| history.durability.removals)
     }

@@ -182,6 +182,7 @@ impl Oracle {
             }
             let fork = history.lacks(Some(log), 0, Offset::MAX);
             let loses = fork.is_some();
+            history.durability.removals += usize::from(loses);
             // An old leader that stays away may still commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
             // The leader was away during an earlier election, and still has the records that were lost then.
