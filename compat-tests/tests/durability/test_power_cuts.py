@@ -167,7 +167,7 @@ def test_keeps_old_record_when_later_leader_committed_it(new_machines):
 
 @pytest.mark.long
 def test_keeps_acks_1_records_when_synced_in_background(new_machines):
-    """The log `small` has no reason for a sync. Its loss shows that the kernel has not written the others by itself."""
+    """Nobody syncs the file `control`. Its loss shows that the kernel has not written the logs by itself."""
     machines = new_machines("1", "xfs")
     node, client = machines.nodes[1], Client(machines)
 
@@ -181,12 +181,15 @@ def test_keeps_acks_1_records_when_synced_in_background(new_machines):
 
     # Linux writes pages when they are 30 seconds old. The first sync comes 30 seconds after the start.
     machines.watch(seconds=15)
+    control = node.data / "control"
+    control.write_text("unsynced")
     for topic, size, config in [("small", 200, None), ("rolled", 200, FIVE_PER_SEGMENT), ("large", 200_000, None)]:
         client.create(topic, [[1]], config)
         for _ in range(6):
             append(topic, size)
     machines.until("the recovery points", is_synced)
     machines.cut_power(node)
-    assert [len(logs.surviving(node.segments(topic))) for topic in ("small", "rolled", "large")] == [0, 6, 6]
+    assert not control.exists() or control.read_text() != "unsynced"
+    assert [len(logs.surviving(node.segments(topic))) for topic in ("rolled", "large")] == [6, 6]
     machines.boot()
     assert [len(checks.read_to(machines, client, (topic, 0), 0).records) for topic in ("rolled", "large")] == [6, 6]
