@@ -167,7 +167,7 @@ def test_keeps_old_record_when_later_leader_committed_it(new_machines):
 
 @pytest.mark.long
 def test_keeps_acks_1_records_when_synced_in_background(new_machines):
-    """Nobody syncs the file `control`. Its loss shows that the kernel has not written the logs by itself."""
+    """The file `control` gets no sync. Its loss shows that the kernel has not written the logs by itself."""
     machines = new_machines("1", "xfs")
     node, client = machines.nodes[1], Client(machines)
 
