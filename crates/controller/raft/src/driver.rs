@@ -16,7 +16,7 @@ use std::{
 
 use ottla_metrics::{Decision, Metrics};
 use ottla_service::Thread;
-use ottla_state_machine::{Ctx, Machine, Token};
+use ottla_state_machine::{AuditLine, Ctx, Machine, Token};
 use ottla_types::{Clock, Millis, NodeId, millis};
 use raft::eraftpb::Message;
 use tokio::sync::watch;
@@ -157,10 +157,10 @@ impl<M: Machine> Effects<M> {
         match output {
             Output::Send(messages) => self.transport.send(messages),
             Output::Committed(state) => (self.publish)(state),
-            Output::Audited(line) => {
+            Output::Audited(line) if line.is_internal && !line.is_warning => {}
+            Output::Audited(AuditLine { is_warning, message, change, principal, .. }) => {
                 let time = self.clock.wall().0;
-                let is_warning = line.is_warning;
-                self.metrics.decisions.add(Decision { time, is_warning, message: line.message });
+                self.metrics.decisions.add(Decision { time, is_warning, message, change, principal });
             }
             Output::Addresses(addresses) => self.transport.addresses(addresses),
             // The caller may have dropped the future.

@@ -20,6 +20,10 @@ pub struct Decision {
     pub is_warning: bool,
     /// The change, its reason and its sender.
     pub message: String,
+    /// Only the change.
+    pub change: String,
+    /// The sender's principal, or the part of the node that asked.
+    pub principal: String,
 }
 
 /// The latest decisions of this controller.

@@ -1,0 +1,63 @@
+"""Charts keep their past, mark missing data, and show times and values."""
+
+import re
+
+import pytest
+
+from harness.checks.console import commit, create, write
+from harness.clients import browser
+from harness.nodes.restarts import start_again
+from harness.waiting import until
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no console")
+WHOLE = "3,000 records"
+
+
+def lags(node, path: str = "/") -> dict[str, str]:
+    """Returns the values of a page's last chart by their times."""
+    charts = re.findall(r'data-points="([^"]*)"', browser.request(node, path)[2])
+    return dict(point.split("|")[1:] for chart in charts[-1:] for point in chart.splitlines())
+
+
+@pytest.mark.long
+def test_keeps_or_marks_the_past_when_a_broker_dies(new_tab, new_cluster):
+    cluster = browser.with_consoles(new_cluster("3", overrides={"offsets.topic.num.partitions": "3"})).start()
+    watched, unwatched, victim = cluster.nodes.values()
+    write(watched, create(watched, "orders", 1, 3), [{"value": "x"}] * 1000)
+    # Each broker coordinates one of these groups.
+    for group in "abc":
+        commit(watched, group, "orders", {0: 0})
+    whole = lambda: [time for time, value in lags(watched).items() if value == WHOLE]
+    for count in (1, 2, 3):
+        until("a further sample", lambda: len(whole()) >= count)
+    past = whole()
+
+    def check():
+        known = len(whole())
+        until("a further sample", lambda: len(whole()) > max(known, len(past)))
+        assert [lags(watched)[time] for time in past] == [WHOLE] * len(past)
+        assert [lags(unwatched)[time] for time in past] == ["at least 2,000 records"] * len(past)
+
+    victim.kill()
+    check()
+    tab = new_tab(unwatched)
+    tab.open("/")
+    chart = tab.main.locator("figure").last
+    assert "a broker's part is missing" in chart.inner_text()
+    assert len(re.findall(r"\d\d:\d\d:\d\d", chart.inner_text())) == 3
+    tab.inspect("charts")
+    tab.main.get_by_text("Pause updates").click()
+    drawing = chart.locator("svg")
+    place = re.search(rf"(\d+)\|{past[1]}", drawing.get_attribute("data-points"))[1]
+    drawing.hover(position={"x": drawing.bounding_box()["width"] * int(place) / 720, "y": 20})
+    assert chart.locator("output, b").all_inner_texts() == [past[1], "at least 2,000 records"]
+    start_again(victim)
+    check()
+
+
+def test_lists_no_internal_topic_when_changes_are_shown(tab, broker):
+    commit(broker, "readers", create(broker, "orders"), {0: 0})
+    tab.open("/")
+    what, who, when = tab.rows("Changes")[0]
+    assert (what, who) == ("Created topic orders (partitions 1, replication factor 1)", "ANONYMOUS")
+    assert when.endswith(" ago") and "Created topic __consumer_offsets" in broker.log

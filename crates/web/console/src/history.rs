@@ -1,0 +1,70 @@
+//! The samples of all brokers. The console keeps those that it has seen, because a broker's end loses them.
+
+use std::collections::BTreeMap;
+
+use ottla_report::{HISTORY_SECONDS, SAMPLE_SECONDS, Sample};
+use ottla_types::{CollectTree as _, NodeId};
+
+/// The samples of the last hour, by their time and their broker.
+#[derive(Default)]
+pub(crate) struct History(BTreeMap<u32, BTreeMap<NodeId, Sample>>);
+
+impl History {
+    /// Adds the samples of a broker, and drops old ones. `now` is in seconds since 1970.
+    pub(crate) fn add(&mut self, broker: NodeId, samples: &[Sample], now: u32) {
+        let kept = now.saturating_sub(HISTORY_SECONDS)..=now;
+        self.0.retain(|time, _| kept.contains(time));
+        for sample in samples.iter().filter(|sample| kept.contains(&sample.time)) {
+            self.0.entry(sample.time).or_default().insert(broker, *sample);
+        }
+    }
+
+    /// Joins the brokers' values of each time.
+    pub(crate) fn series(
+        &self,
+        value: fn(&Sample) -> Option<f32>,
+        join: fn(f32, f32) -> f32,
+    ) -> BTreeMap<u32, f32> {
+        let joined = |samples: &BTreeMap<_, _>| samples.values().filter_map(value).reduce(join);
+        self.0.iter().filter_map(|(time, samples)| Some((*time, joined(samples)?))).collect_tree()
+    }
+
+    /// Returns for each time whether all brokers that ran then have a sample that `counts`.
+    pub(crate) fn coverage(&self, now: u32, counts: fn(&Sample) -> bool) -> BTreeMap<u32, bool> {
+        let is_whole = |samples: &BTreeMap<NodeId, Sample>| {
+            samples.values().all(|sample| counts(sample) && sample.brokers <= samples.len())
+        };
+        let all = self.0.iter().map(|(time, samples)| (*time, is_whole(samples)));
+        // Some brokers may still be taking the newest sample.
+        all.filter(|(time, is_whole)| *is_whole || now.saturating_sub(*time) >= SAMPLE_SECONDS).collect_tree()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(time: u32, brokers: usize) -> Sample {
+        Sample { time, brokers, lag: 1.0, ..Sample::default() }
+    }
+
+    #[test]
+    fn keeps_the_past_when_a_broker_restarts() {
+        let mut history = History::default();
+        history.add(2, &[sample(10, 2)], 15);
+        history.add(1, &[sample(10, 2), sample(20, 2), sample(30, 1), sample(40, 2), sample(50, 2)], 51);
+        history.add(2, &[sample(40, 2)], 51);
+        let lags = history.series(|it| Some(it.lag), |one, other| one + other);
+        assert_eq!(Vec::from_iter(lags.into_values()), [2.0, 1.0, 1.0, 2.0, 1.0]);
+        let coverage = history.coverage(51, |_| true);
+        assert_eq!(Vec::from_iter(coverage), [(10, true), (20, false), (30, true), (40, true)]);
+    }
+
+    #[test]
+    fn drops_samples_when_they_are_outside_the_hour() {
+        let mut history = History::default();
+        history.add(1, &[sample(10, 1), sample(20, 1)], 20);
+        history.add(1, &[sample(9000, 1)], 3615);
+        assert_eq!(Vec::from_iter(history.0.into_keys()), [20]);
+    }
+}

@@ -1,0 +1,101 @@
+//! The charts of the overview and of a group.
+
+use maud::{Markup, html};
+use ottla_report::{Report, part};
+use ottla_types::CollectTree as _;
+
+use crate::{
+    cluster::{self, Answers},
+    history::History,
+    html::{
+        self,
+        chart::{Chart, Coverage, Series},
+    },
+    request::Request,
+};
+
+fn seconds(request: &Request) -> u32 {
+    u32::try_from(request.now() / 1000).unwrap_or(0)
+}
+
+fn records(lag: f32) -> String {
+    html::count(lag as i64, "record")
+}
+
+/// Draws traffic, latency and lag. The reports need [`part::SAMPLES`].
+pub(super) fn of_cluster(request: &Request, reports: &Answers<Report>) -> Markup {
+    // The kept samples came from other users' pages, so a broker must confirm this user's permission.
+    if reports.by_node.is_empty() || reports.denies(part::SAMPLES) {
+        return html::empty(
+            "The charts need a broker that answers, and the permission Describe on the cluster.",
+        );
+    }
+    let now = seconds(request);
+    let mut history = request.shared.history.lock();
+    for (broker, report) in &reports.by_node {
+        history.add(*broker, &report.samples, now);
+    }
+    let sum = |value| history.series(value, |one, other| one + other);
+    let highest = |value| history.series(value, f32::max);
+    let traffic = Chart {
+        title: "Traffic",
+        series: &[("In", &sum(|it| Some(it.bytes_in))), ("Out", &sum(|it| Some(it.bytes_out)))],
+        coverage: &history.coverage(now, |_| true),
+        now,
+        show: html::rate,
+    };
+    let latency = Chart {
+        title: "Latency, p99",
+        series: &[("Produce", &highest(|it| it.produce_ms)), ("Fetch", &highest(|it| it.fetch_ms))],
+        show: |ms| format!("{ms:.1} ms"),
+        ..traffic
+    };
+    let lag = Chart {
+        title: "Lag",
+        series: &[("All groups", &sum(|it| Some(it.lag)))],
+        coverage: &history.coverage(now, |it| !it.lacks_groups),
+        now,
+        show: records,
+    };
+    html! { div.charts { (traffic.draw()) (latency.draw()) (lag.draw()) } }
+}
+
+/// Draws the lag of the group that the reports are about. `lag` is its present lag, if all parts are known.
+pub(super) async fn of_group(
+    request: &Request,
+    reports: &Answers<Report>,
+    is_queue: bool,
+    lag: Option<i64>,
+) -> Markup {
+    let now = seconds(request);
+    let mut lags = Series::new();
+    for (time, part) in reports.all().flat_map(|report| &report.lag_history) {
+        let known = lags.entry(*time).or_default();
+        // Each leader has a part of a queue's lag. A coordinator has all the lag of another group.
+        *known = if is_queue { *known + part } else { known.max(*part) };
+    }
+    let mut coverage = match is_queue {
+        true => coverage_of_queue(request, &lags, now).await,
+        false => lags.keys().map(|time| (*time, true)).collect_tree(),
+    };
+    if let Some(lag) = lag {
+        lags.insert(now, lag as f32);
+    }
+    coverage.insert(now, lag.is_some());
+    Chart { title: "Lag", series: &[("This group", &lags)], coverage: &coverage, now, show: records }.draw()
+}
+
+/// Returns the times of `lags`. A time is whole if each broker of that time still has its history.
+async fn coverage_of_queue(request: &Request, lags: &Series, now: u32) -> Coverage {
+    let reports = cluster::reports(request.client(), part::SAMPLES, None).await;
+    let mut history = History::default();
+    for (broker, report) in reports.iter().flat_map(|reports| &reports.by_node) {
+        history.add(*broker, &report.samples, now);
+    }
+    let mut coverage = history.coverage(now, |it| !it.lacks_groups);
+    if coverage.is_empty() {
+        return lags.keys().map(|time| (*time, false)).collect_tree();
+    }
+    coverage.retain(|time, _| lags.contains_key(time));
+    coverage
+}
