@@ -1,7 +1,7 @@
 """Prepares and reads the state of a cluster with librdkafka, for the tests of the console."""
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from harness import settings
 from harness.waiting import until
@@ -16,6 +16,11 @@ def create(node, name: str, partitions: int = 1, replicas: int = 1, **config: st
     admin.create_topics([NewTopic(name, partitions, replicas, config=config)])[name].result(settings.PATIENCE)
     until("the topic", lambda: name in admin.list_topics().topics)
     return name
+
+
+def setting(admin, kind: str, name: str, key: str) -> str:
+    [found] = admin.describe_configs([ConfigResource(kind, name)]).values()
+    return found.result()[key].value
 
 
 def write(node, topic: str, records: list[dict], **config) -> None:

@@ -4,10 +4,9 @@ import re
 
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import ConfigResource
 
 from harness import tiering
-from harness.checks.console import commit, committed, create, offsets, record_at, write
+from harness.checks.console import commit, committed, create, offsets, record_at, setting, write
 from harness.clients import browser
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -28,17 +27,12 @@ def make(request, tab, broker):
     return by_button if request.param == "button" else tab.by_command
 
 
-def setting(admin, kind: str, name: str, key: str) -> str:
-    [found] = admin.describe_configs([ConfigResource(kind, name)]).values()
-    return found.result()[key].value
-
-
 def test_manages_a_topic_when_its_forms_are_used(tab, make, broker, admin, unique):
     name, partitions = unique("a.b"), lambda: len(admin.list_topics().topics[name].partitions)
     similar = create(broker, name.replace(".", "x"))
     tab.open("/topics")
     tab.click("Create a topic")
-    make(topic=name, partitions="2", settings="retention.ms=7000000\ncleanup.policy=delete")
+    make(topic=name, partitions="2", settings="retention.ms=7000s\ncleanup.policy=delete")
     assert partitions() == 2 and setting(admin, "topic", name, "retention.ms") == "7000000"
     tab.open("/topics/grow", topic=name)
     make(partitions="3")
@@ -66,7 +60,9 @@ def test_manages_a_topic_when_its_forms_are_used(tab, make, broker, admin, uniqu
 def test_sets_and_removes_a_value_when_its_form_is_used(tab, make, broker, admin, unique, kind, key, value):
     name = create(broker, unique("topic")) if kind == "topic" else "1"
     before = setting(admin, kind, name, key)
-    for fields, expected in (({"value": value}, value), ({"remove": True}, before)):
+    # Compaction destroys records.
+    consent = {"confirm": name} if kind == "topic" else {}
+    for fields, expected in (({"value": value} | consent, value), ({"remove": True}, before)):
         tab.open(f"/{kind}s/configs", **{kind: name, "q": key})
         tab.click(f"Change {key}")
         assert "Type: " in tab.text
@@ -103,7 +99,7 @@ def test_sets_and_removes_a_quota_when_its_form_is_used(tab, make, broker):
 
     tab.open("/access/quotas")
     tab.click("Add a quota")
-    make(**{"user": "ann", "client-id": "<default>", "key": "consumer_byte_rate", "value": "5000"})
+    make(**{"user": "ann", "client-id": "<default>", "key": "consumer_byte_rate", "value": "5 kB/s"})
     assert quotas() == [({("user", "ann"), ("client-id", None)}, [{"Key": "consumer_byte_rate", "Value": 5000.0}])]
     tab.open("/access/quotas")
     tab.click("Change")

@@ -34,6 +34,8 @@ pub(crate) struct Change {
     pub command: String,
     /// The name that the user must type, because the change destroys something.
     pub confirm: Option<String>,
+    /// True if the current values destroy nothing. The form then hides its question for the name.
+    pub is_harmless: bool,
     /// A sentence for the notice and the audit log. It has no secrets and no contents of records.
     pub done: String,
     /// The page for a user who cancels.
@@ -77,13 +79,17 @@ impl Change {
         }
         // An input cannot hold control characters.
         let is_confirmed = |name: &String| name.replace(char::is_control, "") == request.text("confirm");
-        let outcome = match self.confirm.as_ref().is_none_or(is_confirmed) {
+        let asked = if self.is_harmless { None } else { self.confirm.as_ref() };
+        let outcome = match asked.is_none_or(is_confirmed) {
             true => make.await.inspect_err(|_| {
                 // Some brokers may have destroyed their part before the error.
-                if self.confirm.is_some() {
+                if asked.is_some() {
                     audit(request, "console_change_failed", "Failed in the console", &self.title);
                 }
             }),
+            false if request.text("confirm").is_empty() => Err(PageError::invalid(
+                "This needs a confirmation, so nothing was changed. Read the effect, and type the name.",
+            )),
             false => {
                 Err(PageError::invalid("The name does not match, so nothing was changed. Type it exactly."))
             }
@@ -95,7 +101,10 @@ impl Change {
     }
 
     fn effects(&self) -> Markup {
-        html! { (self.preview) (html::command("The same on the command line", &self.command)) }
+        html! {
+            div.harmless[self.is_harmless] { (self.preview) }
+            (html::command("The same on the command line", &self.command))
+        }
     }
 
     fn form(self, request: &Request, fault: Option<PageError>) -> Reply {
@@ -107,7 +116,7 @@ impl Change {
                 (self.fields)
                 div #preview { (self.effects()) }
                 @if let Some(name) = &self.confirm {
-                    label.field {
+                    label.field.confirm {
                         span { "Type " code { (name) } " to confirm" }
                         input name="confirm" autocomplete="off" spellcheck="false";
                     }
@@ -140,7 +149,7 @@ impl Change {
 /// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
 fn audit(request: &Request, event: &str, outcome: &str, done: &str) {
     let principal = request.user.as_ref().map_or("", Principal::as_str);
-    let address = request.address.ip().to_string();
+    let address = request.remote.address.ip().to_string();
     let done: String = done.chars().take(MAX_LOGGED).collect();
     // Quotes keep a name from forging the rest of the line.
     info!(

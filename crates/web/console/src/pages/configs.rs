@@ -1,9 +1,12 @@
 //! The settings of topics, groups and brokers, with the help of each key.
 
+mod harm;
+mod preview;
+
 use maud::{Markup, html};
-use ottla_client::{ConfigScope, Resource};
+use ottla_client::{ConfigScope, Resource, text};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
-use ottla_config::{Key, Scope, Update, table};
+use ottla_config::{Key, Scope, Update, java_trim, table};
 use ottla_types::SharedSort as _;
 
 use super::{group, topics};
@@ -11,7 +14,15 @@ use crate::{
     change::Change,
     html::{self, Tone},
     request::{PageError, Reply, Request, Result},
+    units::{self, Unit},
 };
+
+/// Kafka's number for the source of a dynamic value of one broker.
+const ONE_BROKER: i8 = 2;
+/// Kafka's number for the source of a dynamic value of all brokers.
+const ALL_BROKERS: i8 = 3;
+/// Kafka's number for the source of a value that nobody has set.
+const DEFAULT: i8 = 5;
 
 /// The owner of some settings.
 struct Owner<'a> {
@@ -52,7 +63,7 @@ pub(crate) async fn of_broker(request: &Request) -> Result<Reply> {
         resource: Resource::new(ConfigScope::Broker, id),
         scope: Scope::Broker,
         noun: "broker",
-        source: 2,
+        source: ONE_BROKER,
     };
     show(request, &owner, head).await
 }
@@ -74,8 +85,9 @@ impl Owner<'_> {
 }
 
 async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Reply> {
-    let config = request.client().configs(std::slice::from_ref(&owner.resource), false).await?.pop();
+    let config = request.client().configs(std::slice::from_ref(&owner.resource), true).await?.pop();
     let mut entries = config.unwrap_or_default().0;
+    add_own_keys(&mut entries, owner.scope);
     if let Some(key) = request.given("key") {
         let entry = entries.iter().find(|entry| entry.name.as_str() == key);
         return change(
@@ -88,16 +100,20 @@ async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Repl
     let matches = html::matcher(request);
     entries.retain(|entry| matches(&entry.name) || owner.key(entry).is_some_and(|key| matches(key.doc)));
     entries.shared_sort_by_key(|entry| {
-        (entry.config_source != owner.source, entry.config_source == 5, entry.name.to_string())
+        (entry.config_source != owner.source, entry.config_source == DEFAULT, entry.name.to_string())
     });
     let (shown, pages) = html::pages(request, entries.len());
     let rows = html! {
         @for entry in &entries[shown] {
             tr {
-                td.wide { code { (entry.name.as_str()) } div.hint { (owner.key(entry).map_or("", |key| key.doc)) } }
-                td.name { @if entry.is_sensitive { span.hint { "hidden" } } @else { code { (entry.value.as_deref().unwrap_or_default()) } } }
-                td { (source(entry, owner)) }
-                td { @if request.may_change() && !entry.read_only {
+                td.fill { code { (entry.name.as_str()) } div.hint { (owner.key(entry).map_or("", |key| key.doc)) } }
+                td.who {
+                    @let value = html! { code { (entry.value.as_deref().unwrap_or_default()) } };
+                    @if entry.is_sensitive { span.hint { "hidden" } }
+                    @else if let Some(shown) = with_unit(entry) { (shown) div.hint { (value) } }
+                    @else { (value) }
+                }
+                td { div { (source(entry, owner)) } @if request.may_change() && !entry.read_only {
                     a href=(owner.url(request, Some(&entry.name))) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
                 } }
             }
@@ -109,16 +125,28 @@ async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Repl
             (head)
             (html::filter(request, "Key, or words of its help", &[owner.noun], &html! {}))
             @if entries.is_empty() { (html::empty("No key matches the search.")) }
-            @else { (html::table("Settings", &["Key", "Value", "Source", "_Action"], &rows)) (pages) }
+            @else { (html::table("Settings", &["Key", "Value", "Source"], &rows)) (pages) }
         },
     )
+}
+
+/// Adds the keys that Kafka lacks. DescribeConfigs shows them only after they were set.
+fn add_own_keys(entries: &mut Vec<Entry>, scope: Scope) {
+    for key in table::of(scope).filter(|key| key.is_own() && key.is_dynamic()) {
+        if entries.iter().all(|entry| entry.name.as_str() != key.name) {
+            let entry = Entry::default().with_name(text(key.name)).with_config_source(DEFAULT);
+            entries.push(
+                entry.with_value(key.default_text().map(text)).with_is_sensitive(key.kind.is_sensitive()),
+            );
+        }
+    }
 }
 
 fn source(entry: &Entry, owner: &Owner<'_>) -> Markup {
     match entry.config_source {
         own if own == owner.source => html::badge(Tone::Good, "set here"),
-        2 => html::badge(Tone::Plain, "broker"),
-        3 => html::badge(Tone::Plain, "all brokers"),
+        ONE_BROKER => html::badge(Tone::Plain, "broker"),
+        ALL_BROKERS => html::badge(Tone::Plain, "all brokers"),
         4 => html::badge(Tone::Plain, "broker's file"),
         _ => html! { span.hint { "default" } },
     }
@@ -126,54 +154,99 @@ fn source(entry: &Entry, owner: &Owner<'_>) -> Markup {
 
 async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<Reply> {
     let name = entry.name.as_str();
-    let key = owner.key(entry);
-    let value = request.given("value").or(entry.value.as_deref()).unwrap_or_default().trim();
+    let typed = java_trim(request.given("value").or(entry.value.as_deref()).unwrap_or_default().trim());
     let removes = request.is_checked("remove");
+    let value = if removes { Ok(None) } else { units::plain(name, typed).map(Some) };
     let for_all = owner.scope == Scope::Broker && request.is_checked("all");
     let resource = if for_all { Resource::new(ConfigScope::Broker, "") } else { owner.resource.clone() };
-    let shown = if entry.is_sensitive { "SECRET" } else { value };
-    let setting = if shown.contains([',', '=']) || shown.is_empty() {
-        format!("{name}=[{shown}]")
-    } else {
-        format!("{name}={shown}")
-    };
-    let option = format!("--{}", owner.noun);
-    let whose = if for_all { vec!["--broker-defaults"] } else { vec![&option, resource.name.as_str()] };
-    let what = if removes { ["--delete-config", name] } else { ["--add-config", &setting] };
     let subject =
         if for_all { "all brokers".to_owned() } else { format!("{} {}", owner.noun, resource.name) };
+    let source = if for_all { ALL_BROKERS } else { owner.source };
+    let new = value.clone().map(|value| value.unwrap_or_else(|| inherited(entry, source)));
+    let key = topic_key(name);
+    // Each broker's file can have another value.
+    let old = if for_all { None } else { entry.value.as_deref() };
+    let harms = new.as_ref().map(|new| harm::of(key, old, new)).unwrap_or_default();
+    let shown = if entry.is_sensitive { "SECRET" } else { new.as_deref().unwrap_or("VALUE") };
     let change = Change {
         title: format!("Change {name} of {} {}", owner.noun, owner.resource.name),
         action: "Save",
-        fields: html! {
-            @if let Some(key) = key { p { (key.doc) } }
-            @if entry.is_sensitive { label.field { span { "Value" } input type="password" name="value" autocomplete="off"; } }
-            @else { (html::field("Value", "value", value, &key.map(help).unwrap_or_default())) }
-            (html::check_box(request, "Remove the value, and use the default", "remove"))
-            @if owner.scope == Scope::Broker && key.is_some_and(|key| key.update == Update::ClusterWide) {
-                (html::check_box(request, "For all brokers", "all"))
-            }
+        fields: fields(request, owner, entry, typed),
+        preview: html! {
+            @if let Err(fault) = &new { p.hint { (fault.text) } }
+            @else if let Some(new) = units::with_unit(name, shown) { p { "New value: " strong { (new) } } }
+            (preview::describe(request, &resource, key, &harms).await)
         },
-        command: request.command("kafka-configs", &[&["--alter"], &whose[..], &what].concat()),
+        command: command(request, owner, for_all, name, (!removes).then_some(shown)),
+        confirm: Some(if owner.scope == Scope::Broker { name } else { &resource.name }.into()),
+        is_harmless: harms.is_empty(),
         done: format!("{} {name} of {subject}.", if removes { "Removed" } else { "Set" }),
         back: owner.url(request, None),
         ..Change::default()
     };
-    change
-        .offer(request, async {
-            Ok(request
-                .client()
-                .alter_configs(&resource, &[(name.to_owned(), (!removes).then(|| value.to_owned()))])
-                .await?)
-        })
-        .await
+    let alter = async { Ok(request.client().alter_configs(&resource, &[(name.to_owned(), value?)]).await?) };
+    change.offer(request, alter).await
+}
+
+/// Returns the topic key whose default a broker key sets, or else the key itself.
+fn topic_key(name: &str) -> &str {
+    table::of(Scope::Topic).find(|key| key.broker_key == Some(name)).map_or(name, |key| key.name)
+}
+
+/// Returns the value that counts when the value of `source` is removed, in the unit of the entry.
+fn inherited(entry: &Entry, source: i8) -> String {
+    // A broker's own value overrides the value for all brokers, but the other brokers may have none.
+    let is_gone = |other| other == source || (source == ALL_BROKERS && other == ONE_BROKER);
+    let Some(next) = entry.synonyms.iter().find(|it| !is_gone(it.source) && it.value.is_some()) else {
+        let key = table::all().find(|key| key.name == topic_key(&entry.name));
+        return key.and_then(Key::default_text).unwrap_or_default().into();
+    };
+    let value = next.value.as_deref().unwrap_or_default();
+    match (Unit::of(&entry.name), Unit::of(&next.name), value.parse::<u64>()) {
+        (Some(Unit::Time(1)), Some(Unit::Time(step)), Ok(number)) => number.saturating_mul(step).to_string(),
+        _ => value.into(),
+    }
+}
+
+fn fields(request: &Request, owner: &Owner<'_>, entry: &Entry, value: &str) -> Markup {
+    let key = owner.key(entry);
+    html! {
+        @if let Some(key) = key { p { (key.doc) } }
+        @if let Some(now) = with_unit(entry) { p { "Present value: " strong { (now) } } }
+        @if entry.is_sensitive { label.field { span { "Value" } input type="password" name="value" autocomplete="off"; } }
+        @else { (html::field("Value", "value", value, &key.map(help).unwrap_or_default())) }
+        (html::check_box(request, "Remove the value, and use the default", "remove"))
+        @if owner.scope == Scope::Broker && key.is_some_and(|key| key.update == Update::ClusterWide) {
+            (html::check_box(request, "For all brokers", "all"))
+        }
+    }
+}
+
+fn with_unit(entry: &Entry) -> Option<String> {
+    units::with_unit(&entry.name, entry.value.as_deref()?)
+}
+
+/// Returns the command that sets a value, or removes it.
+fn command(request: &Request, owner: &Owner<'_>, for_all: bool, name: &str, value: Option<&str>) -> String {
+    let (action, setting) = match value {
+        None => ("--delete-config", name.to_owned()),
+        Some(list) if list.contains([',', '=']) || list.is_empty() => {
+            ("--add-config", format!("{name}=[{list}]"))
+        }
+        Some(value) => ("--add-config", format!("{name}={value}")),
+    };
+    let option = format!("--{}", owner.noun);
+    let whose = if for_all { vec!["--broker-defaults"] } else { vec![&option, owner.resource.name.as_str()] };
+    request.command("kafka-configs", &[&["--alter"], &whose[..], &[action, &setting]].concat())
 }
 
 fn help(key: &Key) -> String {
+    let default = key.default_text().unwrap_or_default();
     let parts = [
+        ("With a unit", Unit::of(key.name).map_or("", Unit::examples).into()),
         ("Type", key.kind.name().to_lowercase()),
         ("Valid", key.valid_values()),
-        ("Default", key.default_text().unwrap_or_default().into()),
+        ("Default", units::with_unit(key.name, default).unwrap_or(default.into())),
     ];
     parts
         .iter()

@@ -1,9 +1,9 @@
-//! Resets the offsets of a group, or deletes the group.
+//! Resets or deletes the offsets of a group, or deletes the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
-use ottla_client::{Spec, by_topic};
+use ottla_client::{Error, Spec, by_topic};
 use ottla_types::{CollectTree as _, TopicPartition};
 
 use super::group::{Facts, Position};
@@ -149,7 +149,7 @@ fn command(request: &Request, facts: &Facts, plan: &BTreeMap<TopicPartition, i64
         .into_keys()
         .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });
     let topics: Vec<String> = topics.collect();
-    let option = if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" };
+    let option = topic_option(facts);
     let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
     words.extend(topics.iter().flat_map(|topic| [option, topic]));
     match request.or("to", "earliest") {
@@ -168,6 +168,7 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
         title: format!("Delete {id}"),
         action: "Delete group",
         fields: html! { p { "This deletes the group with its offsets in " (count(facts.positions.len(), "partition")) ". It must have no members. The records stay." } },
+        preview: lost_positions(facts.positions.iter()),
         command: request.command(facts.tool(), &["--delete", "--group", id]),
         confirm: Some(id.into()),
         done: format!("Deleted the group {id}."),
@@ -176,4 +177,64 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
         ..Change::default()
     };
     change.offer(request, async { Ok(request.client().delete_group(id).await?) }).await
+}
+
+pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
+    let client = request.client();
+    let id = request.text("group");
+    let topic = request.text("topic");
+    let facts = Facts::gather(client, id).await?;
+    let positions = facts.positions.iter().filter(|position| *position.at.topic == *topic);
+    let partitions: Vec<_> = positions.clone().map(|position| position.at.clone()).collect();
+    if partitions.is_empty() {
+        return Err(PageError::missing(format!("The group has no offsets in {topic}. Check the name.")));
+    }
+    let change = Change {
+        title: format!("Delete the offsets of {id} in {topic}"),
+        action: "Delete offsets",
+        fields: html! { p { "No member may be reading this topic. The records and the group's other offsets stay." } },
+        preview: lost_positions(positions),
+        command: request
+            .command(facts.tool(), &["--delete-offsets", "--group", id, topic_option(&facts), topic]),
+        confirm: Some(id.into()),
+        done: format!("Deleted the offsets of the group {id} in {topic}."),
+        back: html::url("/topics/groups", &[("topic", topic)]),
+        ..Change::default()
+    };
+    let delete = async {
+        if facts.is_queue() {
+            let failed = client.delete_share_offsets(id, &[topic]).await?.pop_first();
+            return failed.map_or(Ok(()), |(_, error)| Err(error.into()));
+        }
+        let codes = client.delete_offsets(id, &partitions).await?;
+        Ok(codes.values().try_for_each(|code| Error::check(code.0, None))?)
+    };
+    change.offer(request, delete).await
+}
+
+fn topic_option(facts: &Facts) -> &'static str {
+    if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" }
+}
+
+/// Describes what a group would repeat or skip without these positions.
+fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Markup {
+    let mut repeated = 0;
+    let mut skipped = 0;
+    let mut bound = "";
+    for position in positions {
+        match (position.next, &position.offsets) {
+            (Some(next), Some(has)) => {
+                let next = next.clamp(has.start, has.end);
+                repeated += next - has.start;
+                skipped += has.end - next;
+            }
+            (Some(_), None) => bound = "at least ",
+            (None, _) => {}
+        }
+    }
+    html::harm(&html! {
+        strong { "The group forgets its progress." }
+        " If it returns, it repeats " (bound) (count(repeated, "record")) " with the offset reset " code { "earliest" }
+        ", or skips " (bound) (count(skipped, "record")) " with " code { "latest" } "."
+    })
 }

@@ -10,6 +10,7 @@ use crate::{
     change::Change,
     html::{self, field},
     request::{PageError, Reply, Request, Result},
+    units,
 };
 
 /// The kinds of entities: the name in requests, the label, and the name for `kafka-configs`.
@@ -43,7 +44,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             tr {
                 td.name { @for (kind, name) in entity { (kind) " " code { (name) } " " } }
                 td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }
-                td.n { (value.parse::<u64>().map_or(value.clone(), html::number)) }
+                td.n { (units::with_unit(key, value).unwrap_or(value.clone())) }
                 // The form cannot tell an empty name from a missing name.
                 td { @if request.may_change() && entity.iter().all(|(_, name)| !name.is_empty()) { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
             }
@@ -66,7 +67,8 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
     let removes = request.is_checked("remove");
     let entity: Vec<_> =
         KINDS.iter().map(|kind| (kind, request.text(kind.0))).filter(|(_, name)| !name.is_empty()).collect();
-    let setting = format!("{key}={value}");
+    let plain = units::plain(key, value);
+    let setting = format!("{key}={}", plain.as_deref().unwrap_or("VALUE"));
     let mut words = vec!["--alter"];
     for (kind, name) in &entity {
         words.extend(["--entity-type", kind.2]);
@@ -81,7 +83,7 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
             p { "Name a user, a client id, both, or an IP address. " code { (DEFAULT) } " stands for each one without a quota of its own." }
             @for (kind, label, _) in KINDS { (field(label, kind, request.text(kind), "")) }
             (html::choice(request, "Limit on each broker", "key", &KEYS))
-            (field("Value", "value", value, ""))
+            (field("Value", "value", value, "A rate of bytes may have a unit, such as 10 MB/s."))
             (html::check_box(request, "Remove this quota", "remove"))
         },
         command: request.command("kafka-configs", &words),
@@ -100,7 +102,8 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
                     .with_entity_type(text(kind.0))
                     .with_entity_name((*name != DEFAULT).then(|| text(name)))
             };
-            let value = if removes { 0.0 } else { request.required("value")? };
+            let value = if removes { Ok(0.0) } else { plain?.parse() };
+            let value = value.map_err(|_| PageError::invalid("Enter a number as the value."))?;
             let step = OpData::default().with_key(text(key)).with_value(value).with_remove(removes);
             let entry =
                 EntryData::default().with_entity(entity.iter().map(part).collect()).with_ops(vec![step]);

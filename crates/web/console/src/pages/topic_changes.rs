@@ -1,16 +1,19 @@
 //! Creates, grows, purges and deletes topics.
 
-use maud::html;
-use ottla_client::{Error, Spec, new_topic, topic_name};
+use maud::{Markup, html};
+use ottla_client::{Error, Spec, Topic, new_topic, topic_name};
 use ottla_codec::messages::create_partitions_request::CreatePartitionsTopic;
+use ottla_report::part;
 use ottla_types::ErrorCode;
 use serde_json::json;
 
 use crate::{
     change::Change,
     cluster,
+    contents::{Contents, readers},
     html::{self, count, field},
     request::{PageError, Reply, Request, Result},
+    units,
 };
 
 /// Milliseconds that a broker may take for a change.
@@ -22,15 +25,15 @@ fn page_of(name: &str) -> String {
 
 pub(crate) async fn create(request: &Request) -> Result<Reply> {
     let name = request.text("topic").trim();
-    let settings: Vec<&str> =
-        request.text("settings").lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let settings = settings(request.text("settings"));
+    let lines: Vec<_> = settings.iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
     let mut words = vec!["--create", "--topic", request.or("topic", "NAME").trim()];
     for (option, field) in [("--partitions", "partitions"), ("--replication-factor", "replicas")] {
         if !request.text(field).is_empty() {
             words.extend([option, request.text(field)]);
         }
     }
-    words.extend(settings.iter().flat_map(|setting| ["--config", setting]));
+    words.extend(lines.iter().flat_map(|setting| ["--config", setting]));
     let change = Change {
         title: "Create a topic".into(),
         action: "Create topic",
@@ -40,10 +43,13 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
             (field("Replicas", "replicas", request.text("replicas"), "Copies of each record. Empty for the cluster's default."))
             label.field {
                 span { "Settings" }
-                textarea name="settings" rows="2" placeholder="retention.ms=86400000" { (request.text("settings")) }
+                textarea name="settings" rows="2" placeholder="retention.ms=7d" { (request.text("settings")) }
                 span.hint { "One on each line. You can change them later." }
             }
         },
+        preview: html! { @for (key, value) in settings.iter().flatten() {
+            @if let Some(value) = units::with_unit(key, value) { p { code { (key) } ": " strong { (value) } } }
+        } },
         command: request.command("kafka-topics", &words),
         done: format!("Created the topic {name}."),
         back: "/topics".into(),
@@ -52,13 +58,8 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
     };
     change
         .offer(request, async {
-            let mut configs = Vec::new();
-            for line in &settings {
-                let (key, value) = line
-                    .split_once('=')
-                    .ok_or_else(|| PageError::invalid(format!("Write {line} as key=value.")))?;
-                configs.push((key.trim(), value.trim()));
-            }
+            let settings = settings?;
+            let configs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
             let partitions = request.number("partitions")?.unwrap_or(-1);
             let topic = new_topic(name, partitions, request.number("replicas")?.unwrap_or(-1), &configs);
             Ok(request.client().create_topic(topic, TIMEOUT_MS).await?)
@@ -66,20 +67,42 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
         .await
 }
 
+/// Reads one setting from each line. Returns the values without units.
+fn settings(text: &str) -> Result<Vec<(&str, String)>> {
+    let mut settings = Vec::new();
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (key, value) =
+            line.split_once('=').ok_or_else(|| PageError::invalid(format!("Write {line} as key=value.")))?;
+        settings.push((key.trim(), units::plain(key.trim(), value.trim())?));
+    }
+    Ok(settings)
+}
+
 pub(crate) async fn grow(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    let now = cluster::topic(request.client(), name).await?.partitions.len();
+    let topic = cluster::topic(request.client(), name).await?;
+    let contents = Contents::of(request.client(), [&topic]).await;
+    let now = topic.partitions.len();
     let next = (now + 1).to_string();
     let wanted = request.given("partitions").unwrap_or(&next);
     let change = Change {
         title: format!("Add partitions to {name}"),
         action: "Add partitions",
         fields: html! {
-            p { "The topic has " (count(now, "partition")) ". Partitions cannot be removed again. Records with the same key may then go to another partition than before." }
+            p { "The topic has " (count(now, "partition")) ". Partitions cannot be removed again." }
             (field("New number of partitions", "partitions", wanted, ""))
         },
         command: request
             .command("kafka-topics", &["--alter", "--topic", &pattern(name), "--partitions", wanted]),
+        preview: html! { @if let Ok(wanted) = wanted.trim().parse() && wanted > now && !contents.is_unused() {
+            (html::harm(&html! {
+                strong { "About " (moved_percent(now, wanted)) " % of the keys go to another partition, and lose their order." }
+                " Consumers can get a key's new records before its old ones, and compaction keeps its old value. "
+                "The topic has " (contents.records()) "."
+            }))
+        } },
+        confirm: Some(name.into()),
+        is_harmless: contents.is_unused(),
         done: format!("The topic {name} has {wanted} partitions now."),
         back: page_of(name),
         ..Change::default()
@@ -93,6 +116,28 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
         .await
 }
 
+/// Returns the share of hashes whose remainder differs between both numbers of partitions.
+fn moved_percent(old: usize, new: usize) -> usize {
+    let common = (1..=old).rfind(|it| old.is_multiple_of(*it) && new.is_multiple_of(*it)).unwrap_or(1);
+    100 - 100 * common / new
+}
+
+/// Describes the loss of all records of a topic.
+async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
+    let client = request.client();
+    let (contents, reports) =
+        futures::join!(Contents::of(client, [topic]), cluster::reports(client, part::GROUPS, None));
+    let reports = reports?;
+    let mut unread = readers(&reports, &topic.name);
+    unread.retain(|_, lag| *lag > 0);
+    let groups = html::list(unread.iter().map(|(id, lag)| format!("{id} ({})", html::number(lag))));
+    let text = html! {
+        strong { "This deletes " (contents.records()) " for good." }
+        @if !unread.is_empty() { " These groups have not finished some of them: " (groups) "." }
+    };
+    Ok(html! { (html::harm(&text)) (reports.warning()) })
+}
+
 /// Returns the pattern for one topic. `kafka-topics` reads names as regular expressions.
 fn pattern(name: &str) -> String {
     name.replace('.', r"\.")
@@ -101,14 +146,16 @@ fn pattern(name: &str) -> String {
 pub(crate) async fn purge(request: &Request) -> Result<Reply> {
     let client = request.client();
     let name = request.text("topic");
-    let leaders = cluster::leaders([&cluster::topic(client, name).await?]);
+    let topic = cluster::topic(client, name).await?;
+    let leaders = cluster::leaders([&topic]);
     let entries: Vec<_> =
         leaders.keys().map(|at| json!({ "topic": name, "partition": at.partition, "offset": -1 })).collect();
     let file = html::quoted(&json!({ "version": 1, "partitions": entries }).to_string());
     let change = Change {
         title: format!("Purge {name}"),
         action: "Delete all records",
-        fields: html! { p { "This deletes all records of the topic for good. The topic, its settings and its offsets stay." } },
+        fields: html! { p { "The topic, its settings and its offsets stay." } },
+        preview: loss(request, &topic).await?,
         command: format!(
             "echo {file} | {}",
             request.command("kafka-delete-records", &["--offset-json-file", "/dev/stdin"])
@@ -137,11 +184,12 @@ pub(crate) async fn purge(request: &Request) -> Result<Reply> {
 
 pub(crate) async fn delete(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    let partitions = cluster::topic(request.client(), name).await?.partitions.len();
+    let topic = cluster::topic(request.client(), name).await?;
     let change = Change {
         title: format!("Delete {name}"),
         action: "Delete topic",
-        fields: html! { p { "This deletes the topic with its " (count(partitions, "partition")) " and all records for good." } },
+        fields: html! { p { "The topic goes with its " (count(topic.partitions.len(), "partition")) ", its settings, and the offsets of its groups." } },
+        preview: loss(request, &topic).await?,
         command: request.command("kafka-topics", &["--delete", "--topic", &pattern(name)]),
         confirm: Some(name.into()),
         done: format!("Deleted the topic {name}."),

@@ -1,15 +1,18 @@
-//! The list of topics, and the partitions of one.
+//! The list of topics, and the partitions and groups of one.
 
 use std::collections::HashMap;
 
 use maud::{Markup, html};
+use ottla_client::{Config, ConfigScope, Resource};
 use ottla_report::{Report, TopicState, TopicUse, part};
 use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
     cluster::{self, Answers},
+    contents::{Contents, readers},
     html::{self, Tone, UNKNOWN, number},
     request::{Reply, Request, Result},
+    units,
 };
 
 /// Adds up the reports about each topic.
@@ -104,29 +107,34 @@ pub(crate) fn head(request: &Request, name: &str) -> Markup {
             (action("Purge", "/topics/purge")) (action("Delete", "/topics/delete"))
         }
     };
-    let tabs =
-        [("/topics/show", "Partitions"), ("/topics/records", "Records"), ("/topics/configs", "Settings")];
+    let tabs = [
+        ("/topics/show", "Partitions"),
+        ("/topics/records", "Records"),
+        ("/topics/groups", "Groups"),
+        ("/topics/configs", "Settings"),
+    ];
     html! { (html::heading(name, &actions)) (html::tabs(request, &tabs, &[("topic", name)])) }
 }
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
     let name = request.text("topic");
-    let mut topic = cluster::topic(client, name).await?;
-    let total = topic.partitions.len();
+    let topic = cluster::topic(client, name).await?;
     let (shown, pages) = html::pages(request, topic.partitions.len());
-    topic.partitions = topic.partitions[shown].to_vec();
-    let leaders = cluster::leaders([&topic]);
-    let (reports, ranges) =
-        futures::join!(cluster::reports(client, part::TOPICS, Some(name)), cluster::ranges(client, &leaders));
+    let resource = [Resource::new(ConfigScope::Topic, name)];
+    let (reports, contents, config) = futures::join!(
+        cluster::reports(client, part::TOPICS, Some(name)),
+        Contents::of(client, [&topic]),
+        client.configs(&resource, false),
+    );
     let reports = reports?;
     let used = uses(&reports).remove(name);
     // Without an active controller, the metadata still has dead brokers as leaders and in sync.
     let runs = |id| reports.by_node.contains_key(id);
     let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
     let rows = html! {
-        @for one in &topic.partitions {
-            @let range = ranges.get(&TopicPartition::new(name, one.index));
+        @for one in &topic.partitions[shown] {
+            @let range = contents.ranges.get(&TopicPartition::new(name, one.index));
             tr {
                 td.tight { a href=(html::url("/topics/records", &[("topic", name), ("partition", &one.index.to_string())])) { "Partition " (one.index) } }
                 td.tight { @if !runs(&one.leader) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
@@ -143,9 +151,50 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let [local, tiered, into, out] = figures(used.as_ref());
     let live = html! {
         (reports.warning())
-        (html::tiles(&[("Partitions", number(total)), ("On disks, all replicas", local), ("Tiered", tiered), ("In", into), ("Out", out)]))
+        (html::tiles(&[
+            ("Partitions", number(topic.partitions.len())), ("Records, by offsets", contents.number()),
+            ("On disks, all replicas", local), ("Tiered", tiered), ("In", into), ("Out", out),
+        ]))
+        @for config in config.iter().flatten() { p { (retention(config)) } }
         (html::table("Partitions", &["Partition", "Leader", "Replicas", "#First offset", "#Next offset", "#On the leader's disk"], &rows))
         (pages)
     };
     Reply::page(name, html! { (head(request, name)) (html::live(&live)) })
+}
+
+/// Says which records a topic keeps.
+fn retention(config: &Config) -> String {
+    let has = |policy| config.value("cleanup.policy").is_some_and(|all| all.contains(policy));
+    let limit = |key| units::with_unit(key, config.value(key)?);
+    let kept = if has("compact") { "the newest record of each key" } else { "its records" };
+    if !has("delete") {
+        return format!("The topic keeps {kept} without a limit.");
+    }
+    let [age, size] = ["retention.ms", "retention.bytes"].map(|key| limit(key).unwrap_or("no limit".into()));
+    format!("The topic keeps {kept} up to these limits. Age: {age}. Size of a partition: {size}.")
+}
+
+pub(crate) async fn groups(request: &Request) -> Result<Reply> {
+    let name = request.text("topic");
+    cluster::topic(request.client(), name).await?;
+    let reports = cluster::reports(request.client(), part::GROUPS, None).await?;
+    let groups = Vec::from_iter(readers(&reports, name));
+    let (shown, pages) = html::pages(request, groups.len());
+    let rows = html! {
+        @for (id, lag) in &groups[shown] {
+            tr {
+                td.fill { (html::group_link(id)) }
+                td.n { (number(lag)) }
+                td { @if request.may_change() {
+                    a href=(html::url("/groups/delete-offsets", &[("group", id), ("topic", name)])) { "Delete offsets" }
+                } }
+            }
+        }
+    };
+    let live = html! {
+        (reports.warning())
+        @if groups.is_empty() { (html::empty("No group that you may see has offsets in this topic.")) }
+        @else { (html::table("Groups", &["Group", "#Lag here", "_Action"], &rows)) (pages) }
+    };
+    Reply::page(format!("Groups of {name}"), html! { (head(request, name)) (html::live(&live)) })
 }

@@ -1,0 +1,70 @@
+//! Counts the records of topics, and finds the groups that read them.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use ottla_client::{Client, Spec, Topic};
+use ottla_report::Report;
+use ottla_types::{CollectTree as _, TopicPartition};
+
+use crate::{
+    cluster::{self, Answers, Leaders},
+    html,
+};
+
+/// The offsets of some partitions. The gaps of compaction and the markers of transactions count as records.
+pub(crate) struct Contents {
+    leaders: Leaders,
+    /// Only the partitions whose leaders have answered.
+    pub ranges: BTreeMap<TopicPartition, Range<i64>>,
+}
+
+impl Contents {
+    pub(crate) async fn of(client: &Client, topics: impl IntoIterator<Item = &Topic>) -> Self {
+        let leaders = cluster::leaders(topics);
+        Self { ranges: cluster::ranges(client, &leaders).await, leaders }
+    }
+
+    /// Returns the part before the first record from this time on. The time is in milliseconds since 1970.
+    pub(crate) async fn before(&self, client: &Client, time: i64) -> Self {
+        let firsts = cluster::offsets(client, &self.leaders, Spec(time.max(0))).await;
+        let older = |(at, all): (&TopicPartition, &Range<i64>)| match *firsts.get(at)? {
+            -1 => Some((at.clone(), all.clone())),
+            first => Some((at.clone(), all.start..first.clamp(all.start, all.end))),
+        };
+        Self { ranges: self.ranges.iter().filter_map(older).collect_tree(), leaders: self.leaders.clone() }
+    }
+
+    fn is_whole(&self) -> bool {
+        self.ranges.len() == self.leaders.len()
+    }
+
+    /// True if it is certain that no partition ever had a record.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.is_whole() && self.ranges.values().all(|range| range.end == 0)
+    }
+
+    /// Returns the number of records, such as `1,200` or `at least 600`.
+    pub(crate) fn number(&self) -> String {
+        let sum = self.ranges.values().fold(0_u64, |sum, it| sum.saturating_add(it.end.abs_diff(it.start)));
+        format!("{}{}", if self.is_whole() { "" } else { "at least " }, html::number(sum))
+    }
+
+    /// Same as [`number`](Self::number), but with the noun.
+    pub(crate) fn records(&self) -> String {
+        let number = self.number();
+        format!("{number} record{}", if number.rsplit(' ').next() == Some("1") { "" } else { "s" })
+    }
+}
+
+/// Returns the groups that have a position in a topic, each with its lag there.
+pub(crate) fn readers<'a>(reports: &'a Answers<Report>, topic: &str) -> BTreeMap<&'a str, i64> {
+    let mut lags = BTreeMap::new();
+    for group in reports.all().flat_map(|report| &report.groups) {
+        let of_topic = group.topics.iter().filter(|(name, _)| name == topic);
+        lags.extend(of_topic.map(|(_, lag)| (group.id.as_str(), *lag)));
+    }
+    for queue in reports.all().flat_map(|report| &report.queues).filter(|queue| queue.topic == topic) {
+        *lags.entry(queue.group.as_str()).or_default() += queue.lag;
+    }
+    lags
+}

@@ -1,0 +1,136 @@
+//! The rules that tell whether a new value of a setting can destroy records or their order.
+
+/// A bad effect of a new value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Harm {
+    /// Records are deleted at this age in milliseconds.
+    Age(u64),
+    /// Each partition is cut to about this many bytes.
+    Size(u64),
+    /// The present limits of age and size begin to apply.
+    Retention,
+    /// Only the newest record of each key stays.
+    Compaction,
+    /// The records in the bucket are deleted.
+    Untiering,
+    /// A risk for later records, as a sentence.
+    Risk(&'static str),
+}
+
+/// Keys whose lower values bring a risk.
+const RISKY_IF_LOWER: [(&str, &str); 7] = [
+    (
+        "min.insync.replicas",
+        "Fewer replicas must have a record before it is acknowledged, so fewer failures can lose it.",
+    ),
+    (
+        "delete.retention.ms",
+        "Compaction removes tombstones earlier, so a slow consumer can miss the deletion of a key.",
+    ),
+    ("min.compaction.lag.ms", "Compaction deletes the older values of a key earlier."),
+    ("max.compaction.lag.ms", "Compaction deletes the older values of a key earlier."),
+    (
+        "producer.id.expiration.ms",
+        "Idle producers are forgotten earlier, so their retries can be stored twice or out of order.",
+    ),
+    (
+        "ottla.remote.delete.grace.ms",
+        "The bucket loses deleted topics earlier. They can then no longer be brought back.",
+    ),
+    (
+        "share.delivery.count.limit",
+        "The queue gives up a record after fewer attempts, also a record that is waiting now.",
+    ),
+];
+
+/// Keys with the one value that brings a risk.
+const RISKY_VALUES: [(&str, &str, &str); 6] = [
+    (
+        "unclean.leader.election.enable",
+        "true",
+        "A replica that is behind may become the leader, even now. The records that it lacks are then lost.",
+    ),
+    ("message.timestamp.type", "LogAppendTime", "New records lose the timestamps of their producers."),
+    (
+        "transaction.partition.verification.enable",
+        "false",
+        "A late record can land in the wrong transaction, or leave a transaction hanging.",
+    ),
+    (
+        "ottla.share.key.order.enable",
+        "false",
+        "Workers get the records of one key at the same time, and in any order.",
+    ),
+    (
+        "errors.deadletterqueue.topic.name",
+        "",
+        "The queue drops failed records without a dead letter, also those that wait for one now.",
+    ),
+    (
+        "errors.deadletterqueue.copy.record.enable",
+        "false",
+        "New dead letters lack the key and the value. Retention then deletes their only copy.",
+    ),
+];
+
+/// Returns the harms of a change. `key` is the topic's key if the setting has one. Without `old`, any earlier
+/// value is possible.
+pub(super) fn of(key: &str, old: Option<&str>, new: &str) -> Vec<Harm> {
+    // A negative number means that there is no limit.
+    let limit = |text: &str| u64::try_from(text.parse::<i64>().ok()?).ok();
+    let lowered = limit(new).filter(|new| old.and_then(limit).is_none_or(|old| *new < old));
+    let has = |list: &str, word: &str| {
+        list.split(',').any(|one| ottla_config::java_trim(one).eq_ignore_ascii_case(word))
+    };
+    let gains = |word: &str| has(new, word) && !old.is_some_and(|old| has(old, word));
+    let mut harms = Vec::new();
+    match key {
+        "retention.ms" => harms.extend(lowered.map(Harm::Age)),
+        "retention.bytes" => harms.extend(lowered.map(Harm::Size)),
+        "remote.storage.enable" => harms.extend(gains("false").then_some(Harm::Untiering)),
+        "cleanup.policy" => {
+            harms.extend(gains("delete").then_some(Harm::Retention));
+            harms.extend(gains("compact").then_some(Harm::Compaction));
+        }
+        _ => {
+            let lower = RISKY_IF_LOWER.iter().filter(|(name, _)| *name == key && lowered.is_some());
+            harms.extend(lower.map(|(_, risk)| Harm::Risk(risk)));
+            let values = RISKY_VALUES.iter().filter(|(name, value, _)| *name == key && gains(value));
+            harms.extend(values.map(|(.., risk)| Harm::Risk(risk)));
+        }
+    }
+    harms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_harm_only_when_a_limit_gets_tighter() {
+        for old in [None, Some("-1"), Some("8")] {
+            assert_eq!(of("retention.ms", old, "+7"), [Harm::Age(7)]);
+            assert_eq!(of("retention.bytes", old, "-0"), [Harm::Size(0)]);
+        }
+        for new in ["-1", "8", "9"] {
+            assert_eq!(of("retention.ms", Some("8"), new), []);
+        }
+    }
+
+    #[test]
+    fn finds_harm_only_when_a_word_is_new() {
+        assert_eq!(of("cleanup.policy", Some("delete"), "delete, compact"), [Harm::Compaction]);
+        assert_eq!(of("cleanup.policy", Some("compact"), "delete"), [Harm::Retention]);
+        assert_eq!(of("cleanup.policy", Some("compact,delete"), "compact"), []);
+        assert_eq!(of("remote.storage.enable", Some("true"), "FALSE"), [Harm::Untiering]);
+        assert_eq!(of("errors.deadletterqueue.topic.name", Some("dlq.a"), "").len(), 1);
+        assert_eq!(of("errors.deadletterqueue.topic.name", Some("dlq.a"), "dlq.b"), []);
+    }
+
+    #[test]
+    fn names_only_keys_that_exist() {
+        for name in RISKY_IF_LOWER.map(|it| it.0).into_iter().chain(RISKY_VALUES.map(|it| it.0)) {
+            assert!(ottla_config::table::all().any(|key| key.name == name), "{name}");
+        }
+    }
+}

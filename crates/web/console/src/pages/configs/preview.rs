@@ -1,0 +1,126 @@
+//! Measures the harm of a new value in the topics that it applies to.
+
+use maud::{Markup, html};
+use ottla_client::{Config, ConfigScope, Resource, Topic};
+use ottla_config::ConfigSource;
+use ottla_report::part;
+use ottla_types::is_protected_topic;
+
+use super::harm::Harm;
+use crate::{
+    cluster,
+    contents::Contents,
+    html::{self, count},
+    request::{Request, Result},
+    units::Unit,
+};
+
+/// Describes the harms of a change of `key` in `resource`.
+pub(super) async fn describe(request: &Request, resource: &Resource, key: &str, harms: &[Harm]) -> Markup {
+    let mut sentences = Vec::new();
+    for harm in harms {
+        let measured = measure(request, resource, key, *harm).await;
+        let amount = measured.unwrap_or_else(|error| format!("The amount is unknown. {}", error.text));
+        sentences.push(html! { strong { (effect(*harm)) } " " (amount) });
+    }
+    html! { @for sentence in &sentences { (html::harm(sentence)) } }
+}
+
+fn effect(harm: Harm) -> String {
+    match harm {
+        Harm::Age(ms) => format!("Records older than {} are deleted for good.", Unit::Time(1).show(ms)),
+        Harm::Size(bytes) => format!("Each partition keeps only its newest {}.", Unit::Bytes.show(bytes)),
+        Harm::Retention => "Retention deletes old records for good, even the last one of a key.".into(),
+        Harm::Compaction => {
+            "Compaction keeps only the newest record of each key, and deletes all records without a key."
+                .into()
+        }
+        Harm::Untiering => "The records that are only in the bucket are deleted.".into(),
+        Harm::Risk(risk) => risk.into(),
+    }
+}
+
+async fn measure(request: &Request, resource: &Resource, key: &str, harm: Harm) -> Result<String> {
+    if matches!(harm, Harm::Risk(_)) {
+        return Ok(String::new());
+    }
+    let mut topics = affected(request, resource, key).await?;
+    if matches!(harm, Harm::Age(_) | Harm::Size(_)) {
+        topics.retain(|(_, config)| config.value("cleanup.policy").is_none_or(|it| it.contains("delete")));
+        if topics.is_empty() {
+            return Ok("That begins when a topic with this value has delete in its cleanup.policy.".into());
+        }
+    }
+    let contents = Contents::of(request.client(), topics.iter().map(|(topic, _)| topic)).await;
+    let mut sentences = Vec::new();
+    if resource.kind != ConfigScope::Topic {
+        let names = html::list(topics.iter().map(|(topic, _)| &topic.name));
+        sentences
+            .push(format!("This applies to {} without an own value: {names}.", count(topics.len(), "topic")));
+    }
+    match (harm, &topics[..]) {
+        (Harm::Age(ms), _) => sentences.push(by_age(request, &contents, ms).await),
+        (Harm::Size(bytes), [(topic, _)]) => sentences.push(by_size(request, topic, bytes).await?),
+        (Harm::Untiering, [(topic, _)]) => {
+            let tiered = sizes(request, topic).await?.map(|(_, tiered)| html::size(tiered));
+            sentences.push(format!("The bucket has {}.", tiered.unwrap_or("an unknown amount".into())));
+        }
+        (Harm::Retention, [(topic, config)]) => {
+            let limit = |key| config.value(key)?.parse::<u64>().ok();
+            if let Some(ms) = limit("retention.ms") {
+                sentences.push(by_age(request, &contents, ms).await);
+            }
+            if let Some(bytes) = limit("retention.bytes") {
+                sentences.push(by_size(request, topic, bytes).await?);
+            }
+        }
+        _ => sentences.push(format!("This concerns {}.", contents.records())),
+    }
+    Ok(sentences.join(" "))
+}
+
+/// Returns the topic itself, or the topics that take this key from the brokers.
+async fn affected(request: &Request, resource: &Resource, key: &str) -> Result<Vec<(Topic, Config)>> {
+    let client = request.client();
+    let is_topic = resource.kind == ConfigScope::Topic;
+    let topics =
+        if is_topic { vec![cluster::topic(client, &resource.name).await?] } else { client.topics().await? };
+    let resources: Vec<_> = topics.iter().map(|it| Resource::new(ConfigScope::Topic, &it.name)).collect();
+    let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
+    let configs = client.describe_configs(&resources, Some(&keys), false).await?;
+    // A topic whose settings are hidden from the user may be affected.
+    let all = topics.into_iter().zip(configs.into_iter().map(std::result::Result::unwrap_or_default));
+    let has_own = |config: &Config| {
+        config
+            .0
+            .iter()
+            .any(|it| it.name.as_str() == key && it.config_source == ConfigSource::DynamicTopic as i8)
+    };
+    Ok(all
+        .filter(|(topic, config)| is_topic || !(has_own(config) || is_protected_topic(&topic.name)))
+        .collect())
+}
+
+async fn by_age(request: &Request, contents: &Contents, ms: u64) -> String {
+    let old = contents.before(request.client(), request.now().saturating_sub_unsigned(ms)).await;
+    format!("Older than {} now: {} of {}.", Unit::Time(1).show(ms), old.number(), contents.records())
+}
+
+async fn by_size(request: &Request, topic: &Topic, limit: u64) -> Result<String> {
+    let Some((local, tiered)) = sizes(request, topic).await? else {
+        return Ok("The sizes of the partitions are unknown.".into());
+    };
+    // The bucket's size is known only for the whole topic, and includes segments that are still local.
+    let remote = tiered / local.len().max(1) as u64;
+    let beyond = local.iter().map(|bytes| remote.max(*bytes).saturating_sub(limit)).sum();
+    Ok(format!("Beyond {} now, and then deleted: about {}.", Unit::Bytes.show(limit), html::size(beyond)))
+}
+
+/// Returns the local bytes of each partition, and the topic's bytes in the bucket, if all are known.
+async fn sizes(request: &Request, topic: &Topic) -> Result<Option<(Vec<u64>, u64)>> {
+    let reports = cluster::reports(request.client(), part::TOPICS, Some(&topic.name)).await?;
+    let uses = || reports.all().flat_map(|report| &report.topics);
+    let local: Vec<u64> = uses().flat_map(|it| &it.partitions).map(|(_, bytes)| *bytes).collect();
+    let tiered = uses().map(|it| it.tiered_bytes).sum();
+    Ok((local.len() >= topic.partitions.len()).then_some((local, tiered)))
+}
