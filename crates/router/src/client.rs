@@ -11,6 +11,8 @@ use ottla_metrics::{CountedSoftware, Software, SoftwareCounts};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
+use crate::api::ottla_act_as::ConsoleUser;
+
 type AtClose = Box<dyn FnOnce() + Send>;
 
 /// The owner of a function that runs when a connection closes.
@@ -27,7 +29,7 @@ pub struct ClientFacts {
     listener: Arc<str>,
     software: OnceLock<CountedSoftware>,
     /// The user and the browser that a console acts for (ADR 0034).
-    pub(crate) user: OnceLock<Box<(ottla_security_core::Principal, std::net::SocketAddr)>>,
+    pub(crate) user: OnceLock<Box<ConsoleUser>>,
     at_close: Mutex<[Option<AtClose>; 2]>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
     paused_until: AtomicI64,

@@ -9,6 +9,7 @@ use ottla_net::{ConnectionInfo, SecurityProtocol};
 use ottla_security_core::{
     Principal,
     acl::Authorizer,
+    relay::Relay,
     sasl::{Authentication, Stage},
 };
 use ottla_types::Millis;
@@ -104,6 +105,8 @@ pub struct RequestContext {
     pub peer: SocketAddr,
     /// Identity of the client. Before a client has authenticated, it is anonymous.
     pub principal: Principal,
+    /// The true senders, if others have passed on the request in the client's name (ADR 0065).
+    pub relays: Vec<Relay>,
     /// Facts about the client, which its requests tell.
     pub client: Arc<ClientFacts>,
     /// Decides what the client may do. `None` if everybody may do everything.
@@ -124,6 +127,11 @@ impl RequestContext {
     /// Returns the client as the cause of new state, such as a producer id or a group.
     pub(crate) fn creator(&self) -> Creator<'_> {
         Creator::Client { principal: self.principal.as_str(), id: self.client_id(), address: self.peer }
+    }
+
+    /// Returns the sender of a request that names another user.
+    pub(crate) fn as_relay(&self) -> Relay {
+        Relay { principal: self.principal.clone(), address: self.peer.ip().to_canonical() }
     }
 
     /// Returns the client's host as Kafka shows it in descriptions of groups.

@@ -124,7 +124,8 @@ fn timer(limit: Option<Duration>) -> BoxFuture<'static, ApiError> {
 /// Returns the sender of a request, for the audit log.
 pub(crate) fn asker(ctx: &RequestContext) -> Arc<Asker> {
     let address = ctx.peer.ip().to_canonical();
-    Arc::new(Asker { principal: ctx.principal.clone(), address, client_id: ctx.client_id().to_owned() })
+    let client_id = ctx.client_id().to_owned();
+    Arc::new(Asker { principal: ctx.principal.clone(), address, client_id, relays: ctx.relays.clone() })
 }
 
 /// Submits a client's question to this node's controller. See [`quorum::submit`].

@@ -150,9 +150,11 @@ impl Router {
             return Err(format!("{} has no version {version}", entry.served.name));
         }
         let head = header::parse(&mut frame).map_err(|e| e.to_string())?;
+        let mut relays = Vec::new();
         if let Some(user) = session.client.user.get() {
-            session.principal = Some(user.0.clone());
-            session.peer = user.1;
+            session.principal = Some(user.principal.clone());
+            session.peer = user.address;
+            relays.push(user.node.clone());
         }
         let principal = session.principal.as_ref().unwrap_or(&self.anonymous).clone();
         let client_id = head.client_id.as_deref().unwrap_or_default();
@@ -169,6 +171,7 @@ impl Router {
             connection: session.connection,
             peer: session.peer,
             principal,
+            relays,
             client: session.client.clone(),
             authorizer: self.authorizer.as_ref().map(|cell| cell.load_full()),
             charge: metered.map(|client| client.begin_charge(key, frame_bytes)),

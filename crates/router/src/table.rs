@@ -266,7 +266,10 @@ pub fn table(services: &Services) -> Table {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
     // Private APIs, which ApiVersions does not list.
-    lines.push(line(|s| ottla_act_as::OttlaActAs { listener: s.config.listeners.to_brokers.clone() }));
+    lines.push(line(|s| ottla_act_as::OttlaActAs {
+        listener: s.config.listeners.to_brokers.clone(),
+        image: s.image.clone(),
+    }));
     lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
     lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
     Table::of(lines, services)

@@ -246,6 +246,7 @@ pub(crate) fn context(api_key: i16, api_version: i16) -> RequestContext {
         connection: 5,
         peer: ([127, 0, 0, 1], 1234).into(),
         principal: ottla_security_core::Principal::anonymous(),
+        relays: Vec::new(),
         client: Arc::default(),
         authorizer: None,
         charge: None,

@@ -9,6 +9,10 @@ pub struct AuditLine {
     pub is_warning: bool,
     /// The whole line for people: the change, its reason and its requester.
     pub message: String,
+    /// The first part of the line: only the change.
+    pub change: String,
+    /// True if the decision only creates internal topics, or changes their partitions.
+    pub is_internal: bool,
     /// Number of changed objects.
     pub count: usize,
     /// Cause of the decision.
@@ -19,4 +23,6 @@ pub struct AuditLine {
     pub address: Option<String>,
     /// The requester's client id. `None` if this node asked.
     pub client_id: Option<String>,
+    /// The senders that have passed on the request in the requester's name. `None` if it came directly.
+    pub through: Option<String>,
 }

@@ -15,9 +15,10 @@ use std::{
     iter::repeat,
 };
 
-use ottla_metadata::Fact;
+use ottla_codec::persisted::metadata::MetadataRecord;
+use ottla_metadata::{Fact, Image};
 use ottla_state_machine::AuditLine;
-use ottla_types::FirstFew;
+use ottla_types::{FirstFew, TopicId, is_protected_topic};
 
 pub use cause::Asker;
 pub(crate) use cause::Cause;
@@ -43,7 +44,24 @@ pub(crate) fn describe(state: &State, cause: &Cause, facts: &[Fact]) -> Vec<Audi
     partitions::describe_new(&state.image, facts, &mut changes);
     partitions::describe_changed(&state.image, cause, facts, &mut changes);
     let lists = changes.0.into_iter().flat_map(|(event, lists)| repeat(event).zip(lists));
-    lists.map(|(event, names)| line(state, cause, event, &names)).collect()
+    let is_internal = is_internal(&state.image, facts);
+    lists.map(|(event, names)| AuditLine { is_internal, ..line(state, cause, event, &names) }).collect()
+}
+
+/// True if a decision only creates internal topics, or changes their partitions.
+fn is_internal(image: &Image, facts: &[Fact]) -> bool {
+    let mut creates = false;
+    facts.iter().filter_map(Fact::record).all(|record| match record {
+        MetadataRecord::Topic(topic) => {
+            creates = true;
+            is_protected_topic(&topic.name)
+        }
+        MetadataRecord::Partition(_) | MetadataRecord::Config(_) => creates,
+        MetadataRecord::PartitionChange(change) => {
+            image.topic_by_id(TopicId(change.topic_id)).is_some_and(|topic| is_protected_topic(&topic.name))
+        }
+        _ => false,
+    })
 }
 
 /// The changed objects of one decision, by the kind of change. Each list becomes a line.
@@ -77,11 +95,13 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
     let principal = cause.principal(state);
     let requester = cause.asker().map_or_else(
         || principal.clone(),
-        |Asker { principal, address, client_id }| {
+        |Asker { principal, address, client_id, .. }| {
             format!("{} at {address} with client id \"{}\"", Safe(principal.as_str()), Escaped(client_id))
         },
     );
-    let message = format!("{change}. Reason: {reason}. Asked by {requester}");
+    let through = cause.asker().and_then(through);
+    let senders = through.as_ref().map(|senders| format!(", through {senders}")).unwrap_or_default();
+    let message = format!("{change}. Reason: {reason}. Asked by {requester}{senders}");
     let client = cause.asker().map(|it| (it.address.to_string(), Escaped(&it.client_id).to_string()));
     let (address, client_id) = client.unzip();
     // The only broker of a cluster takes its partitions offline at each stop, which is no surprise.
@@ -91,12 +111,21 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
         event: name,
         is_warning,
         message,
+        change,
+        is_internal: false,
         count: names.count(),
         reason,
         principal,
         address,
         client_id,
+        through,
     }
+}
+
+/// Names the true senders of a request, unless the client has sent it directly.
+fn through(asker: &Asker) -> Option<String> {
+    let names = asker.relays.iter().map(|it| format!("{} at {}", Safe(it.principal.as_str()), it.address));
+    names.reduce(|first, next| format!("{first} and {next}"))
 }
 
 /// Prints a client's text within a sentence. Quotes keep a text with spaces from forging the sentence's rest.

@@ -20,6 +20,7 @@ pub(crate) fn write(line: &AuditLine) {
                 principal = line.principal.as_str(),
                 address = line.address.as_deref(),
                 client_id = line.client_id.as_deref(),
+                through = line.through.as_deref(),
                 "{}",
                 line.message
             )

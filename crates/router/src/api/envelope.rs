@@ -16,6 +16,7 @@ use ottla_net::{Frame, Next, Part};
 use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
+    relay::Relay,
 };
 use ottla_types::ErrorCode;
 use tracing::{debug, error};
@@ -70,6 +71,7 @@ impl Envelope {
         let principal = request.request_principal.and_then(Principal::decode);
         let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
         let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
+        let console = request.unknown_tagged_fields.get(&Relay::TAG).cloned().and_then(Relay::decode);
         let mut body = request.request_data;
         let head = header::parse(&mut body).map_err(|e| {
             debug!("The request in an envelope cannot be read: {e}");
@@ -93,6 +95,8 @@ impl Envelope {
             protocol: None,
             peer: (address, 0).into(),
             principal,
+            // All fields of the Envelope are only claims. So the audit log names its sender, too.
+            relays: console.into_iter().chain([ctx.as_relay()]).collect(),
             charge,
             ..ctx.clone()
         };

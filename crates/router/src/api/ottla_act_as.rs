@@ -1,21 +1,35 @@
 //! OttlaActAs: the console of a node continues its connection as a user (ADR 0034). This is a private API.
 //!
-//! ACLs, quotas and the audit log then treat the connection like a client of this user.
+//! ACLs, quotas and the audit log then treat the connection like a client of this user. Only nodes may send
+//! the request, and the audit log names the sender, too (ADR 0065).
 
-use std::ops::RangeInclusive;
+use std::{net::SocketAddr, ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{OttlaActAsRequest, OttlaConsoleResponse};
+use ottla_metadata::ImageCell;
 use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
+    relay::{self, Relay},
 };
 use ottla_types::ErrorCode;
+use tracing::warn;
 
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 pub(crate) struct OttlaActAs {
     /// Name of the inter-broker listener. The request is refused on other listeners.
     pub(crate) listener: String,
+    pub(crate) image: Arc<ImageCell>,
+}
+
+/// The user that a connection acts for.
+pub(crate) struct ConsoleUser {
+    pub(crate) principal: Principal,
+    /// Address of the browser.
+    pub(crate) address: SocketAddr,
+    /// The node that has opened the connection.
+    pub(crate) node: Relay,
 }
 
 pub(super) fn answer(code: ErrorCode) -> OttlaConsoleResponse {
@@ -37,7 +51,18 @@ impl Handler for OttlaActAs {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        // This check cannot be in `authorize`, which runs only on nodes with an authorizer.
+        if !relay::is_from_node(&request, &self.image.load()) {
+            warn!(
+                "Refused OttlaActAs of {:?} at {}, because only nodes may act for users. If this is a node, \
+                 upgrade it, and check its connection to the controllers",
+                ctx.principal.as_str(),
+                ctx.peer
+            );
+            return Reply::Now(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        }
         let user = Principal::decode(request.principal).zip(request.address.parse().ok());
+        let user = user.map(|(principal, address)| ConsoleUser { principal, address, node: ctx.as_relay() });
         // The holder of a delegation token must not become a user who may create further tokens.
         let may_act = *ctx.listener == *self.listener && !ctx.principal.has_token;
         let is_set = may_act && user.is_some_and(|user| ctx.client.user.set(Box::new(user)).is_ok());
@@ -47,18 +72,23 @@ impl Handler for OttlaActAs {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use ottla_codec::persisted::metadata::AccessControlEntryRecord;
+    use ottla_codec::persisted::metadata::{AccessControlEntryRecord, RegisterBrokerRecord};
+    use ottla_metadata::{Fact, Image};
     use ottla_security_core::acl::{Authorizer, AuthorizerOptions};
 
     use super::*;
     use crate::{handler::serve, testing::context};
 
     fn act(ctx: &RequestContext, listener: &str) -> ErrorCode {
-        let request =
-            OttlaActAsRequest { principal: Principal::user("ann").encode(), address: "10.0.0.1:9".into() };
-        let Reply::Now(answer) = serve(&OttlaActAs { listener: listener.into() }, ctx, request) else {
+        let mut image = Image::new();
+        let key = uuid::Builder::from_custom_bytes([7; 16]).into_uuid();
+        let record = RegisterBrokerRecord::default().with_broker_id(1).with_incarnation_id(key);
+        image.apply(&Fact::at_level(record, i16::MAX));
+        let principal = Principal::user("ann").encode();
+        let request = OttlaActAsRequest { principal, address: "10.0.0.1:9".into(), ..Default::default() };
+        let request = relay::sign(request, &image, &[1]);
+        let handler = OttlaActAs { listener: listener.into(), image: ImageCell::new(image.into()).into() };
+        let Reply::Now(answer) = serve(&handler, ctx, request) else {
             panic!("the answer is ready");
         };
         ErrorCode(answer.error_code)
@@ -69,7 +99,7 @@ mod tests {
         let ctx = context(30_001, 0);
         assert_eq!(act(&ctx, "OTHER"), ErrorCode::INVALID_REQUEST);
         assert_eq!(act(&ctx, &ctx.listener), ErrorCode::NONE);
-        assert_eq!(ctx.client.user.get().map(|user| user.0.name()), Some("ann"));
+        assert_eq!(ctx.client.user.get().map(|user| user.principal.name()), Some("ann"));
         assert_eq!(act(&ctx, &ctx.listener), ErrorCode::INVALID_REQUEST);
     }
 

@@ -15,6 +15,7 @@ use ottla_codec::{
 };
 use ottla_membership::controller::{Channel, Question, has_not_controller};
 use ottla_net::peer::{Peer, PeerError};
+use ottla_security_core::relay::Relay;
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
@@ -30,8 +31,8 @@ use crate::{
 const CORRELATION_ID: i32 = 0;
 /// Length in bytes of a frame's length prefix.
 const PREFIX: usize = 4;
-/// Maximum bytes of an Envelope's frame besides its three fields and the client id in its header.
-const ENVELOPE_BYTES: usize = 32;
+/// Maximum bytes of an Envelope's frame besides its fields and the client id in its header.
+const ENVELOPE_BYTES: usize = 40;
 
 /// Serves an API of the active controller on a broker.
 ///
@@ -199,8 +200,9 @@ impl Question for FromClient {
 
     async fn ask_peer(&self, peer: &Peer) -> Result<Answer, PeerError> {
         let envelope = self.request.seal(&self.ctx)?;
-        let principal = envelope.request_principal.as_ref().map_or(0, Bytes::len);
-        if envelope.request_data.len() + principal + envelope.client_host_address.len() > self.max_bytes {
+        let senders = envelope.request_principal.iter().chain(envelope.unknown_tagged_fields.values());
+        let fields = senders.chain([&envelope.request_data, &envelope.client_host_address]);
+        if fields.map(Bytes::len).sum::<usize>() > self.max_bytes {
             // The controller would close the connection of all clients, at each attempt.
             return Ok(Err(ErrorCode::MESSAGE_TOO_LARGE));
         }
@@ -242,6 +244,7 @@ fn envelope_around(ctx: &RequestContext, mut frame: Bytes) -> EnvelopeRequest {
         .with_request_data(frame)
         .with_request_principal(Some(ctx.principal.encode()))
         .with_client_host_address(address)
+        .with_unknown_tagged_fields(ctx.relays.iter().map(|node| (Relay::TAG, node.encode())).collect())
 }
 
 /// Takes the inner response out of an Envelope response.

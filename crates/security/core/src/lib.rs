@@ -8,6 +8,7 @@ mod kerberos_rules;
 mod principal;
 mod principal_rules;
 pub mod quotas;
+pub mod relay;
 pub mod sasl;
 pub mod token;
 

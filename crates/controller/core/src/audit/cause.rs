@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_metadata::Image;
-use ottla_security_core::Principal;
+use ottla_security_core::{Principal, relay::Relay};
 use ottla_types::NodeId;
 
 use super::{Escaped, Event};
@@ -20,6 +20,8 @@ pub struct Asker {
     pub address: IpAddr,
     /// Client id of the request; empty if it has none.
     pub client_id: String,
+    /// The senders between the client and the controller. Only the last one has authenticated here.
+    pub relays: Vec<Relay>,
 }
 
 #[derive(Clone, Copy)]

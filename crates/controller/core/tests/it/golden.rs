@@ -444,7 +444,8 @@ impl goldenscript::Runner for Runner {
         };
         let command = match sender {
             Some(principal) => {
-                let asker = Asker { principal, address: [10, 0, 0, 1].into(), client_id: "cli".into() };
+                let address = [10, 0, 0, 1].into();
+                let asker = Asker { principal, address, client_id: "cli".into(), relays: Vec::new() };
                 Command::Requested(Arc::new(asker), Box::new(command))
             }
             None => command,

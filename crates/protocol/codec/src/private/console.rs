@@ -37,6 +37,8 @@ pub struct OttlaActAsRequest {
     pub principal: Bytes,
     /// IP address and port of the user's browser.
     pub address: StrBytes,
+    /// Shows that the sender is a node (ADR 0065). Tag 0.
+    pub proof: Bytes,
 }
 
 impl Wire for OttlaActAsRequest {
@@ -46,15 +48,15 @@ impl Wire for OttlaActAsRequest {
     fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         wire::put_bytes(out, Some(&self.principal), true, false)?;
         wire::put_string(out, Some(&self.address), true, false)?;
-        wire::put_unknown_tags(out, &Default::default());
+        wire::put_unknown_tags(out, &[(0, self.proof.clone())].into());
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let principal = wire::get_bytes(buf, true)?;
         let address = wire::get_string(buf, true)?;
-        wire::get_unknown_tags(buf)?;
-        Ok(Self { principal, address })
+        let proof = wire::get_unknown_tags(buf)?.remove(&0).unwrap_or_default();
+        Ok(Self { principal, address, proof })
     }
 }
 
@@ -68,6 +70,8 @@ pub struct OttlaReportRequest {
     pub parts: i32,
     /// Limits the topics or groups to the one with this name.
     pub name: Option<StrBytes>,
+    /// Offsets at which the broker is to look into its logs, as JSON (ADR 0067). Tag 0.
+    pub probes: Bytes,
 }
 
 impl Wire for OttlaReportRequest {
@@ -78,7 +82,7 @@ impl Wire for OttlaReportRequest {
         out.i32(self.parts);
         out.bool(self.name.is_some());
         wire::put_string(out, Some(&self.name.clone().unwrap_or_default()), true, false)?;
-        wire::put_unknown_tags(out, &Default::default());
+        wire::put_unknown_tags(out, &[(0, self.probes.clone())].into());
         Ok(())
     }
 
@@ -86,8 +90,8 @@ impl Wire for OttlaReportRequest {
         let parts = wire::get_i32(buf)?;
         let has_name = wire::get_bool(buf)?;
         let name = wire::get_string(buf, true)?;
-        wire::get_unknown_tags(buf)?;
-        Ok(Self { parts, name: has_name.then_some(name) })
+        let probes = wire::get_unknown_tags(buf)?.remove(&0).unwrap_or_default();
+        Ok(Self { parts, name: has_name.then_some(name), probes })
     }
 }
 
@@ -149,9 +153,13 @@ mod tests {
 
     #[test]
     fn decodes_requests_only_when_they_are_whole() {
-        round_trip(&OttlaActAsRequest { principal: "ann".into(), address: "127.0.0.1:9".into() });
-        round_trip(&OttlaReportRequest { parts: 5, name: Some("".into()) });
-        round_trip(&OttlaReportRequest { parts: -1, name: None });
+        round_trip(&OttlaActAsRequest {
+            principal: "ann".into(),
+            address: "127.0.0.1:9".into(),
+            proof: "p".into(),
+        });
+        round_trip(&OttlaReportRequest { parts: 5, name: Some("".into()), probes: "[]".into() });
+        round_trip(&OttlaReportRequest { parts: -1, ..Default::default() });
         round_trip(&OttlaNetworkRequest { node_id: Some(0), clock_origin: Some(-7) });
         round_trip(&OttlaNetworkRequest::default());
     }
