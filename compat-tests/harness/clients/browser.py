@@ -62,6 +62,18 @@ def token(page: str) -> str:
     return re.search(r'name="token" value="(\w+)"', page)[1]
 
 
+def log_in(node, user: str, password: str, path: str = "/login") -> tuple[int, dict[str, str], str]:
+    """Sends the form of a login without a browser."""
+    path = node.properties.get("ottla.console.path.prefix", "").rstrip("/") + path
+    form = {"token": token(request(node, path)[2]), "user": user, "password": password}
+    return request(node, path, form, Origin=f"http://{node.properties[ADDRESS]}")
+
+
+def session(node, user: str, password: str) -> str:
+    """Logs in, and returns the cookie."""
+    return log_in(node, user, password)[1]["Set-Cookie"].split(";")[0]
+
+
 class Tab:
     """A browser with its own cookies, and one page of a node's console."""
 

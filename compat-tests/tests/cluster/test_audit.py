@@ -6,8 +6,9 @@ import subprocess
 import pytest
 
 from harness import settings
+from harness.clients import browser
 from harness.nodes.acls import acl
-from harness.nodes.secure_cluster import SecureCluster
+from harness.nodes.secure_cluster import USERS, SecureCluster
 from harness.waiting import until
 from harness.wire.connection import Connection, Place
 
@@ -18,6 +19,7 @@ SOURCE = "127.0.0.9"
 #: A part of every secret in these tests.
 SECRET = "hush"
 BROKER = 4
+NODE = "User:node at 127.0.0.1"
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +35,7 @@ def cluster(tmp_path_factory):
     for node in made.nodes.values():
         node.prefix = ("env", "OTTLA_LOG_FORMAT=json")
     try:
-        yield made.start()
+        yield browser.with_consoles(made).start()
     finally:
         made.close()
 
@@ -72,6 +74,20 @@ def test_names_the_client_once_when_a_broker_forwards(cluster):
         assert (line["principal"], line["address"], line["client_id"]) == ("User:app", SOURCE, "auditor")
         assert (line["level"], line["count"], line["reason"]) == ("INFO", 1, "CreateTopics request")
         assert all({"time", "level", "logger", "message"} <= set(one) for one in lines(node))
+    assert {line.get("through") for line in audit(cluster, "topic_created", "topic via")} == {None, NODE}
+
+
+def test_names_each_sender_when_a_console_asks(cluster):
+    for node in cluster.brokers:
+        cookie = browser.session(node, "app", USERS["app"])
+        headers = {"Cookie": cookie, "Origin": f"http://{node.properties[browser.ADDRESS]}"}
+        secret = browser.token(browser.request(node, "/access/set-user", **headers)[2])
+        form = {"token": secret, "user": f"visitor{node.number}", "password": SECRET}
+        assert browser.request(node, "/access/set-user", form, **headers)[0] == 303
+    until("the last line", lambda: audit(cluster, "credential_set", "user visitor3"))
+    found = {(line["principal"], line["through"]) for line in audit(cluster, "credential_set", "user visitor")}
+    # Each console asks its own broker, which forwards the request unless it is the active controller.
+    assert found == {("User:app", NODE), ("User:app", f"{NODE} and {NODE}")}
 
 
 def test_hides_secrets_when_they_change(cluster):

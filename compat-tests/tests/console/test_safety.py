@@ -17,7 +17,7 @@ from confluent_kafka.admin import AdminClient
 from harness.checks import metrics
 from harness.checks.console import commit, create, write
 from harness.clients import browser
-from harness.clients.browser import ADDRESS, request, token
+from harness.clients.browser import ADDRESS, log_in, request, token
 from harness.nodes import acls, sasl
 from harness.nodes.certificates import CA, key_store, trust_store
 from harness.nodes.secure_cluster import USERS
@@ -88,13 +88,13 @@ def test_shows_only_the_permitted_when_user_has_few_acls(new_tab, new_cluster):
     boss.click("Remove: allow User:ann Read on Topic with the prefix open from host *")
     boss.change(confirm="User:ann")
     until("the end of the permission", lambda: eve.open("/topics/records", topic="open") == 403)
+    [cookie] = eve.context.cookies()
+    eve.click("Log out")
+    assert cookie["httpOnly"] and request(cluster.nodes[2], "/", Cookie=f"{cookie['name']}={cookie['value']}")[0] == 303
     boss.open("/access/users")
     boss.inspect("users")
     boss.click("Delete ann")
     boss.change(confirm="ann")
-    [cookie] = eve.context.cookies()
-    eve.click("Log out")
-    assert cookie["httpOnly"] and request(cluster.nodes[2], "/", Cookie=f"{cookie['name']}={cookie['value']}")[0] == 303
     until(
         "the end of the user",
         lambda: eve.log_in("ann", "anns-secret") or "is wrong" in eve.text or eve.click("Log out"),
@@ -113,11 +113,6 @@ def with_logins(new_broker, *mechanisms: str):
     return broker.start()
 
 
-def log_in(node, user: str, password: str, path: str = "/login") -> tuple:
-    form = {"token": token(request(node, "/login")[2]), "user": user, "password": password}
-    return request(node, path, form, Origin=f"http://{node.properties[ADDRESS]}")
-
-
 def test_limits_logins_when_passwords_are_guessed(new_broker):
     broker = with_logins(new_broker, "PLAIN")
     assert request(broker, "/topics")[1]["Location"] == "/login?next=%2Ftopics"
@@ -130,10 +125,12 @@ def test_limits_logins_when_passwords_are_guessed(new_broker):
 
 
 def test_refuses_a_password_when_it_is_for_nodes_only(new_broker):
-    protocols = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT"}
+    protocols = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT"}
+    protocols |= {"sasl.mechanism.inter.broker.protocol": "PLAIN"}
     logins = sasl.listener("CONTROLLER", ("node", "secret"), {"node": "secret"}, ("PLAIN",))
+    logins |= sasl.listener("PLAINTEXT", ("ann", "own"), {"ann": "own"}, ("PLAIN",))
     broker = new_broker(browser.address() | protocols | logins | {"sasl.mechanism.controller.protocol": "PLAIN"})
-    assert log_in(broker.start(), "node", "secret")[0] == 403
+    assert log_in(broker.start(), "node", "secret")[0] == 403 and log_in(broker, "ann", "own")[0] == 303
 
 
 def oauth_token(seconds: int) -> str:

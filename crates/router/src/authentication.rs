@@ -1,5 +1,7 @@
 //! Authenticates the clients of listeners with SASL. The rules are in `ottla_security_core::sasl`.
 
+pub(crate) mod passwords;
+
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -8,14 +10,13 @@ use ottla_codec::{
     Encodable, StrBytes, api, header,
     messages::{ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse},
 };
-use ottla_config::{BrokerConfig, ClientAuth, PasswordLogin, SaslListener, SaslMechanism, SecurityProtocol};
+use ottla_config::{BrokerConfig, SaslListener, SaslMechanism};
 use ottla_metadata::ImageCell;
 use ottla_net::blocking::block_in_place;
 use ottla_net::{Frame, Outcome};
 use ottla_sasl_providers::kerberos;
-use ottla_security_core::Principal;
 use ottla_security_core::sasl::{
-    Authentication, Client, Failure, Random, Stage, Surroundings, scram::TokenCredentials,
+    Authentication, Failure, Random, Stage, Surroundings, scram::TokenCredentials,
 };
 use ottla_types::{Clock, ErrorCode, millis};
 use parking_lot::Mutex;
@@ -93,48 +94,6 @@ impl Authenticator {
         let mut random = self.random.lock();
         bytes.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random().to_le_bytes()));
         bytes
-    }
-
-    /// Checks a password of the console with each mechanism of the listeners for users. An empty `user` makes
-    /// the password an OAuth token. Returns the user, and the lifetime in milliseconds or 0. May block.
-    #[must_use]
-    pub fn log_in(&self, user: &str, password: &str) -> Option<(Principal, i64)> {
-        let config = self.configs.borrow().clone();
-        password_listeners(&config).map(|name| self.rules(name)).find_map(|rules| {
-            rules.mechanisms.iter().find_map(|own| {
-                let (client, token) = match own.mechanism {
-                    SaslMechanism::OauthBearer if user.is_empty() => {
-                        Client::with_token(password, &Default::default())
-                    }
-                    SaslMechanism::OauthBearer | SaslMechanism::Gssapi => return None,
-                    other => {
-                        Client::with_password(&PasswordLogin::new(other, user, password), &self.random())
-                    }
-                };
-                self.exchange(&rules, own.mechanism, client, token)
-            })
-        })
-    }
-
-    /// Runs both sides of a login.
-    fn exchange(
-        &self,
-        rules: &SaslListener,
-        mechanism: SaslMechanism,
-        mut client: Client,
-        mut token: Vec<u8>,
-    ) -> Option<(Principal, i64)> {
-        let mut sasl = Authentication::default();
-        sasl.handshake(rules, mechanism.name(), 1).ok()?;
-        loop {
-            let accepted = self.check(&mut sasl, rules, &token).ok()?;
-            if sasl.stage() == Stage::Requests {
-                // A token may be accepted just after its end. Its lifetime of 0 would then mean no limit.
-                let is_over = sasl.is_expired(self.clock.ticks().plus(1));
-                return if is_over { None } else { Some((sasl.principal()?.clone(), accepted.lifetime_ms)) };
-            }
-            token = client.answer(&accepted.token).ok()??;
-        }
     }
 
     /// Serves a frame of a client that has not authenticated, or authenticates again.
@@ -238,17 +197,6 @@ impl Authenticator {
         }
         Ok(accepted)
     }
-}
-
-/// Returns the listeners whose passwords the console accepts. A password is not enough for a listener that
-/// requires certificates.
-fn password_listeners(config: &BrokerConfig) -> impl Iterator<Item = &String> {
-    config.listeners.for_users().filter_map(|listener| {
-        let name = &listener.endpoint.name;
-        let needs_certificate = listener.protocol == SecurityProtocol::SaslSsl
-            && config.layers.tls_config(name, listener.protocol).client_auth == ClientAuth::Required;
-        (!needs_certificate).then_some(name)
-    })
 }
 
 fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {

@@ -65,7 +65,7 @@ mod wrong_broker;
 
 pub use access::{Authorization, AuthorizerCell};
 pub use api::ottla_report::Reporter;
-pub use authentication::Authenticator;
+pub use authentication::{Authenticator, passwords::AcceptedPassword};
 pub use client::ClientFacts;
 pub use context::{RequestContext, Session};
 pub use controller_request::{CommandRequest, ControllerRequest};

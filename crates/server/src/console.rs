@@ -10,6 +10,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use ottla_codec::messages::OttlaReportRequest;
 use ottla_console::{Console, ConsoleParts};
 use ottla_exporter::Exporter;
+use ottla_http::{CheckPassword, Gate, Login, Site};
 use ottla_membership::{
     controller::{ActiveController, Channel, Question},
     quorum::Quorum,
@@ -39,7 +40,6 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
     let listener = config.listeners.to_brokers.as_str();
     let own =
         bound.iter().find(|bound| **bound.name() == *listener).and_then(|bound| bound.local_addr().ok());
-    let logins = node.authenticator(image);
     let random = Mutex::new(random());
     Some(ConsoleParts {
         cluster_id: cluster_id.clone(),
@@ -50,12 +50,28 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
         own_socket: own.map(reachable),
         peers: node.peers(),
         tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
-        log_in: Box::new(move |user, password| logins.log_in(user, password)),
+        gate: gate(node, ottla_console::site(config)),
         counts,
         metrics: exporter.metrics().clone(),
         clock: clock.clone(),
         random: Box::new(move || random.lock()()),
     })
+}
+
+/// Returns a gate that checks passwords as this node's listeners do.
+fn gate(node: &NodeParts, site: Site) -> Arc<Gate> {
+    let authenticator = Arc::new(node.authenticator(&node.image));
+    let check: CheckPassword = Box::new(move |listener, name, password| {
+        let accepted = authenticator.check_password(listener, name, password)?;
+        let authenticator = authenticator.clone();
+        Some(Login {
+            user: accepted.user.clone(),
+            listener: listener.into(),
+            lifetime_ms: accepted.lifetime_ms,
+            has_credential: Box::new(move || authenticator.still_accepts(&accepted)),
+        })
+    });
+    Gate::new(site, node.applier.config(), node.image.clone(), node.clock.clone(), check)
 }
 
 /// Starts the console, and the history that its charts show.
@@ -77,11 +93,12 @@ fn reachable(mut bound: SocketAddr) -> SocketAddr {
 /// Returns the source of this node's reports. With `controller`, they have the active controller's decisions.
 pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveController>) -> Reporter {
     let exporter = exporter.clone();
-    Arc::new(move |request| {
+    Arc::new(move |request, probes| {
         let exporter = exporter.clone();
         let controller = controller.clone();
         Box::pin(async move {
-            let mut report = exporter.report(request.parts, request.name.map(|name| name.to_string())).await;
+            let mut report =
+                exporter.report(request.parts, request.name.map(|name| name.to_string()), probes).await;
             if let Some(controller) = controller
                 && request.parts & part::DECISIONS != 0
             {
@@ -113,7 +130,7 @@ impl Question for Decisions {
     }
 
     async fn ask_peer(&self, peer: &Peer) -> Result<Result<Self::Answer, ErrorCode>, PeerError> {
-        let request = |_| OttlaReportRequest { parts: part::DECISIONS, name: None };
+        let request = |_| OttlaReportRequest { parts: part::DECISIONS, ..Default::default() };
         let (_, answer) = peer.ask_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
         Ok(Ok(serde_json::from_slice::<Report>(&answer.report).unwrap_or_default().decisions))
     }

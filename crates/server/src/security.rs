@@ -81,10 +81,7 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
     }
     let name = ConsoleConfig::LISTENER;
     if config.console.is_on && config.console.has_tls && wanted.iter().all(|known| known.name != name) {
-        // If users have no certificates, the general `ssl.client.auth` is meant for nodes. The console then
-        // ignores that key, as a listener with SASL does (KIP-684).
-        let has_certificates = configured.for_users().any(|it| it.protocol == SecurityProtocol::Ssl);
-        let protocol = if has_certificates { SecurityProtocol::Ssl } else { SecurityProtocol::SaslSsl };
+        let protocol = ottla_console::site(config).tls_protocol(config);
         wanted.push(Wanted { name, protocol, accepts: true, is_optional: false });
     }
     wanted

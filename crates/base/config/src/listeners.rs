@@ -134,8 +134,8 @@ impl Listeners {
         self.protocols.iter().find(|(known, _)| known == name).map(|(_, protocol)| *protocol)
     }
 
-    /// Returns the listeners whose logins the console accepts. A firewall may protect the listeners between
-    /// nodes, so they count only if there is no other.
+    /// Returns the listeners that are meant for clients. A firewall may protect the listeners between nodes,
+    /// so they count only if there is no other.
     pub fn for_users(&self) -> impl Iterator<Item = &Listener> {
         let rank = |it: &Listener| (it.is_controller, self.inter_broker.as_ref() == Some(&it.endpoint.name));
         let best = self.listeners.iter().map(rank).min();

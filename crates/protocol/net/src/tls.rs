@@ -24,7 +24,7 @@ use arc_swap::ArcSwap;
 use ottla_config::{ClientAuth, REVOCATION_LISTS, TlsConfig};
 use ottla_security_core::PrincipalRules;
 use ottla_tls::{CertificateNames, RevocationLists, Settings, SettingsError};
-use rustls::{CertificateError, ClientConfig, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig, pki_types::CertificateDer};
 use tracing::{info, warn};
 
 pub use files::read_file;
@@ -188,6 +188,23 @@ impl Tls {
     /// Returns the settings for connections to other nodes.
     pub(crate) fn client(&self) -> Arc<ClientConfig> {
         self.current.load().client.clone()
+    }
+
+    /// Checks the certificates of an open connection again, as a new handshake would. Returns the name of
+    /// the user, or `None` if the client has no certificate or needs none.
+    ///
+    /// # Errors
+    /// The chain has expired, is revoked, or is no longer trusted.
+    pub fn current_user(&self, chain: &[CertificateDer<'_>]) -> Result<Option<String>, String> {
+        let Some((own, others)) = chain.split_first() else { return Ok(None) };
+        let current = self.current.load_full();
+        let verifier = current.stores.settings.client_verifier(&current.lists.revoked).map_err(|it| it.0)?;
+        if !verifier.offer_client_auth() {
+            return Ok(None);
+        }
+        let now = current.client.time_provider.current_time().ok_or("the time is unknown")?;
+        verifier.verify_client_cert(own, others, now).map_err(|why| cause(&std::io::Error::other(why)))?;
+        self.user(own).map(Some)
     }
 
     /// Returns the name of the user with this certificate.

@@ -84,3 +84,20 @@ async fn delays_wrong_passwords_and_unknown_users_alike() {
         }
     }
 }
+
+#[test]
+fn ends_a_login_when_its_plain_password_changes() {
+    let mut authenticator = authenticator();
+    let login = authenticator.check_password("CLIENTS", "ann", "secret").expect("the right password");
+    for (old, new, is_kept) in [
+        ("user_ann", "user_bob=other user_ann", true),
+        ("secret", "changed", false),
+        ("user_ann", "user_bob", false),
+        ("=PLAIN,", "=", false),
+    ] {
+        let file = FileText { path: "server.properties", text: &SETTINGS.replace(old, new) };
+        let loaded = load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings");
+        authenticator.configs = watch::channel(loaded.broker.into()).1;
+        assert_eq!(authenticator.still_accepts(&login), is_kept, "{new}");
+    }
+}

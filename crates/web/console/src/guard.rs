@@ -1,7 +1,5 @@
 //! Keeps other web pages from using the console.
 
-use std::net::IpAddr;
-
 use axum::http::HeaderMap;
 
 /// Headers of every response. Pages run only their own script, load nothing else, and cannot be framed.
@@ -18,23 +16,13 @@ pub(crate) const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
-/// Checks the sender of a request. `is_known` tells whether a host name belongs to this node.
+/// Checks the web page that has caused a request. The caller must have checked the host name.
 ///
 /// # Errors
 /// The reason for a refusal, with the remedy.
-pub(crate) fn check(
-    headers: &HeaderMap,
-    is_post: bool,
-    is_known: impl Fn(&str) -> bool,
-) -> Result<(), &'static str> {
+pub(crate) fn check(headers: &HeaderMap, is_post: bool) -> Result<(), &'static str> {
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = header("host").unwrap_or_default();
-    let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |(name, _)| name);
-    // An attacker's name server can point its own name at this machine. It cannot do that with an address.
-    let is_address = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok();
-    if !is_address && !name.eq_ignore_ascii_case("localhost") && (name.is_empty() || !is_known(name)) {
-        return Err("The console does not know this host name. Add it to ottla.console.host.names.");
-    }
     let origin = header("origin").map(|origin| origin.split_once("://").map_or("", |(_, rest)| rest));
     let has_own_origin = origin.map_or(!is_post, |origin| origin.eq_ignore_ascii_case(host));
     // Links from other sites are allowed. Their images and scripts are not: they could start searches.
@@ -53,17 +41,7 @@ mod tests {
     fn passes(is_post: bool, headers: &[(&'static str, &str)]) -> bool {
         let headers =
             headers.iter().map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text")));
-        check(&headers.collect(), is_post, |name| name == "kafka").is_ok()
-    }
-
-    #[test]
-    fn refuses_a_host_when_its_name_is_unknown() {
-        for host in ["localhost:9405", "127.0.0.1", "[::1]:80", "[::1]", "kafka:1"] {
-            assert!(passes(false, &[("host", host)]), "{host}");
-        }
-        for host in ["", "evil.example:9405", "localhost.evil.example", "127.0.0.1.evil.example"] {
-            assert!(!passes(false, &[("host", host)]), "{host}");
-        }
+        check(&headers.collect(), is_post).is_ok()
     }
 
     #[test]

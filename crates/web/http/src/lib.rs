@@ -1,6 +1,12 @@
 //! The HTTP server: connections, TLS and limits. Other crates only add routes (ADR 0034).
 //!
 //! Each listener has its own limits. So browsers cannot keep a health check from its answer.
+//!
+//! A listener for users is a [`Site`]. Its [`Gate`] checks host names and logins (ADR 0065).
+
+mod gate;
+mod guesses;
+mod site;
 
 use std::{
     collections::VecDeque,
@@ -11,6 +17,7 @@ use std::{
 };
 
 use axum::Router;
+pub use gate::{CheckPassword, Gate, Login, LoginError};
 use hyper::{
     Request,
     body::Incoming,
@@ -24,13 +31,14 @@ use hyper_util::{
 use ottla_net::Tls;
 use ottla_security_core::Principal;
 use ottla_service::{Task, spawn_job};
+pub use site::{Entrance, Site};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::{Notify, watch},
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, rustls::pki_types::CertificateDer};
 use tracing::{debug, warn};
 
 /// Maximum number of connections of a listener. Beyond it, the oldest one without a request is closed, or
@@ -48,7 +56,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Remote {
     /// Address of the client.
     pub address: SocketAddr,
-    /// Identity from the client's TLS certificate. `None` if it has sent none.
+    /// Identity from the client's TLS certificate. `None` if it has sent none that is still valid.
     pub certified: Option<Principal>,
 }
 
@@ -60,16 +68,30 @@ struct Connection {
     evicted: Notify,
 }
 
+/// The certificates of a client, its own first.
+type Chain = Vec<CertificateDer<'static>>;
+
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Starts a service with this name that accepts connections.
 pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) -> Task {
-    Task::start(name, serve(listener, tls, routes))
+    // Simple health checks close their half of the connection after the request.
+    Task::start(name, serve(listener, tls, routes, true))
 }
 
-async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) {
+/// Same as [`start`], but a request is dropped when its client closes its half of the connection.
+pub fn start_for_browsers(
+    name: &'static str,
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
+    routes: Router,
+) -> Task {
+    Task::start(name, serve(listener, tls, routes, false))
+}
+
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, allows_half_close: bool) {
     let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
@@ -86,7 +108,7 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) {
         let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
         spawn_job(async move {
-            let served = pin!(converse(stream, address, tls, routes, &connection));
+            let served = pin!(converse(stream, address, tls, routes, allows_half_close, &connection));
             tokio::select! {
                 biased;
                 () = connection.evicted.notified() => {}
@@ -118,36 +140,42 @@ async fn converse(
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     routes: Router,
+    allows_half_close: bool,
     connection: &Connection,
 ) -> Result<std::convert::Infallible, String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    let (stream, certified): (Box<dyn Stream>, _) = match tls {
+    let (stream, chain): (Box<dyn Stream>, _) = match &tls {
         Some(tls) => {
-            timeout(HEAD_TIMEOUT, handshake(stream, &tls)).await.map_err(|_| "no TLS handshake")??
+            timeout(HEAD_TIMEOUT, handshake(stream, tls)).await.map_err(|_| "no TLS handshake")??
         }
-        None => (Box::new(stream), None),
+        None => (Box::new(stream), Vec::new()),
     };
-    let remote = Remote { address, certified };
     let routes = TowerToHyperService::new(routes);
     let service = service_fn(|mut request: Request<Incoming>| {
         connection.asked.send_replace(true);
-        request.extensions_mut().insert(remote.clone());
+        let certified = tls.as_ref().and_then(|tls| certified(tls, &chain, address));
+        request.extensions_mut().insert(Remote { address, certified });
         routes.call(request)
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
-    // Simple health checks close their half of the connection after the request.
-    server.half_close(true).title_case_headers(true);
+    server.half_close(allows_half_close).title_case_headers(true);
     server.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())?;
     Err("the client has ended it".into())
 }
 
-async fn handshake(stream: TcpStream, tls: &Tls) -> Result<(Box<dyn Stream>, Option<Principal>), String> {
+async fn handshake(stream: TcpStream, tls: &Tls) -> Result<(Box<dyn Stream>, Chain), String> {
     let acceptor = TlsAcceptor::from(tls.server().ok_or("there is no certificate")?);
     let stream = acceptor.accept(stream).await.map_err(|error| error.to_string())?;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let user = certificate.map(|certificate| tls.user(certificate)).transpose()?;
-    Ok((Box::new(stream), user.map(|name| Principal::user(&name))))
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    Ok((Box::new(stream), chain))
+}
+
+/// Returns the user of a certificate. Each request asks again, because a live page keeps its connection.
+fn certified(tls: &Tls, chain: &Chain, address: SocketAddr) -> Option<Principal> {
+    let user =
+        tls.current_user(chain).inspect_err(|why| debug!("Ignoring the certificate of {address}: {why}"));
+    user.ok()?.map(|name| Principal::user(&name))
 }
 
 #[cfg(test)]
@@ -162,7 +190,7 @@ mod tests {
         let address = listener.local_addr().expect("bound");
         let routes =
             Router::new().route("/", get(async || "hello")).route("/never", get(std::future::pending::<()>));
-        tokio::spawn(serve(listener, None, routes));
+        tokio::spawn(serve(listener, None, routes, true));
         address
     }
 

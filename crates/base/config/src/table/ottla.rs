@@ -8,8 +8,10 @@ use super::keys;
 keys! { OTTLA: Broker;
     done "ottla.acks.all.fsync": String = "alone", OneOf(&["alone", "always", "never"]), High, ReadOnly;
         "Syncs records to disk before it acknowledges acks=all: always, never, or alone, which means only if no other replica is in sync."
+    done "ottla.balance.allow.fewer.racks": Boolean = "false", Any, Medium, ClusterWide;
+        "Balancer: allows moves that give up racks, such as after the last broker of a rack has died or was cordoned."
     done "ottla.balance.broker.timeout.ms": Long = "900000", AtLeast(1000), Medium, ClusterWide;
-        "Balancer: time after which the replicas of a broker that is down are made again on other brokers."
+        "Balancer: time after which the replicas of a broker that is down, or of an offline log directory, are made again on other brokers."
     done "ottla.balance.disk.limit.percent": Int = "85", Between(1, 100), Medium, ClusterWide;
         "Balancer: use of a disk above which replicas are moved away. No move fills a disk beyond it."
     done "ottla.balance.enable": Boolean = "false", Any, High, ClusterWide;
@@ -18,14 +20,20 @@ keys! { OTTLA: Broker;
         "Balancer: time between two checks of the cluster."
     done "ottla.balance.moves.per.broker": Int = "4", Between(1, 200), Low, ClusterWide;
         "Balancer: number of copies that a broker sends or receives at a time."
+    done "ottla.balance.outages": String = null, Any, Low, ClusterWide;
+        "Balancer: the start of each outage of a broker or log directory. The balancer writes this key itself."
     done "ottla.balance.throttle.bytes.per.second": Long = "52428800", BetweenOr(1000, i64::MAX, -1), Medium, ClusterWide;
         "Balancer: rate at which each broker sends and receives the records of moves; -1 for no limit."
     done "ottla.console.address": String = "127.0.0.1:9405", Any, Medium, ReadOnly;
         "Console: host and port. Without logins or ACLs, each visitor of this address may do everything."
     done "ottla.console.host.names": List = "", Any, Low, ReadOnly;
         "Console: further names under which browsers reach it. IP addresses, localhost and this node's advertised hosts always work."
+    done "ottla.console.login.listener": String = "", Any, Low, ReadOnly;
+        "Console: the listener whose logins it accepts. If that one has no logins, the console has none. Empty stands for the listeners for clients."
     done "ottla.console.mode": String = "on", OneOf(&["on", "read-only", "off"]), Medium, ReadOnly;
         "Console: on, read-only, or off."
+    done "ottla.console.path.prefix": String = "", Any, Low, ReadOnly;
+        "Console: the path below which it serves all pages, such as /kafka. For proxies."
     done "ottla.console.ssl.enable": Boolean = "false", Any, Medium, ReadOnly;
         "Console: uses TLS, with the ssl.* keys. Keys with the prefix listener.name.console. override them."
     done "ottla.http.address": String = "127.0.0.1:9404", Any, Medium, ReadOnly;

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use maud::html;
+use ottla_http::LoginError;
 use tracing::info;
 
 use crate::{
@@ -20,17 +21,18 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
     if request.user.is_some() {
         return Ok(Reply::to(to));
     }
-    let fault = match request.is_post.then(|| begin(request)) {
+    let fault = match request.login.clone() {
         Some(Ok(session)) => return Ok(Reply::Redirect { to, session: Some(session) }),
         other => other.and_then(Result::err),
     };
-    let has_passwords =
-        request.shared.config().sasl.listeners.values().any(|listener| !listener.mechanisms.is_empty());
+    let gate = &request.shared.parts.gate;
     let body = html! {
         div.login {
             h1 { "Log in" }
             @if let Some(fault) = &fault { (html::alert(Tone::Bad, &html! { (fault.text) })) }
-            @if has_passwords {
+            @if let Err(why) = gate.entrances() {
+                (html::alert(Tone::Warn, &html! { "No user can log in on this node. " (why) }))
+            } @else if !gate.password_listeners(&request.remote).is_empty() {
                 form.card method="post" action=(request.here()) {
                     input type="hidden" name="token" value=(request.token);
                     label.field { span { "User" } input name="user" value=(request.text("user")) autocomplete="username" autofocus; }
@@ -40,8 +42,8 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
                 }
             } @else {
                 (html::empty(
-                    "This cluster has ACLs or logins, but this node has no listener with SASL. Add one. For client \
-                     certificates, set ottla.console.ssl.enable=true, and give your browser a certificate."
+                    "Your browser has sent no valid certificate. Give it the certificate of a Kafka client, and \
+                     restart it."
                 ))
             }
         }
@@ -53,28 +55,36 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
     })
 }
 
-/// Checks the password. Returns the id of a new session.
-fn begin(request: &Request) -> Result<String> {
-    let parts = &request.shared.parts;
-    let sessions = &request.shared.sessions;
-    let from = request.address.ip();
-    if !sessions.lock().attempt(from, parts.clock.ticks()) {
-        parts.counts.refused.add(1);
-        return Err(PageError::busy("Too many logins have failed. Wait a minute."));
+/// Checks the password, if the request has one. This runs before the page gets its place, so that waiting
+/// attempts keep no other page from running.
+pub(crate) async fn attempt(request: &mut Request) {
+    if !request.is_post || request.path != "/login" || request.user.is_some() {
+        return;
     }
-    let Some(login) = (parts.log_in)(request.text("user"), request.text("password")) else {
-        parts.counts.failed_logins.add(1);
-        // The name is not logged, because users type passwords into its field.
-        info!("Failed login to the console from {from}");
-        return Err(PageError {
-            status: StatusCode::FORBIDDEN,
-            text: "The name or the password is wrong.".into(),
-        });
-    };
-    info!("{:?} has logged in to the console from {from}", login.0.as_str());
-    let id: String = (0..4).map(|_| format!("{:016x}", (parts.random)())).collect();
-    sessions.lock().begin(id.clone(), login, from, parts.clock.ticks());
-    Ok(id)
+    let parts = &request.shared.parts;
+    let from = request.remote.address.ip();
+    let name = request.text("user").to_owned();
+    let password = request.text("password").to_owned();
+    let forbidden = |text: &str| Err(PageError { status: StatusCode::FORBIDDEN, text: text.into() });
+    request.login = Some(match parts.gate.clone().log_in(&request.remote, name, password).await {
+        Ok(login) => {
+            info!("{:?} has logged in to the console from {from}", login.user.as_str());
+            let id: String = (0..4).map(|_| format!("{:016x}", (parts.random)())).collect();
+            request.shared.sessions.lock().begin(id.clone(), login, parts.clock.ticks());
+            Ok(id)
+        }
+        Err(LoginError::Wrong) => {
+            parts.counts.failed_logins.add(1);
+            // The name is not logged, because users type passwords into its field.
+            info!("Failed login to the console from {from}");
+            forbidden("The name or the password is wrong.")
+        }
+        Err(LoginError::TooMany) => {
+            parts.counts.refused.add(1);
+            Err(PageError::busy("Too many logins with this name have failed. Wait a minute."))
+        }
+        Err(LoginError::NoPasswords) => forbidden("The password was not checked."),
+    });
 }
 
 pub(crate) async fn log_out(request: &Request) -> Result<Reply> {

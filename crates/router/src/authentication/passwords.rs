@@ -1,0 +1,99 @@
+//! Checks passwords that arrive over HTTP. Both sides of a client's login run here, so the rules are the
+//! same.
+
+use ottla_config::{PasswordLogin, SaslListener, SaslMechanism, SaslRules, Secret};
+use ottla_security_core::{
+    Principal,
+    sasl::{
+        Authentication, Client, Stage,
+        scram::{Credential, Hash},
+    },
+};
+
+use super::Authenticator;
+
+/// A password or token that a listener has accepted.
+pub struct AcceptedPassword {
+    /// The user.
+    pub user: Principal,
+    /// Milliseconds after which a client would have to authenticate again, or 0.
+    pub lifetime_ms: i64,
+    listener: String,
+    mechanism: SaslMechanism,
+    basis: Basis,
+}
+
+/// The facts that a login depends on.
+#[derive(PartialEq)]
+enum Basis {
+    Token(Secret),
+    /// All credentials of a name. A new password for one hash of SCRAM also ends the logins with the other.
+    Stored {
+        plain: Option<Secret>,
+        scram: Vec<Credential>,
+    },
+}
+
+impl Authenticator {
+    /// Checks a password with each mechanism of a listener. With an empty name, the password is an OAuth
+    /// token. May block.
+    #[must_use]
+    pub fn check_password(&self, listener: &str, name: &str, password: &str) -> Option<AcceptedPassword> {
+        let rules = self.rules(listener);
+        rules.mechanisms.iter().find_map(|own| {
+            let mechanism = own.mechanism;
+            // The basis is read first. So a change during the exchange ends the login.
+            let basis = match (mechanism, name) {
+                (SaslMechanism::OauthBearer, "") => Basis::Token(Secret(password.into())),
+                (SaslMechanism::OauthBearer | SaslMechanism::Gssapi, _) | (_, "") => return None,
+                _ => self.stored(own, name),
+            };
+            let (user, lifetime_ms) = self.exchange(&rules, mechanism, name, password)?;
+            Some(AcceptedPassword { user, lifetime_ms, listener: listener.into(), mechanism, basis })
+        })
+    }
+
+    /// True if the user's credentials are unchanged, or the token is still valid.
+    #[must_use]
+    pub fn still_accepts(&self, login: &AcceptedPassword) -> bool {
+        let rules = self.rules(&login.listener);
+        rules.mechanism(login.mechanism.name()).is_some_and(|own| match &login.basis {
+            Basis::Token(token) => {
+                self.exchange(&rules, login.mechanism, "", &token.0).is_some_and(|it| it.0 == login.user)
+            }
+            stored => *stored == self.stored(own, login.user.name()),
+        })
+    }
+
+    fn stored(&self, rules: &SaslRules, name: &str) -> Basis {
+        let image = self.image.load();
+        let of_hash = |hash: Hash| image.security.scram.get(&(name.to_owned(), hash.id()));
+        let scram = [Hash::Sha256, Hash::Sha512].into_iter().filter_map(of_hash).map(Credential::from);
+        Basis::Stored { plain: rules.users.get(name).cloned(), scram: scram.collect() }
+    }
+
+    /// Runs both sides of a login. Returns the user and the lifetime.
+    fn exchange(
+        &self,
+        rules: &SaslListener,
+        mechanism: SaslMechanism,
+        name: &str,
+        password: &str,
+    ) -> Option<(Principal, i64)> {
+        let (mut client, mut token) = match mechanism {
+            SaslMechanism::OauthBearer => Client::with_token(password, &Default::default()),
+            other => Client::with_password(&PasswordLogin::new(other, name, password), &self.random()),
+        };
+        let mut sasl = Authentication::default();
+        sasl.handshake(rules, mechanism.name(), 1).ok()?;
+        loop {
+            let accepted = self.check(&mut sasl, rules, &token).ok()?;
+            if sasl.stage() == Stage::Requests {
+                // A token may be accepted just after its end. Its lifetime of 0 would then mean no limit.
+                let is_over = sasl.is_expired(self.clock.ticks().plus(1));
+                return if is_over { None } else { Some((sasl.principal()?.clone(), accepted.lifetime_ms)) };
+            }
+            token = client.answer(&accepted.token).ok()??;
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Checks the host names and the logins of a [`Site`].
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::http::{HeaderMap, header};
+use ottla_config::BrokerConfig;
+use ottla_metadata::ImageCell;
+use ottla_security_core::Principal;
+use ottla_types::{Clock, millis};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Semaphore, watch},
+    task::spawn_blocking,
+    time::sleep,
+};
+
+use crate::{Entrance, Remote, Site, guesses::Guesses};
+
+/// Maximum size in bytes of a password or token. A longer one is wrong. Each login keeps its token in memory.
+const MAX_PASSWORD: usize = 16 << 10;
+
+/// Checks a name and a password as the Kafka listener in the first argument does. May block.
+pub type CheckPassword = Box<dyn Fn(&str, &str, &str) -> Option<Login> + Send + Sync>;
+
+/// A login with a password or a token.
+pub struct Login {
+    /// The user.
+    pub user: Principal,
+    /// The Kafka listener that has accepted the password.
+    pub listener: String,
+    /// Milliseconds after which a client would have to authenticate again, or 0.
+    pub lifetime_ms: i64,
+    /// Returns false when the credential has changed or expired.
+    pub has_credential: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// The reason why a login has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginError {
+    /// The name or the password is wrong.
+    Wrong,
+    /// Too many logins with this name have failed in the last minute.
+    TooMany,
+    /// The site accepts no password from this visitor.
+    NoPasswords,
+}
+
+/// Decides which visitors a site serves, and as which users.
+pub struct Gate {
+    site: Site,
+    configs: watch::Receiver<Arc<BrokerConfig>>,
+    image: Arc<ImageCell>,
+    clock: Arc<dyn Clock>,
+    check: CheckPassword,
+    guesses: Mutex<Guesses>,
+    /// Passwords are checked one by one, so that parallel attempts cannot exceed the limits.
+    turn: Arc<Semaphore>,
+}
+
+impl Gate {
+    /// Creates a gate. `configs` has this node's configuration with its dynamic values.
+    pub fn new(
+        site: Site,
+        configs: watch::Receiver<Arc<BrokerConfig>>,
+        image: Arc<ImageCell>,
+        clock: Arc<dyn Clock>,
+        check: CheckPassword,
+    ) -> Arc<Self> {
+        let turn = Semaphore::new(1).into();
+        Arc::new(Self { site, configs, image, clock, check, guesses: Mutex::default(), turn })
+    }
+
+    /// True if the request's `Host` belongs to this node. Otherwise a web page may have caused the request,
+    /// after its name server has pointed the page's own name at this machine (DNS rebinding).
+    pub fn knows_host(&self, headers: &HeaderMap) -> bool {
+        let host = headers.get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |it| it.0);
+        let is_address = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok();
+        let config = self.configs.borrow().clone();
+        let advertised = config.listeners.advertised.iter().map(|at| &at.host);
+        let mut known = advertised.chain(&self.site.host_names).map(String::as_str).chain(["localhost"]);
+        is_address || (!name.is_empty() && known.any(|known| known.eq_ignore_ascii_case(name)))
+    }
+
+    /// Returns the ways to log in.
+    ///
+    /// # Errors
+    /// Whole sentences that tell why there is no way, with the remedy.
+    pub fn entrances(&self) -> Result<Vec<Entrance>, String> {
+        let config = self.configs.borrow().clone();
+        self.site.entrances(&config, &self.image.get())
+    }
+
+    /// Returns the user of a visitor that needs no password.
+    pub fn user_without_password(&self, remote: &Remote) -> Option<Principal> {
+        self.entrances().ok()?.iter().find_map(|entrance| match entrance {
+            Entrance::Open => Some(Principal::anonymous()),
+            Entrance::Certificate => remote.certified.clone(),
+            Entrance::Password { .. } => None,
+        })
+    }
+
+    /// Returns the Kafka listeners whose passwords this visitor may use.
+    pub fn password_listeners(&self, remote: &Remote) -> Vec<String> {
+        let usable = |entrance| match entrance {
+            Entrance::Password { needs_certificate: true, .. } if remote.certified.is_none() => None,
+            Entrance::Password { listener, .. } => Some(listener),
+            Entrance::Open | Entrance::Certificate => None,
+        };
+        self.entrances().into_iter().flatten().filter_map(usable).collect()
+    }
+
+    /// True if the same login would still succeed. Ask this for each request.
+    pub fn is_current(&self, login: &Login, remote: &Remote) -> bool {
+        self.password_listeners(remote).contains(&login.listener) && (login.has_credential)()
+    }
+
+    /// Checks a name and a password. With an empty name, the password is an OAuth token.
+    ///
+    /// # Errors
+    /// The reason for the refusal.
+    pub async fn log_in(
+        self: Arc<Self>,
+        remote: &Remote,
+        name: String,
+        password: String,
+    ) -> Result<Login, LoginError> {
+        let listeners = self.password_listeners(remote);
+        if listeners.is_empty() {
+            return Err(LoginError::NoPasswords);
+        }
+        if password.len() > MAX_PASSWORD {
+            return Err(LoginError::Wrong);
+        }
+        let from = remote.address.ip();
+        let turn = self.turn.clone().acquire_owned().await;
+        let delay = self.guesses.lock().delay_ms(&name, from, self.clock.ticks());
+        sleep(millis(delay.ok_or(LoginError::TooMany)?)).await;
+        // The thread keeps the turn and counts the failure, even if the visitor hangs up.
+        let checked = spawn_blocking(move || {
+            let _turn = turn;
+            let login = listeners.iter().find_map(|listener| (self.check)(listener, &name, &password));
+            if login.is_none() {
+                self.guesses.lock().add_failure(&name, from, self.clock.ticks());
+            }
+            login
+        });
+        checked.await.ok().flatten().ok_or(LoginError::Wrong)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ottla_metadata::Image;
+    use ottla_types::Millis;
+    use tokio::task::JoinSet;
+
+    use super::*;
+    use crate::site::tests::broker;
+
+    #[derive(Debug)]
+    struct Stopped;
+
+    impl Clock for Stopped {
+        fn wall(&self) -> Millis {
+            Millis(0)
+        }
+
+        fn monotonic(&self) -> Duration {
+            Duration::ZERO
+        }
+    }
+
+    fn gate() -> (Arc<Gate>, watch::Sender<Arc<BrokerConfig>>) {
+        let (sender, configs) = watch::channel(broker("SASL_SSL", "SSL", "").into());
+        let site = Site { name: "web", host_names: vec!["proxy".into()], has_tls: true, ..Site::default() };
+        let check: CheckPassword = Box::new(|listener, name, password| {
+            (password == "right").then(|| Login {
+                user: Principal::user(name),
+                listener: listener.into(),
+                lifetime_ms: 0,
+                has_credential: Box::new(|| true),
+            })
+        });
+        let image = ImageCell::new(Image::new().into());
+        (Gate::new(site, configs, image.into(), Arc::new(Stopped), check), sender)
+    }
+
+    fn visitor() -> Remote {
+        Remote { address: ([10, 0, 0, 1], 9).into(), certified: None }
+    }
+
+    async fn log_in(gate: Arc<Gate>, password: &str) -> Result<Login, LoginError> {
+        gate.log_in(&visitor(), "ann".into(), password.into()).await
+    }
+
+    #[test]
+    fn refuses_a_host_when_its_name_is_unknown() {
+        let (gate, _) = gate();
+        let knows = |host: &str| {
+            gate.knows_host(&HeaderMap::from_iter([(header::HOST, host.parse().expect("text"))]))
+        };
+        for host in ["localhost:9405", "127.0.0.1", "[::1]:80", "[::1]", "kafka:1", "PROXY"] {
+            assert!(knows(host), "{host}");
+        }
+        for host in ["", "evil.example:9405", "localhost.evil.example", "127.0.0.1.evil.example"] {
+            assert!(!knows(host), "{host}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn checks_ten_passwords_when_many_come_at_once() {
+        let (gate, _) = gate();
+        let attempts: JoinSet<_> = (0..50).map(|_| log_in(gate.clone(), "guess")).collect();
+        let results = attempts.join_all().await;
+        assert_eq!(results.iter().filter(|it| matches!(it, Err(LoginError::Wrong))).count(), 10);
+    }
+
+    #[tokio::test]
+    async fn ends_a_login_when_its_listener_demands_more() {
+        let (gate, configs) = gate();
+        let login = log_in(gate.clone(), "right").await.expect("a login");
+        assert!(gate.is_current(&login, &visitor()));
+        let keys = ["clients", "web"].map(|name| format!("listener.name.{name}.ssl.client.auth=required\n"));
+        configs.send_replace(broker("SASL_SSL", "SSL", &keys.concat()).into());
+        assert!(!gate.is_current(&login, &visitor()));
+        let certified = Remote { certified: Some(Principal::user("laptop")), ..visitor() };
+        assert!(gate.is_current(&login, &certified));
+        assert_eq!(gate.user_without_password(&certified), None);
+        assert_eq!(log_in(gate, "right").await.err(), Some(LoginError::NoPasswords));
+    }
+}
