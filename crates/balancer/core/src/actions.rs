@@ -13,6 +13,8 @@ pub struct Actions {
     pub dirs: Vec<(NodeId, TopicPartition, String)>,
     /// AlterPartitionReassignments: the new replicas. `None` cancels a reassignment.
     pub reassignments: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
+    /// The same, for partitions whose replication factor may change.
+    pub resizes: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
     /// ElectLeaders: partitions that get their preferred leader.
     pub elections: Vec<TopicPartition>,
 }
@@ -35,4 +37,6 @@ pub enum Resource {
     Topic(Arc<str>),
     /// A broker.
     Broker(NodeId),
+    /// The defaults of all brokers.
+    Cluster,
 }

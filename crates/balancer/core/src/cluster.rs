@@ -56,6 +56,12 @@ impl Rates {
         "follower.replication.throttled.rate",
         "replica.alter.log.dirs.io.max.bytes.per.second",
     ];
+
+    /// True if the balancer has set this rate.
+    #[must_use]
+    pub fn is_own(rate: u64) -> bool {
+        crate::throttle::is_own_rate(rate)
+    }
 }
 
 /// A topic's lists of throttled replicas, in the order of [`Throttled::KEYS`]. A list that is not set is

@@ -2,19 +2,26 @@
 //!
 //! Three rules prevent oscillation. A carried out plan needs no further one. A plan waits until the brokers
 //! have not changed for an interval. A partition moves at most once a day for bytes or traffic.
+//! The replacement of lost replicas waits for none of this.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod outages;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+};
 
 use ottla_types::{Millis, NodeId, TopicId};
 
-use crate::{Actions, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, plan};
+use crate::{Actions, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, Setting, plan};
+pub use outages::Outages;
 
 /// Time after a move in which its partition does not move for bytes or traffic, in milliseconds.
 const PINNED_MS: i64 = 24 * 3_600_000;
 /// Intervals without a plan after an operator has cancelled a move.
 const INTERVALS_AFTER_CANCEL: i64 = 60;
-/// Time without a plan after moves that relieve a disk, in milliseconds. Brokers delete the files of a
-/// replica after `file.delete.delay.ms`, by default a minute. Until then, the disk looks as full as before.
+/// Time without a plan after moves that relieve a disk, in milliseconds. The disk looks as full as before
+/// until the files of the replicas are deleted. Kafka's brokers wait a minute for that by default.
 const AFTER_RELIEF_MS: i64 = 75_000;
 
 /// The settings `ottla.balance.*`.
@@ -24,10 +31,12 @@ pub struct Policy {
     pub enabled: bool,
     /// Time between two plans, in milliseconds.
     pub interval_ms: i64,
-    /// Time after which a broker that is down is given up, in milliseconds.
+    /// Time after which a broker that is down, or an offline log dir, is given up, in milliseconds.
     pub broker_timeout_ms: i64,
     /// See [`Goals::disk_limit_percent`].
     pub disk_limit_percent: u8,
+    /// See [`Goals::keeps_racks`].
+    pub keeps_racks: bool,
     /// Limits for moves.
     pub limits: Limits,
 }
@@ -37,6 +46,8 @@ pub struct Policy {
 pub struct Report {
     /// Requests to send.
     pub actions: Actions,
+    /// A change of the stored [`Outages`]. No move depends on its success.
+    pub outages: Option<Setting>,
     /// State of the moves. During a pause, it includes those of a plan that cannot begin.
     pub progress: Progress,
     /// The plan that this step has begun.
@@ -49,6 +60,8 @@ pub struct Report {
     pub nearly_full: Vec<NodeId>,
     /// Brokers that have been down for too long.
     pub given_up: BTreeSet<NodeId>,
+    /// Brokers with a log dir that has been offline for too long.
+    pub failed_dirs: BTreeSet<NodeId>,
     /// True if the next step should come soon, instead of after an interval.
     pub is_busy: bool,
 }
@@ -61,9 +74,11 @@ pub struct Continuous {
     rest_ms: Option<i64>,
     /// Earliest time of the next plan.
     next_plan: Option<Millis>,
-    /// Each broker's id, whether it is given up, and which of its log dirs accept replicas.
+    /// Earliest time of the next plan for lost replicas.
+    next_urgent_plan: Option<Millis>,
+    /// Each broker's id, whether it or a log dir is given up, and which of its log dirs accept replicas.
     members: Vec<(NodeId, bool, Vec<bool>)>,
-    down_since: BTreeMap<NodeId, Millis>,
+    seen: outages::Seen,
     moved: BTreeMap<(TopicId, i32), Millis>,
     problems: Vec<Problem>,
     nearly_full: Vec<NodeId>,
@@ -78,20 +93,21 @@ impl Continuous {
     }
 
     /// Looks at a new survey. Returns the requests to send.
-    pub fn step(&mut self, cluster: &Cluster, policy: &Policy, now: Millis) -> Report {
-        let leaving = self.given_up(cluster, policy, now);
-        let mut goals = Goals { disk_limit_percent: policy.disk_limit_percent, leaving, ..Goals::default() };
+    pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: Outages<'_>, now: Millis) -> Report {
+        let Policy { disk_limit_percent, keeps_racks, .. } = *policy;
+        let mut goals = Goals { disk_limit_percent, keeps_racks, ..Goals::default() };
+        let outages = self.seen.give_up(cluster, policy, outages, now, &mut goals);
         self.notice_members(cluster, &goals, now.plus(policy.interval_ms));
         if !policy.enabled {
             self.mover.stop();
             (self.postponed, self.problems) = Default::default();
         }
         let (actions, mut progress) = self.mover.step(cluster, &goals, policy.limits, now);
-        let mut begun = None;
         let mut ended = None;
         if progress.end.is_some() {
             self.mover.begin(Vec::new());
         }
+        let mut begun = self.replace_lost(cluster, &goals, policy, now);
         if progress.end.is_none() {
             // The running moves may have been adopted from an earlier balancer.
             self.rest_ms.get_or_insert(policy.interval_ms);
@@ -99,18 +115,59 @@ impl Continuous {
             ended = progress.end;
             let intervals = if ended == Some(End::Cancelled) { INTERVALS_AFTER_CANCEL } else { 1 };
             self.rest_until(now.plus(rest_ms.max(policy.interval_ms.saturating_mul(intervals))));
-        } else if policy.enabled && self.next_plan.is_none_or(|at| at <= now) {
+        } else if policy.enabled && begun.is_none() && self.next_plan.is_none_or(|at| at <= now) {
             self.moved.retain(|_, at| now < at.plus(PINNED_MS));
             goals.pinned = self.moved.keys().copied().collect();
             begun = self.plan(cluster, &goals, progress.pause.is_some(), now);
             self.rest_until(now.plus(policy.interval_ms));
         }
+        if begun.is_some() {
+            self.rest_ms.get_or_insert(0);
+        }
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
-        let is_busy = begun.is_some() || (progress.end.is_none() && progress.pause.is_none());
+        let goes_on = progress.pause.is_none() || self.mover.has_urgent_waiting(cluster, &goals);
+        let is_busy = begun.is_some() || (progress.end.is_none() && goes_on);
         let problems = self.problems.clone();
         let nearly_full = self.nearly_full.clone();
-        Report { actions, progress, begun, ended, problems, nearly_full, given_up: goals.leaving, is_busy }
+        let Goals { leaving: given_up, failed_dirs, .. } = goals;
+        Report {
+            actions,
+            outages,
+            progress,
+            begun,
+            ended,
+            problems,
+            nearly_full,
+            given_up,
+            failed_dirs,
+            is_busy,
+        }
+    }
+
+    /// Begins a plan for lost replicas, at most once in an interval.
+    fn replace_lost(
+        &mut self,
+        cluster: &Cluster,
+        goals: &Goals,
+        policy: &Policy,
+        now: Millis,
+    ) -> Option<Plan> {
+        if !policy.enabled || self.next_urgent_plan.is_some_and(|at| now < at) {
+            return None;
+        }
+        let plan = self.mover.replace_lost(cluster, goals)?;
+        self.next_urgent_plan = Some(now.plus(policy.interval_ms));
+        // Only a full plan knows the other problems.
+        self.problems.retain(|old| {
+            plan.moves.is_empty() && plan.problems.iter().all(|new| discriminant(new) != discriminant(old))
+        });
+        self.problems.extend_from_slice(&plan.problems);
+        if plan.moves.is_empty() {
+            return None;
+        }
+        self.postponed = (0, 0);
+        Some(plan)
     }
 
     /// Makes a plan, and begins it unless moves pause.
@@ -138,7 +195,8 @@ impl Continuous {
     fn notice_members(&mut self, cluster: &Cluster, goals: &Goals, settled: Millis) {
         let members = cluster.brokers.iter().map(|broker| {
             let accepts = broker.dirs.iter().map(|dir| !dir.cordoned && !dir.offline);
-            (broker.id, goals.leaving.contains(&broker.id), accepts.collect())
+            let given_up = if broker.running { &goals.failed_dirs } else { &goals.leaving };
+            (broker.id, given_up.contains(&broker.id), accepts.collect())
         });
         let members: Vec<_> = members.collect();
         if members != self.members {
@@ -146,22 +204,6 @@ impl Continuous {
             self.mover.outdate();
             self.rest_until(settled);
         }
-    }
-
-    /// Returns the brokers that have been down for too long.
-    fn given_up(&mut self, cluster: &Cluster, policy: &Policy, now: Millis) -> BTreeSet<NodeId> {
-        let mut down: BTreeSet<NodeId> =
-            cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id).collect();
-        // A broker with in-sync replicas works, even if it does not answer this node.
-        if !down.is_empty() {
-            let led = cluster.partitions().filter(|(_, partition)| partition.leader >= 0);
-            for replica in led.flat_map(|(_, partition)| &partition.replicas).filter(|it| it.in_sync) {
-                down.remove(&replica.broker);
-            }
-        }
-        self.down_since.retain(|id, _| down.contains(id));
-        down.retain(|id| self.down_since.entry(*id).or_insert(now).plus(policy.broker_timeout_ms) <= now);
-        down
     }
 }
 

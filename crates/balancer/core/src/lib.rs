@@ -6,18 +6,22 @@
 mod actions;
 mod cluster;
 mod continuous;
+mod faults;
 mod health;
 mod mover;
 mod plan;
 mod planner;
+mod racks;
 mod throttle;
 mod traffic;
 
 pub use actions::{Actions, Resource, Setting};
 pub use cluster::{Broker, Cluster, Dir, Partition, Rates, Replica, Throttled, Topic};
-pub use continuous::{Continuous, Policy, Report};
-pub use health::{Pause, Quorum, Unhealthy, Voter};
+pub use continuous::{Continuous, Outages, Policy, Report};
+pub use faults::Pause;
+pub use health::{Dependents, Quorum, Voter};
 pub use mover::{End, Limits, Mover, Progress};
-pub use plan::{Goals, Load, Move, Plan, Problem, Reason};
+pub use plan::{Factor, Goals, Load, Move, Plan, Problem, Reason};
 pub use planner::plan;
+pub use racks::{FewerRacks, RackLoss};
 pub use traffic::Traffic;

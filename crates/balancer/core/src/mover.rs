@@ -3,15 +3,17 @@
 //! The cluster holds all lasting state. A new mover adopts the moves that the balancer's throttle names. So
 //! its process may end at any time.
 
+mod moves;
 mod running;
 mod slots;
+mod target;
 mod throttles;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_types::{Millis, NodeId, TopicPartition};
 
-use crate::{Actions, Cluster, Goals, Move, Partition, Pause};
+use crate::{Actions, Cluster, Goals, Move, Partition, Pause, Plan, Reason, planner::plan_lost};
 use running::{Running, Verdict};
 use slots::Slots;
 
@@ -50,7 +52,7 @@ pub struct Progress {
     pub moves_left: usize,
     /// Bytes that these moves must still copy.
     pub bytes_left: u64,
-    /// The reason why the waiting moves do not start.
+    /// The reason why the waiting moves do not start, unless they are urgent.
     pub pause: Option<Pause>,
     /// Set if no move is left, and the throttles are gone.
     pub end: Option<End>,
@@ -63,6 +65,8 @@ pub struct Mover {
     running: BTreeMap<TopicPartition, Running>,
     /// The rate that this mover has last set for each broker; `None` for no limit.
     rates: BTreeMap<NodeId, Option<u64>>,
+    /// Partitions of this plan whose start was part of a failed step.
+    refused: BTreeSet<TopicPartition>,
     end: End,
     finished: usize,
 }
@@ -71,7 +75,49 @@ impl Mover {
     /// Takes the moves of a new plan, in place of those that wait.
     pub fn begin(&mut self, moves: Vec<Move>) {
         self.waiting = moves.into();
+        self.refused.clear();
         self.end = End::Done;
+    }
+
+    /// Plans for lost replicas that no move replaces, without a wait for the running moves. The plan's moves
+    /// take the place of those that wait. `None` if no plan is needed, or if the mover stops.
+    pub fn replace_lost(&mut self, cluster: &Cluster, goals: &Goals) -> Option<Plan> {
+        let needs_move = cluster.partitions().any(|(topic, partition)| {
+            cluster.lost(goals, partition).next().is_some()
+                && partition.leader >= 0
+                && !partition.is_moving()
+                && !self.running.contains_key(&topic.name_of(partition))
+        });
+        if !needs_move || self.end == End::Stopped || self.has_urgent_waiting(cluster, goals) {
+            return None;
+        }
+        let mut plan = plan_lost(cluster, goals);
+        plan.moves.retain(|one| !self.running.contains_key(&one.name()));
+        if !plan.moves.is_empty() {
+            self.begin(plan.moves.clone());
+        }
+        Some(plan)
+    }
+
+    /// True if an urgent move has not started yet.
+    pub(crate) fn has_urgent_waiting(&self, cluster: &Cluster, goals: &Goals) -> bool {
+        self.waiting.iter().any(|one| one.is_urgent(cluster, goals))
+    }
+
+    /// True if moves remain, but all have made their copies. They wait for replicas that do not work.
+    #[must_use]
+    pub fn is_parked(&self, cluster: &Cluster) -> bool {
+        let is_parked = |run: &Running| {
+            let same = |now: &&Partition| now.target().eq(run.planned.to.iter().copied());
+            run.planned.find(cluster).filter(same).is_some_and(|partition| cluster.is_parked(partition))
+        };
+        self.waiting.is_empty() && !self.running.is_empty() && self.running.values().all(is_parked)
+    }
+
+    /// True if the waiting moves were dropped, because the cluster has changed.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.end == End::Outdated
     }
 
     /// Drops the moves that wait. The running ones go on.
@@ -79,6 +125,11 @@ impl Mover {
         if !self.waiting.is_empty() {
             self.give_up(End::Outdated);
         }
+    }
+
+    /// Drops the waiting moves that only even out the leaders.
+    pub fn drop_leader_changes(&mut self) {
+        self.waiting.retain(|one| one.reason != Reason::Leaders);
     }
 
     /// Drops the moves that wait. The next steps cancel the running ones. A move that cannot be cancelled
@@ -96,8 +147,9 @@ impl Mover {
     pub fn failed(&mut self) {
         self.rates.clear();
         let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();
-        for (_, run) in new.into_iter().rev() {
+        for (name, run) in new.into_iter().rev() {
             if self.end == End::Done {
+                self.refused.insert(name);
                 self.waiting.push_front(run.planned);
             }
         }
@@ -113,10 +165,11 @@ impl Mover {
     ) -> (Actions, Progress) {
         let mut actions = Actions::default();
         let other = self.adopt(cluster, goals, now);
-        let doubts = self.follow(cluster, goals, now, &mut actions);
-        let pause = cluster.pause(goals).or(other.map(Pause::OtherMove));
-        if pause.is_none() && !doubts {
-            self.start(cluster, goals, limits, now, &mut actions);
+        let (doubts, stuck) = self.follow(cluster, goals, now, &mut actions);
+        let pause = cluster.pause(goals).or(other.map(Pause::OtherMove)).or(stuck.map(Pause::NoReplacement));
+        if !doubts {
+            self.put_urgent_first(cluster, goals);
+            self.start(cluster, goals, limits, pause.is_some(), now, &mut actions);
         }
         actions.settings = self.throttles(cluster, limits.throttle);
         let moves_left = self.waiting.len() + self.running.len();
@@ -158,15 +211,24 @@ impl Mover {
         other
     }
 
-    /// Ends the moves that are over. True if another tool seems to have changed a move.
-    fn follow(&mut self, cluster: &Cluster, goals: &Goals, now: Millis, actions: &mut Actions) -> bool {
+    /// Ends the moves that are over. Returns whether another tool seems to have changed a move, and a
+    /// partition whose move is stuck.
+    fn follow(
+        &mut self,
+        cluster: &Cluster,
+        goals: &Goals,
+        now: Millis,
+        actions: &mut Actions,
+    ) -> (bool, Option<TopicPartition>) {
         let stops = self.end == End::Stopped;
         let mut end = End::Done;
         let mut doubts = false;
-        self.running.retain(|_, run| {
+        let mut stuck = None;
+        self.running.retain(|name, run| {
             let verdict = run.follow(cluster, goals, stops, now, actions);
             match verdict {
                 Verdict::Runs | Verdict::Ended(End::Done) => {}
+                Verdict::Stuck => stuck = Some(name.clone()),
                 Verdict::Doubtful => doubts = true,
                 Verdict::Ended(other) => end = end.max(other),
             }
@@ -176,35 +238,57 @@ impl Mover {
         if end != End::Done {
             self.give_up(end);
         }
-        doubts
+        (doubts, stuck)
     }
 
-    /// Starts the waiting moves for which their brokers have a slot.
+    /// Sorts the urgent moves to the front, those of partitions with the fewest copies first.
+    fn put_urgent_first(&mut self, cluster: &Cluster, goals: &Goals) {
+        self.waiting.make_contiguous().sort_by_cached_key(|one| match one.find(cluster) {
+            Some(partition) if one.is_urgent(cluster, goals) => {
+                // A survey does not show that a dead broker is cordoned or unregistered. The controller then
+                // refuses each move that keeps this broker, and these moves must not take all slots.
+                let is_refused =
+                    self.refused.contains(&one.name()) && one.to.iter().any(|id| !cluster.runs(*id));
+                (is_refused, cluster.copies(partition))
+            }
+            _ => (true, usize::MAX),
+        });
+    }
+
+    /// Starts the waiting moves for which their brokers have a slot. During a pause, only urgent ones start.
     fn start(
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
         limits: Limits,
+        pauses: bool,
         now: Millis,
         actions: &mut Actions,
     ) {
         let mut slots = Slots::new(cluster, goals, limits.moves_per_broker);
         self.running.values().for_each(|run| slots.occupy(&run.planned));
         for planned in std::mem::take(&mut self.waiting) {
+            if pauses && !planned.is_urgent(cluster, goals) {
+                self.waiting.push_back(planned);
+                continue;
+            }
             // The topic may be deleted.
             let Some(partition) = planned.find(cluster) else { continue };
             let is_unchanged = partition.brokers().eq(planned.from.iter().copied());
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
                 return self.give_up(End::Outdated);
             }
-            if self.running.contains_key(&planned.name()) || (is_unchanged && !slots.fit(&planned)) {
+            let supersedes = planned.reason == Reason::Factor && cluster.is_parked(partition);
+            let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
+            if is_taken || (is_unchanged && !slots.fit(&planned)) {
                 self.waiting.push_back(planned);
                 continue;
             }
             slots.occupy(&planned);
             self.running.insert(planned.name(), Running::start(planned, partition, now, actions));
         }
-        if self.running.is_empty() {
+        let urgent_starves = !slots.will_free_urgent() && self.has_urgent_waiting(cluster, goals);
+        if (self.running.is_empty() && !pauses) || urgent_starves {
             // No slot will become free, so the waiting moves do not fit the cluster any more.
             self.outdate();
         }

@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use ottla_types::{NodeId, TopicId};
 
+use crate::FewerRacks;
+
 /// Wishes for a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Goals {
@@ -15,6 +17,28 @@ pub struct Goals {
     pub only_leaving: bool,
     /// Partitions that must not move for [`Reason::Bytes`] or [`Reason::Traffic`], by topic id and index.
     pub pinned: BTreeSet<(TopicId, i32)>,
+    /// Brokers whose offline log dirs are given up. Other brokers get the replicas of these dirs.
+    pub failed_dirs: BTreeSet<NodeId>,
+    /// True if no move may give up racks. Such a replica stays, and the plan names the problem.
+    pub keeps_racks: bool,
+    /// If set, the plan only changes the number of this topic's replicas.
+    pub factor: Option<Factor>,
+}
+
+/// A topic's new replication factor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Factor {
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// Number of replicas of each partition.
+    pub replicas: usize,
+}
+
+impl Goals {
+    /// True if moves may change the replication factor of this topic.
+    pub(crate) fn resizes(&self, topic: &str) -> bool {
+        self.factor.as_ref().is_some_and(|factor| *factor.topic == *topic)
+    }
 }
 
 impl Default for Goals {
@@ -24,6 +48,9 @@ impl Default for Goals {
             leaving: BTreeSet::new(),
             only_leaving: false,
             pinned: BTreeSet::new(),
+            failed_dirs: BTreeSet::new(),
+            keeps_racks: false,
+            factor: None,
         }
     }
 }
@@ -31,8 +58,12 @@ impl Default for Goals {
 /// Moves that lead to a better cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// At most one move for each partition, sorted by reason.
+    /// At most one move for each partition, sorted by reason. Partitions with fewer copies come first.
     pub moves: Vec<Move>,
+    /// Set if moves give up racks. Then the plan needs a consent of its own.
+    pub fewer_racks: Option<FewerRacks>,
+    /// Brokers that lose replicas, because their log dir is offline.
+    pub failed_dirs: BTreeSet<NodeId>,
     /// Goals that the plan cannot reach. One entry stands for all partitions with this problem.
     pub problems: Vec<Problem>,
     /// Brokers that keep fewer replicas than others, because all their disks are close to the limit.
@@ -54,7 +85,7 @@ pub struct Move {
     pub index: i32,
     /// The replicas before.
     pub from: Vec<NodeId>,
-    /// The replicas after, as many as before. Equal to `from` if only a log dir or the leader changes.
+    /// The replicas after. Equal to `from` if only a log dir or the leader changes.
     pub to: Vec<NodeId>,
     /// Paths of log dirs: for each replica that changes its dir, and each new one on a broker with several.
     pub dirs: Vec<(NodeId, String)>,
@@ -67,6 +98,10 @@ pub struct Move {
 /// The goal that needs a move, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
+    /// A replica is on a dead broker or in an offline log dir, and is given up.
+    Lost,
+    /// The topic gets another replication factor.
+    Factor,
     /// A replica is on a leaving broker, or in a cordoned log dir.
     Leaving,
     /// Replicas share a rack without need.
@@ -111,6 +146,15 @@ pub enum Problem {
         /// Topic of one of them.
         topic: Arc<str>,
     },
+    /// Replicas stay, because their moves would give up racks. See [`Goals::keeps_racks`].
+    Racks(FewerRacks),
+    /// A replication factor is below `min.insync.replicas`.
+    BelowMinimum {
+        /// The wanted factor.
+        factor: Factor,
+        /// `min.insync.replicas` of its topic.
+        minimum: usize,
+    },
     /// A disk stays above its limit.
     DiskAboveLimit {
         /// The disk's broker.
@@ -147,6 +191,8 @@ impl Load {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
+            Self::Lost => "lost",
+            Self::Factor => "factor",
             Self::Leaving => "leaving",
             Self::Racks => "racks",
             Self::Disk => "disk",
@@ -168,7 +214,7 @@ impl fmt::Display for Problem {
             Self::TooFewBrokers { partitions, topic, factor, brokers } => write!(
                 f,
                 "{}. The replication factor is {factor}, but only {brokers} of the brokers can take \
-                 replicas. Add a broker, or lower the replication factor.",
+                 replicas. Add a broker, or lower the factor with ottla cluster set-replication-factor.",
                 stuck(*partitions, topic)
             ),
             Self::NoRoom { partitions, topic } => write!(
@@ -179,8 +225,20 @@ impl fmt::Display for Problem {
             ),
             Self::Offline { partitions, topic } => write!(
                 f,
-                "{}. There is no leader to copy from. Start a broker that has an in-sync replica.",
+                "{}. There is no leader to copy from. Start a broker that has an in-sync replica, or \
+                 delete the topic.",
                 stuck(*partitions, topic)
+            ),
+            Self::Racks(racks) => {
+                write!(
+                    f,
+                    "Some moves would give up racks. {racks} Add a broker with free space to the missing rack."
+                )
+            }
+            Self::BelowMinimum { factor: Factor { topic, replicas }, minimum } => write!(
+                f,
+                "Topic {topic} has min.insync.replicas={minimum}, which a replication factor of {replicas} cannot \
+                 meet. Lower that setting first, with kafka-configs."
             ),
             Self::DiskAboveLimit { broker, path } => write!(
                 f,

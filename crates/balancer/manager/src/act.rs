@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_balancer_core::{Actions, Resource as Owner, Setting};
 use ottla_client::{Client, ConfigScope, Election, Error, Outcomes, Refuse, Resource};
-use ottla_types::{CollectTree as _, ErrorCode};
+use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 /// Codes that need no second attempt. The next survey shows the result.
 const HARMLESS: &[ErrorCode] = &[
@@ -30,32 +30,41 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
     for (broker, wanted) in dirs {
         check_all(client.move_to_dirs(broker, &wanted).await?)?;
     }
-    if !actions.reassignments.is_empty() {
-        let wanted =
-            actions.reassignments.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
-        let wanted: BTreeMap<_, _> = wanted.collect_tree();
-        // A survey that is out of date must neither change the replication factor nor cost in-sync replicas.
-        let mut outcomes = client.reassign(&wanted, Refuse::UnsafeCancel).await?;
-        // The next survey shows why a cancellation was refused.
-        outcomes.retain(|(at, outcome)| {
-            let is_refused =
-                outcome.as_ref().is_err_and(|it| it.code() == ErrorCode::INVALID_REPLICA_ASSIGNMENT);
-            !(is_refused && wanted.get(at).is_some_and(Vec::is_empty))
-        });
-        check_all(outcomes)?;
-    }
+    // A survey that is out of date must neither change the replication factor nor cost in-sync replicas.
+    reassign(client, &actions.reassignments, Refuse::UnsafeCancel).await?;
+    reassign(client, &actions.resizes, Refuse::Invalid).await?;
     if !actions.elections.is_empty() {
         check_all(client.elect(Election::Preferred, Some(&actions.elections)).await?)?;
     }
     Ok(())
 }
 
+async fn reassign(
+    client: &Client,
+    targets: &[(TopicPartition, Option<Vec<NodeId>>)],
+    refuse: Refuse,
+) -> Result<(), Error> {
+    if targets.is_empty() {
+        return Ok(());
+    }
+    let wanted = targets.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
+    let wanted: BTreeMap<_, _> = wanted.collect_tree();
+    let mut outcomes = client.reassign(&wanted, refuse).await?;
+    // The next survey shows why a cancellation was refused.
+    outcomes.retain(|(at, outcome)| {
+        let is_refused = outcome.as_ref().is_err_and(|it| it.code() == ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+        !(is_refused && wanted.get(at).is_some_and(Vec::is_empty))
+    });
+    check_all(outcomes)
+}
+
 /// Changes the settings of all topics and brokers, and then returns the first error.
-async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
+pub(crate) async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
     let mut changes: BTreeMap<Resource, Vec<_>> = BTreeMap::new();
     for Setting { resource, key, value } in settings {
         let resource = match resource {
             Owner::Topic(name) => Resource::new(ConfigScope::Topic, &**name),
+            Owner::Cluster => Resource::new(ConfigScope::Broker, ""),
             Owner::Broker(id) => Resource::new(ConfigScope::Broker, id.to_string()),
         };
         changes.entry(resource).or_default().push(((*key).to_owned(), value.clone()));

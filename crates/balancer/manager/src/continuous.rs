@@ -4,7 +4,7 @@ mod lines;
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_balancer_core::{Continuous, Limits, Policy, Report, Throttled, Traffic};
+use ottla_balancer_core::{Continuous, Limits, Outages, Policy, Report, Throttled, Traffic};
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig};
 use ottla_metadata::ImageCell;
@@ -17,7 +17,11 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use crate::{BalancerCounts, CALL_TIMEOUT, Survey, act, rest_after};
+use crate::{
+    BalancerCounts, CALL_TIMEOUT, Survey,
+    act::{act, configure},
+    rest_after,
+};
 use lines::Lines;
 
 /// Time between two checks whether this broker must run the balancer. Also the pause after an error.
@@ -154,6 +158,7 @@ fn policy(config: &BalanceConfig) -> Policy {
         interval_ms: config.interval_ms,
         broker_timeout_ms: config.broker_timeout_ms,
         disk_limit_percent: u8::try_from(config.disk_limit_percent).unwrap_or(100),
+        keeps_racks: !config.allow_fewer_racks,
         limits: Limits { throttle, moves_per_broker: config.moves_per_broker as usize },
     }
 }
@@ -199,13 +204,18 @@ impl Active {
         let mut cluster = Survey::take(&self.client).await?.cluster;
         let now = parts.clock.ticks();
         self.traffic.estimate(&mut cluster, now);
-        let report = self.rules.step(&cluster, policy, now);
+        let stored = parts.image.get().configs.broker_default().get(Outages::KEY).cloned();
+        let outages = Outages { stored: stored.as_deref().unwrap_or(""), wall: parts.clock.wall() };
+        let report = self.rules.step(&cluster, policy, outages, now);
         drop(cluster);
         self.lines.report(&report);
         let counted = std::mem::replace(&mut self.counted, report.progress.finished);
         parts.counts.moves.add(self.counted.saturating_sub(counted) as u64);
-        act(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed())?;
-        Ok(report)
+        let sent = act(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed());
+        if report.outages.is_some() {
+            self.lines.stored(configure(&self.client, report.outages.as_slice()).await);
+        }
+        sent.map(|()| report)
     }
 }
 

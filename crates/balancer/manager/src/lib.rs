@@ -5,6 +5,7 @@
 //! and so does a broker's balancer (see [`start`]).
 
 mod act;
+mod check;
 mod continuous;
 mod counts;
 mod quorum;
@@ -14,10 +15,11 @@ mod survey;
 use std::time::Duration;
 
 pub use act::act;
+pub use check::{check_plan, is_reached};
 pub use continuous::{BalancerParts, start};
 pub use counts::BalancerCounts;
 pub use quorum::quorum;
-pub use run::{Operator, Outcome, Run, RunError, Watch, check_drains};
+pub use run::{Operator, Outcome, Run, RunError, Watch};
 pub use survey::Survey;
 
 /// Timeout for the calls of a survey's client. A node that needs longer counts as down.

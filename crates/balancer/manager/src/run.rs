@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use ottla_balancer_core::{
-    Broker, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, Traffic, plan,
+    Broker, Cluster, End, Goals, Limits, Mover, Pause, Plan, Progress, Reason, Traffic, plan,
 };
 use ottla_client::{Client, ConfigScope, Error, Failure as _, Resource};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId};
 
-use crate::{Survey, act, rest_after};
+use crate::{
+    Survey, act,
+    check::{check_goals, is_reached, is_urgent},
+    rest_after,
+};
 
 /// Number of steps in a row that the cluster may refuse. A survey that is out of date causes a refusal, too.
 const MAX_REFUSALS: usize = 40;
@@ -42,24 +46,8 @@ pub enum RunError {
     Impossible(String),
 }
 
-fn impossible<T>(why: impl Into<String>) -> Result<T, RunError> {
+pub(crate) fn impossible<T>(why: impl Into<String>) -> Result<T, RunError> {
     Err(RunError::Impossible(why.into()))
-}
-
-/// Checks that all replicas can leave the brokers that must be drained.
-///
-/// # Errors
-/// The reasons why some cannot.
-pub fn check_drains(plan: &Plan, goals: &Goals) -> Result<(), RunError> {
-    let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
-    let blocking = plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
-    let reasons: Vec<_> = blocking.map(ToString::to_string).collect();
-    match keeps {
-        Some(load) if !reasons.is_empty() => {
-            impossible(format!("broker {} cannot be drained. {}", load.broker, reasons.join(" ")))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Surveys a cluster again and again, and so learns its traffic.
@@ -216,7 +204,12 @@ impl<'a, O: Operator> Run<'a, O> {
     /// Shows the progress. After the end of a plan, returns the outcome or begins another plan.
     fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
         self.operator.show(progress, self.watch.clock.ticks());
-        let is_drained = self.goals.leaving.iter().all(|id| cluster.replicas_on(*id) == 0);
+        if self.goals.only_leaving && progress.pause.is_some() {
+            // Changes of leaders are no reason to keep a drain waiting.
+            self.mover.drop_leader_changes();
+        }
+        let is_reached = is_reached(cluster, &self.goals);
+        let has_one_goal = self.goals.only_leaving || self.goals.factor.is_some();
         let done = Ok(Some(Outcome::Done(progress.finished)));
         match progress.end {
             Some(End::Stopped) => return self.fault.take().map_or(Ok(Some(Outcome::Interrupted)), Err),
@@ -231,20 +224,55 @@ impl<'a, O: Operator> Run<'a, O> {
                 }
                 return Ok(None);
             }
-            Some(End::Done) if self.goals.only_leaving && is_drained => return done,
-            Some(End::Done) if is_drained && self.follow_ups == 0 => return done,
+            Some(_) if has_one_goal && is_reached => return done,
+            Some(End::Done) if is_reached && self.follow_ups == 0 => return done,
+            // The remaining moves are those of another command, or of the setting.
+            None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
             _ => self.operator.pause(progress.pause.as_ref().map(ToString::to_string)),
         }
-        let (Some(end), None) = (progress.end, &progress.pause) else { return Ok(None) };
+        if progress.end.is_some() {
+            return self.plan_again(cluster, progress);
+        }
+        if self.mover.is_outdated() {
+            // The running moves may wait for a broker that is down.
+            self.mover.replace_lost(cluster, &self.goals);
+        }
+        if let Some(pause @ Pause::NoReplacement(_)) = &progress.pause
+            && self.mover.is_parked(cluster)
+        {
+            self.fault = Some(RunError::Impossible(format!("all possible copies are made, but {pause}")));
+            self.mover.stop();
+        }
+        Ok(None)
+    }
+
+    /// Begins another plan, unless the goals are reached or the moves pause.
+    fn plan_again(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
+        // The drain of a dead broker ends with its list of partitions, also while others are unhealthy.
+        let pauses = progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.runs(*id));
+        if pauses && self.goals.factor.is_none() && self.goals.failed_dirs.is_empty() {
+            return Ok(None);
+        }
         // Sizes and traffic always change. Only the plan that the user has seen moves replicas for them.
         self.goals.pinned =
             cluster.partitions().map(|(topic, partition)| (topic.id, partition.index)).collect();
         let next = plan(cluster, &self.goals);
-        check_drains(&next, &self.goals)?;
-        if next.moves.is_empty() && is_drained {
-            return done;
+        if let Some(factor) = &self.goals.factor
+            && cluster.partition(&factor.topic, 0).is_none()
+        {
+            return impossible(format!("topic {} was deleted meanwhile", factor.topic));
         }
-        self.follow_ups = self.follow_ups.saturating_sub(usize::from(end == End::Done));
+        let waits = progress.pause.is_some() && !is_urgent(cluster, &next, &self.goals);
+        if !(waits && pauses) {
+            check_goals(cluster, &next, &self.goals)?;
+        }
+        if waits {
+            return Ok(None);
+        }
+        if next.moves.is_empty() && is_reached(cluster, &self.goals) {
+            return Ok(Some(Outcome::Done(progress.finished)));
+        }
+        self.follow_ups = self.follow_ups.saturating_sub(usize::from(progress.end == Some(End::Done)));
         self.idle = (progress.finished, if self.idle.0 == progress.finished { self.idle.1 + 1 } else { 0 });
         if self.idle.1 > MAX_IDLE_PLANS {
             return impossible("no planned move can begin. Check ottla cluster status");

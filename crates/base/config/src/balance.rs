@@ -6,6 +6,7 @@ fields! {
     /// `ottla.balance.*`.
     BalanceConfig(from: Reader<'_>) {
         enable: bool = "ottla.balance.enable";
+        allow_fewer_racks: bool = "ottla.balance.allow.fewer.racks";
         interval_ms: i64 = "ottla.balance.interval.ms";
         broker_timeout_ms: i64 = "ottla.balance.broker.timeout.ms";
         disk_limit_percent: u32 = "ottla.balance.disk.limit.percent";

@@ -8,7 +8,7 @@ mod survey;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use ottla_balancer_core::{Continuous, Limits, Policy, Report};
+use ottla_balancer_core::{Continuous, Limits, Outages, Policy, Report};
 use ottla_controller_core::Command;
 use ottla_types::Millis;
 
@@ -31,6 +31,7 @@ const POLICY: Policy = Policy {
     interval_ms: INTERVAL_MS,
     broker_timeout_ms: 1_500,
     disk_limit_percent: 85,
+    keeps_racks: true,
     limits: Limits { throttle: Some(50 << 20), moves_per_broker: 2 },
 };
 
@@ -131,7 +132,20 @@ impl Balancer {
         if env.has(PlantedFault::MissRacks) {
             cluster.brokers.iter_mut().for_each(|it| it.rack = None);
         }
-        let Report { mut actions, progress, problems, .. } = self.rules.step(&cluster, &POLICY, env.now);
+        if env.has(PlantedFault::MissFailedDir) {
+            cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.offline = false);
+        }
+        let stored = host.image.configs.broker_default().get(Outages::KEY);
+        let outages = Outages { stored: stored.map_or("", |text| text), wall: env.wall };
+        // The last broker of a rack may leave, so the operator allows fewer racks in every other second.
+        let policy = Policy { keeps_racks: env.now.0 / 1000 % 2 == 0, ..POLICY };
+        let Report { mut actions, outages, progress, problems, .. } =
+            self.rules.step(&cluster, &policy, outages, env.now);
+        if let Some(setting) = outages {
+            // No move waits for the answer.
+            let id = env.id();
+            env.send(host.hint, Message::Command { id, command: Box::new(configure(&[setting])) });
+        }
         if env.has(PlantedFault::KeepThrottles) {
             actions.settings.retain(|setting| setting.value.is_some());
         }

@@ -189,6 +189,8 @@ faults! {
     MissCordon = "miss-cordon", by "leaving-brokers-empty", with [balances];
     /// A move names only one replica, and may change the replication factor.
     MoveToOneReplica = "move-to-one-replica", by "moves-keep-factor", with [balances];
+    /// The balancer does not see that a log dir has failed.
+    MissFailedDir = "miss-failed-dir", by "copies-return", with [balances, two_dirs];
     /// The balancer does not see racks.
     MissRacks = "miss-racks", by "replicas-span-racks", with [balances, racks];
     /// Each node believes the wall clock of its machine.

@@ -75,7 +75,9 @@ impl Nemesis {
 /// Begins a run with a situation that random faults rarely cause. Each one needs a healthy cluster.
 pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
     let variant = world.variant;
-    if variant.balances && world.rng.permille(400) {
+    if variant.balances && variant.two_dirs && world.rng.permille(500) {
+        brokers::hold_failed_dir(world)?;
+    } else if variant.balances && world.rng.permille(400) {
         brokers::replace_host(world)?;
     } else if variant.watches_stable && variant.has_classic_group() {
         gray::replace_coordinator(world, GROUP, MEMBERS)?;

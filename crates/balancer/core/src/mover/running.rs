@@ -1,13 +1,16 @@
 //! One move, from its start to its end.
 
-use ottla_types::{Millis, NodeId, TopicPartition};
+use ottla_types::{Millis, NodeId};
 
-use super::End;
+use super::{End, target::other_target};
 use crate::{Actions, Broker, Cluster, Dir, Goals, Move, Partition, Reason, Topic, throttle};
 
 /// Time in which a survey may still show an earlier state, in milliseconds. A broker's metadata lags behind
 /// the controller's.
 const GRACE_MS: i64 = 3_000;
+/// Time in which a broker creates the log of a new replica, in milliseconds. After it, a missing log counts
+/// as lost if the broker has an offline log dir.
+const CREATION_MS: i64 = 10_000;
 
 /// A move that was started.
 #[derive(Debug)]
@@ -21,6 +24,8 @@ pub(super) struct Running {
     is_cancelled: bool,
     /// Time of the start, or of the last survey that showed it running.
     since: Millis,
+    /// Time of the start, or of the last change of its target.
+    targeted: Millis,
     /// Time of the first election.
     elected: Option<Millis>,
 }
@@ -29,74 +34,27 @@ pub(super) struct Running {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Runs,
+    /// It waits for a lost replica, which no broker can replace.
+    Stuck,
     /// The survey does not show it, but may be out of date.
     Doubtful,
     Ended(End),
 }
 
-impl Move {
-    /// Returns the name of the partition.
-    #[must_use]
-    pub fn name(&self) -> TopicPartition {
-        TopicPartition { topic: self.topic.clone(), partition: self.index }
-    }
-
-    /// Returns the brokers that get a new replica.
-    pub fn adding(&self) -> impl Iterator<Item = NodeId> {
-        self.to.iter().copied().filter(|broker| !self.from.contains(broker))
-    }
-
-    /// Returns the replicas that stay on their broker and change their log dir, each with its new path.
-    pub fn changing_dirs(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let stays = self.dirs.iter().filter(|(broker, _)| self.from.contains(broker));
-        stays.map(|(broker, path)| (*broker, path.as_str()))
-    }
-
-    /// True if the move makes a copy of the log, even of an empty one.
-    #[must_use]
-    pub fn copies(&self) -> bool {
-        self.adding().next().is_some() || !self.dirs.is_empty()
-    }
-
-    /// Finds the partition, unless its topic was deleted.
-    pub(super) fn find<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
-        let (topic, partition) = cluster.partition(&self.topic, self.index)?;
-        (topic.id == self.topic_id).then_some(partition)
-    }
-}
-
-impl Partition {
-    /// Returns the bytes that its new replicas and log dirs still lack.
-    #[must_use]
-    pub fn bytes_left(&self) -> u64 {
-        let left = self.replicas.iter().map(|replica| match replica.future {
-            Some((_, copied)) => replica.bytes.saturating_sub(copied),
-            None if replica.in_sync || !self.adding.contains(&replica.broker) => 0,
-            None => self.bytes.saturating_sub(replica.bytes),
-        });
-        left.fold(0, u64::saturating_add)
-    }
-}
-
 /// True if a broker must lose its replicas.
-fn leaves(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
+pub(super) fn leaves(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
     goals.leaving.contains(&id) || cluster.broker(id).is_some_and(Broker::is_cordoned)
 }
 
-/// True if a broker is down and given up. A reassignment to it never ends.
-fn is_lost(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
-    goals.leaving.contains(&id) && !cluster.runs(id)
-}
-
-/// True if only lost brokers have the records of a partition. Its move can neither end nor be cancelled, and
+/// True if only lost replicas have the records of a partition. Its move can neither end nor be cancelled, and
 /// must not hold up the repair of other partitions.
 pub(super) fn is_stranded(cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
-    let mut old = partition.brokers().filter(|id| !partition.adding.contains(id));
-    partition.leader < 0 && old.all(|id| is_lost(cluster, goals, id))
+    let mut old = partition.replicas.iter().filter(|it| !partition.adding.contains(&it.broker));
+    partition.leader < 0 && old.all(|it| cluster.is_lost(goals, partition, it))
 }
 
 /// Returns the reassignment of a partition, if the balancer's throttle names it. Also returns one of another
-/// tool that waits for a lost broker, because it would pause all moves forever.
+/// tool that waits for a lost replica, because it would pause all moves forever.
 pub(super) fn left_over(
     cluster: &Cluster,
     goals: &Goals,
@@ -105,17 +63,8 @@ pub(super) fn left_over(
 ) -> Option<Move> {
     let [_, fetching] = &topic.throttled.0;
     let is_own = partition.adding.iter().any(|broker| throttle::has_own(fetching, partition.index, *broker));
-    let is_stuck = partition.target().any(|id| is_lost(cluster, goals, id));
-    (is_own || is_stuck).then(|| Move {
-        topic: topic.name.clone(),
-        topic_id: topic.id,
-        index: partition.index,
-        from: partition.brokers().filter(|broker| !partition.adding.contains(broker)).collect(),
-        to: partition.target().collect(),
-        dirs: Vec::new(),
-        bytes: partition.bytes_left(),
-        reason: Reason::Replicas,
-    })
+    let is_stuck = cluster.lost(goals, partition).any(|id| !partition.removing.contains(&id));
+    (is_own || is_stuck).then(|| Move::of(topic, partition))
 }
 
 /// Returns the log dir that has a broker's replica.
@@ -134,7 +83,15 @@ fn way_back<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<It
 impl Running {
     /// Returns a move that runs already.
     pub(super) fn found(planned: Move, now: Millis) -> Self {
-        Self { planned, is_new: false, was_seen: true, is_cancelled: false, since: now, elected: None }
+        Self {
+            planned,
+            is_new: false,
+            was_seen: true,
+            is_cancelled: false,
+            since: now,
+            targeted: now,
+            elected: None,
+        }
     }
 
     /// Adds the requests that start a move.
@@ -142,9 +99,14 @@ impl Running {
         let dirs = planned.dirs.iter().map(|(broker, path)| (*broker, planned.name(), path.clone()));
         actions.dirs.extend(dirs);
         if !partition.brokers().eq(planned.to.iter().copied()) {
-            actions.reassignments.push((planned.name(), Some(planned.to.clone())));
+            let list = if planned.reason == Reason::Factor {
+                &mut actions.resizes
+            } else {
+                &mut actions.reassignments
+            };
+            list.push((planned.name(), Some(planned.to.clone())));
         }
-        Self { planned, is_new: true, was_seen: false, is_cancelled: false, since: now, elected: None }
+        Self { is_new: true, was_seen: false, ..Self::found(planned, now) }
     }
 
     pub(super) fn bytes_left(&self, cluster: &Cluster) -> u64 {
@@ -173,15 +135,7 @@ impl Running {
         if partition.is_moving() && has_target {
             self.was_seen = true;
             self.since = now;
-            let must_end = stops || self.is_useless(cluster, goals, partition);
-            if must_end && self.may_cancel(cluster, partition) {
-                self.cancel(cluster, partition, actions);
-            } else if stops {
-                return Verdict::Ended(End::Stopped);
-            } else if partition.target().any(|id| is_lost(cluster, goals, id)) {
-                self.redirect(cluster, goals, partition, actions);
-            }
-            return Verdict::Runs;
+            return self.steer(cluster, goals, stops, now, actions);
         }
         let is_early = now < self.since.plus(GRACE_MS);
         // The dirs of a broker that is down are unknown.
@@ -207,41 +161,60 @@ impl Running {
         }
     }
 
-    /// True if a new replica must leave again, or if the move waits for a broker that is given up.
-    fn is_useless(&self, cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
-        partition.is_reassigned()
-            && partition.target().any(|id| match partition.adding.contains(&id) {
-                true => leaves(cluster, goals, id),
-                false => is_lost(cluster, goals, id),
-            })
+    /// Cancels a move that a survey shows, or gives it another target, if it cannot go on as it is.
+    fn steer(
+        &mut self,
+        cluster: &Cluster,
+        goals: &Goals,
+        stops: bool,
+        now: Millis,
+        actions: &mut Actions,
+    ) -> Verdict {
+        let Some((topic, partition)) = cluster.partition(&self.planned.topic, self.planned.index) else {
+            return Verdict::Runs;
+        };
+        let is_new = |id: &NodeId| partition.adding.contains(id);
+        let may_appear =
+            |id: &NodeId| is_new(id) && cluster.runs(*id) && now < self.targeted.plus(CREATION_MS);
+        let is_stuck =
+            cluster.lost(goals, partition).any(|id| self.planned.to.contains(&id) && !may_appear(&id));
+        let must_leave = partition.target().any(|id| is_new(&id) && leaves(cluster, goals, id));
+        // A partition that has lost a replica keeps each finished copy.
+        let has_copy = partition.replicas.iter().any(|it| it.in_sync && is_new(&it.broker));
+        // The move may be another command's, so this mover's goals do not tell.
+        let restores =
+            partition.replicas.iter().any(|it| partition.removing.contains(&it.broker) && !cluster.works(it));
+        let is_useless =
+            if is_stuck { partition.is_reassigned() && !has_copy && !restores } else { must_leave };
+        let must_end = is_useless || (stops && !(restores && has_copy));
+        if must_end && self.may_cancel(cluster, goals, topic, partition) {
+            self.cancel(cluster, goals, partition, actions);
+        } else if stops {
+            return Verdict::Ended(End::Stopped);
+        } else if is_stuck {
+            let Some(to) = other_target(cluster, goals, topic, partition) else {
+                return if partition.is_reassigned() { Verdict::Stuck } else { Verdict::Runs };
+            };
+            actions.reassignments.push((self.planned.name(), Some(to.clone())));
+            self.planned.to = to;
+            self.targeted = now;
+        }
+        Verdict::Runs
     }
 
-    /// Replaces the leaving brokers of a move that can neither end nor be cancelled. Brokers that have the
-    /// partition come first. The next plan mends racks and counts.
-    fn redirect(&mut self, cluster: &Cluster, goals: &Goals, partition: &Partition, actions: &mut Actions) {
-        let mut to: Vec<NodeId> = Vec::new();
-        for id in partition.brokers().chain(cluster.brokers.iter().map(|broker| broker.id)) {
-            if cluster.runs(id) && !leaves(cluster, goals, id) && !to.contains(&id) {
-                to.push(id);
-            }
-        }
-        if let Some(to) = to.get(..self.planned.to.len()) {
-            self.planned.to = to.to_vec();
-            actions.reassignments.push((self.planned.name(), Some(to.to_vec())));
-        }
+    /// True if the move changes the replication factor, and this mover was asked for that.
+    fn resizes(&self, goals: &Goals) -> bool {
+        goals.resizes(&self.planned.topic) && self.planned.from.len() != self.planned.to.len()
     }
 
     /// False if the partition needs a new replica for `min.insync.replicas`. Also false for a move out of a
     /// cordoned log dir, because the broker refuses to keep the replica there.
-    fn may_cancel(&self, cluster: &Cluster, partition: &Partition) -> bool {
-        let Some((topic, _)) = cluster.partition(&self.planned.topic, self.planned.index) else {
-            return false;
-        };
+    fn may_cancel(&self, cluster: &Cluster, goals: &Goals, topic: &Topic, partition: &Partition) -> bool {
         if !partition.is_reassigned() {
             return way_back(cluster, partition).next().is_some();
         }
         // After a change of target, earlier new replicas count as old. A cancellation would keep them.
-        if partition.adding.len() != partition.removing.len() {
+        if partition.adding.len() != partition.removing.len() && !self.resizes(goals) {
             return false;
         }
         // A silent broker may be down or slow. Its new replica counts as lost, and its old replica is not
@@ -253,10 +226,11 @@ impl Running {
         stay >= topic.min_in_sync.min(partition.target().count()).min(stay + lost).max(1)
     }
 
-    fn cancel(&mut self, cluster: &Cluster, partition: &Partition, actions: &mut Actions) {
+    fn cancel(&mut self, cluster: &Cluster, goals: &Goals, partition: &Partition, actions: &mut Actions) {
         self.is_cancelled = true;
         if partition.is_reassigned() {
-            actions.reassignments.push((self.planned.name(), None));
+            let list = if self.resizes(goals) { &mut actions.resizes } else { &mut actions.reassignments };
+            list.push((self.planned.name(), None));
         }
         let back = way_back(cluster, partition);
         actions.dirs.extend(back.map(|(broker, dir)| (broker, self.planned.name(), dir.path.clone())));

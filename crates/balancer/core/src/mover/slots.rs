@@ -18,6 +18,11 @@ pub(super) struct Slots<'a> {
     /// Weight that a broker can carry.
     capacity: usize,
     weights: BTreeMap<NodeId, usize>,
+    /// The part of `weights` for which urgent moves wait: other urgent moves that are copying.
+    urgent: BTreeMap<NodeId, usize>,
+    /// For each broker, the copies of the first partition whose urgent move waits for a slot. Partitions with
+    /// more copies leave one slot free.
+    claims: BTreeMap<NodeId, usize>,
     /// Bytes that are on their way to each log dir.
     incoming: BTreeMap<(NodeId, &'a str), u64>,
     leader_changes: usize,
@@ -27,13 +32,27 @@ impl<'a> Slots<'a> {
     pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, moves_per_broker: usize) -> Self {
         let capacity = moves_per_broker.max(1).saturating_mul(EMPTY_PER_MOVE);
         let incoming = BTreeMap::new();
-        Self { cluster, goals, capacity, weights: BTreeMap::new(), incoming, leader_changes: 0 }
+        Self {
+            cluster,
+            goals,
+            capacity,
+            weights: BTreeMap::new(),
+            urgent: BTreeMap::new(),
+            claims: BTreeMap::new(),
+            incoming,
+            leader_changes: 0,
+        }
     }
 
-    /// True if the move can start now, and can finish.
-    pub(super) fn fit(&self, planned: &Move) -> bool {
+    /// True if the move can start now, and can make its copies. An urgent move without a slot claims one.
+    pub(super) fn fit(&mut self, planned: &Move) -> bool {
+        let is_urgent = planned.is_urgent(self.cluster, self.goals);
+        // A broker that is down delays the end of a reassignment, but not the new copy.
+        let may_be_down = |id| is_urgent && planned.from.contains(&id) && planned.copies();
         // The controller refuses a target with a cordoned broker, even if that has the replica.
-        let takes = |id: &NodeId| self.cluster.broker(*id).is_some_and(|it| it.running && !it.is_cordoned());
+        let takes = |id: &NodeId| {
+            self.cluster.broker(*id).is_some_and(|it| (it.running || may_be_down(it.id)) && !it.is_cordoned())
+        };
         if planned.from != planned.to && !planned.to.iter().all(takes) {
             return false;
         }
@@ -41,7 +60,19 @@ impl<'a> Slots<'a> {
             return self.leader_changes < LEADER_CHANGES;
         }
         let Some(partition) = planned.find(self.cluster) else { return false };
-        let has_slot = |id| self.weights.get(&id).unwrap_or(&0) + weight(planned) <= self.capacity;
+        let weights = if is_urgent { &self.urgent } else { &self.weights };
+        let copies = self.cluster.copies(partition);
+        let claimed =
+            |id| if self.claims.get(&id).is_some_and(|of| *of < copies) { EMPTY_PER_MOVE } else { 0 };
+        let has_slot = |id| weights.get(&id).unwrap_or(&0) + claimed(id) + weight(planned) <= self.capacity;
+        if !self.busy(planned).all(has_slot) {
+            if is_urgent {
+                for id in self.busy(planned) {
+                    self.claims.entry(id).or_insert(copies);
+                }
+            }
+            return false;
+        }
         let has_room = |id| {
             self.destination(planned, id).is_some_and(|dir| {
                 let bytes = self.incoming.get(&(id, &dir.path)).unwrap_or(&0).saturating_add(partition.bytes);
@@ -49,16 +80,27 @@ impl<'a> Slots<'a> {
                 !dir.cordoned && !dir.offline && (bytes == 0 || room.is_ok_and(|room| bytes <= room))
             })
         };
-        self.busy(planned).all(has_slot) && partition.leader >= 0 && receivers(planned).all(has_room)
+        partition.leader >= 0 && receivers(planned).all(has_room)
+    }
+
+    /// True if a running move will free a slot for urgent moves.
+    pub(super) fn will_free_urgent(&self) -> bool {
+        !self.urgent.is_empty() || self.leader_changes > 0
     }
 
     /// Counts a move that runs.
     pub(super) fn occupy(&mut self, planned: &Move) {
         self.leader_changes += usize::from(!planned.copies());
+        let Some(partition) = planned.find(self.cluster) else { return };
+        let fetches = |id| self.cluster.runs(id) && partition.replica(id).is_none_or(|it| !it.in_sync);
+        let is_copying = partition.leader >= 0 && planned.adding().any(fetches);
+        let delays_urgent = is_copying && planned.is_urgent(self.cluster, self.goals);
         for id in self.busy(planned) {
             *self.weights.entry(id).or_default() += weight(planned);
+            if delays_urgent {
+                *self.urgent.entry(id).or_default() += weight(planned);
+            }
         }
-        let Some(partition) = planned.find(self.cluster) else { return };
         for id in receivers(planned) {
             let copied = partition.replica(id).map_or(0, |it| it.future.map_or(it.bytes, |future| future.1));
             if let Some(dir) = self.destination(planned, id) {

@@ -40,6 +40,9 @@ struct Usage {
 /// The highest use of a disk that a step may cause.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fill {
+    /// Up to the limit, and also on a broker with an offline log dir. That dir may have an old log of the
+    /// partition, so only replicas that must leave go to such a broker.
+    LastResort,
     ToLimit,
     ToMargin,
 }
@@ -53,14 +56,16 @@ impl Model<'_> {
     /// Returns the log dirs of a bin that accept a replica of the slot's partition.
     pub(super) fn dirs_with_room(&self, slot: usize, to: usize, fill: Fill) -> impl Iterator<Item = usize> {
         let margins = match fill {
-            Fill::ToLimit => 0,
+            Fill::LastResort | Fill::ToLimit => 0,
             Fill::ToMargin if self.eager => 1,
             Fill::ToMargin => 2,
         };
         let bytes = i128::from(self.part(slot).bytes);
         let has_room = move |disk: usize| self.disks[disk].room - margins * self.disks[disk].margin >= bytes;
         let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
-        dirs.filter(move |&dir| self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))
+        let node = self.bins[to].node;
+        let takes = !self.nodes[node].degraded || fill == Fill::LastResort || self.slots[slot].node == node;
+        dirs.filter(move |&dir| takes && self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))
     }
 
     /// Returns the bytes that a slot takes on its disk.

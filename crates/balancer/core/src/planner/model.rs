@@ -5,13 +5,27 @@ use std::{
     ops::Range,
 };
 
-use ottla_types::NodeId;
+use ottla_types::{NodeId, TopicId};
 
 use super::disks::Disk;
 use crate::{Broker, Cluster, Dir, Goals, Partition, Reason, Topic};
 
 /// A topic gets a table of counts if it has one replica for so many brokers. Smaller topics are searched.
 const BROKERS_PER_REPLICA: usize = 16;
+
+/// Selects the partitions whose replicas may be copied, and only those that must leave. `None` for all goals.
+pub(super) type Scope<'a> = Option<&'a dyn Fn(&Topic, &Partition) -> bool>;
+/// Partitions whose moves would give up racks without consent, by topic id and index.
+pub(super) type Withheld = BTreeSet<(TopicId, i32)>;
+
+/// The inputs for each partition of a new model.
+struct Inputs<'a> {
+    cluster: &'a Cluster,
+    goals: &'a Goals,
+    scope: Scope<'a>,
+    withheld: &'a Withheld,
+    positions: &'a BTreeMap<NodeId, usize>,
+}
 
 /// The cluster after the steps so far.
 #[derive(Default)]
@@ -25,7 +39,7 @@ pub(super) struct Model<'a> {
     pub(super) slots: Vec<Slot>,
     /// The brokers that accept replicas.
     pub(super) open: Vec<usize>,
-    /// False if only the replicas of leaving brokers are copied.
+    /// False if the plan has a [`Scope`].
     pub(super) all_goals: bool,
     /// Number of changes so far.
     pub(super) steps: usize,
@@ -39,8 +53,8 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) rack: usize,
     pub(super) running: bool,
-    /// True if it must lose all replicas.
-    pub(super) leaving: bool,
+    /// True if a log dir is offline. See [`Fill::LastResort`](super::disks::Fill::LastResort).
+    pub(super) degraded: bool,
     /// True if it is leaving or cordoned. Then no reassignment may name it, even if it has the replica.
     pub(super) closed: bool,
     /// Bins of its log dirs.
@@ -88,6 +102,11 @@ pub(super) struct Part<'a> {
     pub(super) first_lead: Option<usize>,
     /// True if nothing may change.
     pub(super) fixed: bool,
+    pub(super) in_scope: bool,
+    /// True if it is [`Withheld`].
+    pub(super) keeps_racks: bool,
+    /// Number of in-sync replicas on running brokers before the first step.
+    pub(super) copies: usize,
     pub(super) pinned: bool,
     pub(super) reason: Reason,
 }
@@ -110,20 +129,22 @@ pub(super) struct Home {
     pub(super) dir: Option<usize>,
     pub(super) bytes: u64,
     pub(super) in_sync: bool,
+    pub(super) lost: bool,
 }
 
 impl<'a> Model<'a> {
-    pub(super) fn new(cluster: &'a Cluster, goals: &Goals) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, goals: &Goals, scope: Scope<'_>, withheld: &Withheld) -> Self {
         let mut brokers: BTreeMap<_, _> = cluster.brokers.iter().map(|one| (one.id, Some(one))).collect();
         for id in cluster.partitions().flat_map(|(_, partition)| partition.brokers()) {
             brokers.entry(id).or_default();
         }
-        let mut model = Self { all_goals: !goals.only_leaving, ..Self::default() };
+        let mut model = Self { all_goals: scope.is_none(), ..Self::default() };
         model.add_brokers(&brokers, goals);
         let positions = brokers.keys().copied().zip(0..).collect();
+        let inputs = Inputs { cluster, goals, scope, withheld, positions: &positions };
         for topic in &cluster.topics {
             let start = model.slots.len();
-            topic.partitions.iter().for_each(|one| model.add_partition(topic, one, &positions, goals));
+            topic.partitions.iter().for_each(|one| model.add_partition(topic, one, &inputs));
             let slots = start..model.slots.len();
             let width = if slots.len() * BROKERS_PER_REPLICA < brokers.len() { 0 } else { brokers.len() };
             model.topics.push(Spread { slots, counts: vec![[0; 2]; width] });
@@ -141,8 +162,8 @@ impl<'a> Model<'a> {
             let rack = *racks.entry(broker.and_then(|broker| broker.rack.as_deref())).or_insert(next);
             let running = broker.filter(|broker| broker.running);
             let cordoned = running.is_some_and(Broker::is_cordoned);
-            let leaving = goals.leaving.contains(&id) || (cordoned && self.all_goals);
-            let closed = cordoned || leaving;
+            let degraded = running.is_some_and(Broker::has_offline_dir);
+            let closed = cordoned || goals.leaving.contains(&id);
             let open = running.is_some() && !closed;
             let start = brokers.len() + dirs.len();
             dirs.extend(running.into_iter().flat_map(|broker| &broker.dirs).map(|dir| Bin {
@@ -153,7 +174,7 @@ impl<'a> Model<'a> {
             }));
             let dirs = start..brokers.len() + dirs.len();
             let running = running.is_some();
-            self.nodes.push(Node { id, rack, running, leaving, closed, dirs, ..Node::default() });
+            self.nodes.push(Node { id, rack, running, degraded, closed, dirs, ..Node::default() });
             self.bins.push(Bin { node, open, ..Bin::default() });
             self.open.extend(open.then_some(node));
         }
@@ -161,18 +182,13 @@ impl<'a> Model<'a> {
         self.nodes.iter_mut().filter(|node| node.running).for_each(|node| node.barred = vec![0; racks.len()]);
     }
 
-    fn add_partition(
-        &mut self,
-        topic: &'a Topic,
-        partition: &'a Partition,
-        positions: &BTreeMap<NodeId, usize>,
-        goals: &Goals,
-    ) {
+    fn add_partition(&mut self, topic: &'a Topic, partition: &'a Partition, inputs: &Inputs<'_>) {
+        let Inputs { cluster, goals, scope, positions, .. } = *inputs;
         let part = self.parts.len();
         let start = self.slots.len();
         let mut lead = None;
         let mut fixed = partition.is_moving();
-        let leaves = partition.brokers().any(|id| goals.leaving.contains(&id));
+        let in_scope = scope.is_none_or(|selects| selects(topic, partition));
         for replica in partition.replicas.iter().filter(|one| !partition.removing.contains(&one.broker)) {
             let node = positions[&replica.broker];
             if self.slots[start..].iter().any(|slot| slot.node == node) {
@@ -183,8 +199,9 @@ impl<'a> Model<'a> {
             let leads = replica.broker == partition.leader;
             lead = lead.or((leads && running).then_some(self.slots.len()));
             let dir = replica.future.map(|(dir, _)| dir).or(replica.dir).and_then(|at| dirs.clone().nth(at));
-            let home = Home { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads };
-            let movable = (closed && leaves) || (running && !goals.only_leaving);
+            let lost = cluster.is_lost(goals, partition, replica);
+            let home = Home { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads, lost };
+            let movable = ((closed || lost) && in_scope) || (running && self.all_goals);
             self.slots.push(Slot { part, node, dir, movable, home });
         }
         fixed |= lead.is_none();
@@ -199,6 +216,9 @@ impl<'a> Model<'a> {
             lead,
             first_lead: None,
             fixed,
+            in_scope,
+            keeps_racks: inputs.withheld.contains(&(topic.id, partition.index)),
+            copies: cluster.copies(partition),
             pinned: goals.pinned.contains(&(topic.id, partition.index)),
             reason: Reason::Leaders,
         });

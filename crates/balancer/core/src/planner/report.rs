@@ -1,5 +1,7 @@
 //! Turns the final model into a plan.
 
+use std::collections::BTreeSet;
+
 use ottla_types::NodeId;
 
 use super::{
@@ -9,11 +11,30 @@ use super::{
 use crate::{Cluster, Load, Move, Plan, Problem, Reason};
 
 pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
-    let mut moves: Vec<_> = model.parts.iter().filter_map(|part| change(model, part)).collect();
-    moves.sort_by_key(|one| one.reason);
+    let mut moves: Vec<_> =
+        model.parts.iter().filter_map(|part| Some((change(model, part)?, part.copies))).collect();
+    moves.sort_by_key(|(one, copies)| (one.reason, *copies));
+    let moves = moves.into_iter().map(|(one, _)| one).collect();
     let before = cluster.loads();
     let after = loads(model);
-    Plan { moves, problems: problems(model), nearly_full: nearly_full(model, &after), before, after }
+    Plan {
+        moves,
+        fewer_racks: None,
+        failed_dirs: failed_dirs(model),
+        problems: problems(model),
+        nearly_full: nearly_full(model, &after),
+        before,
+        after,
+    }
+}
+
+fn failed_dirs(model: &Model<'_>) -> BTreeSet<NodeId> {
+    let replaced = model.slots.iter().filter(|slot| slot.home.lost && slot.node != slot.home.node);
+    replaced
+        .map(|slot| &model.nodes[slot.home.node])
+        .filter(|node| node.running)
+        .map(|node| node.id)
+        .collect()
 }
 
 fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
@@ -24,7 +45,7 @@ fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
     model
         .open
         .iter()
-        .filter(|node| model.all_goals && lacks(node))
+        .filter(|node| model.all_goals && !model.nodes[**node].degraded && lacks(node))
         .map(|&node| model.nodes[node].id)
         .collect()
 }
@@ -40,7 +61,7 @@ fn change(model: &Model<'_>, part: &Part<'_>) -> Option<Move> {
     }
     let from: Vec<_> = partition.brokers().collect();
     let mut to: Vec<_> = part.slots.clone().map(|slot| model.nodes[model.slots[slot].node].id).collect();
-    if !model.is_held(part.slots.start) {
+    if !model.is_held(part.slots.start) || to != from {
         to.sort_by_key(|&id| (id != leader, from.iter().position(|&old| old == id).unwrap_or(usize::MAX)));
     }
     debug_assert_eq!(to.len(), from.len(), "a move keeps the replication factor");
@@ -82,22 +103,23 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
     for part in model.parts.iter().filter(|part| part.slots.clone().any(|slot| must_leave(model, slot))) {
         let slots = &model.slots[part.slots.clone()];
         let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
-        let closed = slots.iter().filter(|slot| model.nodes[slot.node].closed).count();
+        let closed = part.slots.clone().filter(|&slot| model.is_closed(slot)).count();
         if part.lead.is_none() {
             offline.push(part);
         } else if others.take(closed).count() < closed {
             too_few.push(part);
-        } else if !part.fixed {
+        } else if !part.fixed && !part.keeps_racks {
             no_room.push(part);
         }
     }
     let name = |part: &Part<'_>| part.source.0.name.clone();
+    let has_lost = |part: &Part<'_>, node| model.home(part.slots.start, node).is_some_and(|home| home.lost);
     let mut problems = Vec::new();
     problems.extend(too_few.iter().max_by_key(|part| part.slots.len()).map(|part| Problem::TooFewBrokers {
         partitions: too_few.len(),
         topic: name(part),
         factor: part.slots.len(),
-        brokers: model.open.len(),
+        brokers: model.open.iter().filter(|&&node| !has_lost(part, node)).count(),
     }));
     problems
         .extend(no_room.first().map(|one| Problem::NoRoom { partitions: no_room.len(), topic: name(one) }));

@@ -8,42 +8,58 @@ use super::{
 };
 use crate::Reason;
 
-/// True if a slot is on a broker that must lose it, or in a cordoned log dir.
+/// True if a slot is lost, on a broker that must lose it, or in a cordoned log dir.
 pub(super) fn must_leave(model: &Model<'_>, slot: usize) -> bool {
-    let Slot { node, dir, .. } = model.slots[slot];
+    let dir = model.slots[slot].dir;
     let cordoned = dir.and_then(|dir| model.bins[dir].dir).is_some_and(|(dir, _)| dir.cordoned);
-    model.nodes[node].leaving || (model.all_goals && cordoned)
+    (model.is_closed(slot) && model.part(slot).in_scope) || (model.all_goals && cordoned)
 }
 
-/// Moves all replicas that must leave. The largest go first, while there is most room.
+/// Moves all replicas that must leave. Room goes first to the lost ones of partitions with the fewest copies,
+/// and then to the largest.
 pub(super) fn evict(model: &mut Model<'_>) {
     let all = 0..model.slots.len();
     let mut slots: Vec<_> =
         all.filter(|&slot| model.slots[slot].movable && must_leave(model, slot)).collect();
-    slots.sort_by_key(|&slot| Reverse(model.part(slot).bytes));
+    slots.sort_by_key(|&slot| {
+        let part = model.part(slot);
+        (if model.slots[slot].home.lost { part.copies } else { usize::MAX }, Reverse(part.bytes))
+    });
     for slot in slots {
         leave_closed_brokers(model, slot);
         if must_leave(model, slot)
+            && !model.is_closed(slot)
             && !model.relocate(slot, model.slots[slot].node, Fill::ToLimit, Reason::Leaving)
             && !model.is_held(slot)
-            && let Some(to) = best_broker(model, slot, Fill::ToLimit, usize::MAX)
+            && let Some(to) = best_broker(model, slot, Fill::ToLimit, most_in_rack(model, slot))
         {
             model.relocate(slot, to, Fill::ToLimit, Reason::Leaving);
         }
     }
 }
 
+/// Returns the number of other replicas that the new rack of a leaving slot may have.
+fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
+    if model.part(slot).keeps_racks { model.others_in_rack(slot, model.rack(slot)) } else { usize::MAX }
+}
+
 /// Moves all replicas of a slot's partition off closed brokers, or none. The controller refuses a
-/// reassignment that keeps a cordoned broker. One that keeps a dead broker never ends.
+/// reassignment that keeps a cordoned broker. One that keeps a lost replica makes its copies, but never ends.
 fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
-    let slots: Vec<_> = model.closed_slots(model.slots[slot].part).collect();
-    let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, Fill::ToLimit));
-    if takers.take(slots.len()).count() < slots.len() {
-        return;
+    let mut slots: Vec<_> = model.closed_slots(model.slots[slot].part).collect();
+    let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, Fill::LastResort));
+    let racks: Vec<_> = takers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
+    if racks.len() < slots.len() || model.part(slot).keeps_racks {
+        // A plan for all goals leaves such moves to the one for lost replicas.
+        if model.all_goals || slots.iter().any(|&slot| !model.slots[slot].home.lost) {
+            return;
+        }
+        slots.sort_by_key(|&slot| !racks.contains(&model.rack(slot)));
     }
     for slot in slots {
-        if let Some(to) = best_broker(model, slot, Fill::ToLimit, usize::MAX) {
-            model.relocate(slot, to, Fill::ToLimit, Reason::Leaving);
+        let reason = if model.slots[slot].home.lost { Reason::Lost } else { Reason::Leaving };
+        if let Some(to) = best_broker(model, slot, Fill::LastResort, most_in_rack(model, slot)) {
+            model.relocate(slot, to, Fill::LastResort, reason);
         }
     }
 }
@@ -108,7 +124,8 @@ fn best_broker(model: &Model<'_>, slot: usize, fill: Fill, most: usize) -> Optio
             let is_tight = model.dirs_with_room(slot, to, Fill::ToMargin).next().is_none();
             let bin = &model.bins[to];
             let [of_topic, _] = model.of_topic(topic, to);
-            (others, is_tight, of_topic > mean + 2, bin.count, of_topic, bin.weight[0] as u64, to)
+            let safety = (others, model.nodes[to].degraded, is_tight);
+            (safety, of_topic > mean + 2, bin.count, of_topic, bin.weight[0] as u64, to)
         })
     });
     choices.min().map(|(.., to)| to)

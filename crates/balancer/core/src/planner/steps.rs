@@ -43,15 +43,21 @@ impl<'a> Model<'a> {
     /// True if a partition may change for an even load.
     pub(super) fn is_free(&self, part: usize) -> bool {
         let Part { fixed, ref slots, .. } = self.parts[part];
-        !fixed && self.slots[slots.clone()].iter().all(|slot| self.bins[slot.node].open)
+        !fixed && slots.clone().all(|slot| self.bins[self.slots[slot].node].open && !self.is_closed(slot))
     }
 
-    /// Returns a partition's slots on closed brokers. While it has any, only its log dirs may change.
+    /// True if no reassignment may name a slot: its broker is closed, or its replica is lost.
+    pub(super) fn is_closed(&self, slot: usize) -> bool {
+        let Slot { node, home, .. } = &self.slots[slot];
+        self.nodes[*node].closed || (home.lost && home.node == *node)
+    }
+
+    /// Returns a partition's closed slots. While it has any, only its log dirs may change.
     pub(super) fn closed_slots(&self, part: usize) -> impl Iterator<Item = usize> {
-        self.parts[part].slots.clone().filter(|&slot| self.nodes[self.slots[slot].node].closed)
+        self.parts[part].slots.clone().filter(|&slot| self.is_closed(slot))
     }
 
-    /// True if the slot's partition has a replica on a closed broker.
+    /// True if the slot's partition has a closed slot.
     pub(super) fn is_held(&self, slot: usize) -> bool {
         self.closed_slots(self.slots[slot].part).next().is_some()
     }
@@ -84,7 +90,8 @@ impl<'a> Model<'a> {
 
     /// True if a bin has room for a slot, and its broker has no other replica of the partition.
     pub(super) fn accepts(&self, slot: usize, to: usize, fill: Fill) -> bool {
-        (to >= self.nodes.len() || self.siblings(slot).iter().all(|one| one.node != to))
+        let is_there = |one: &Slot| one.node == to || (one.home.lost && one.home.node == to);
+        (to >= self.nodes.len() || !self.siblings(slot).iter().any(is_there))
             && self.dirs_with_room(slot, to, fill).next().is_some()
     }
 

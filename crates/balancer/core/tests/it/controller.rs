@@ -7,6 +7,7 @@ use ottla_types::{NodeId, TopicPartition};
 #[derive(Default)]
 pub(crate) struct Controller {
     pub(crate) cluster: Cluster,
+    pub(crate) outages: String,
 }
 
 impl Controller {
@@ -17,7 +18,7 @@ impl Controller {
         for replica in partitions.flat_map(|partition| &mut partition.replicas) {
             let broker = &mut cluster.brokers[replica.broker as usize];
             broker.dirs[replica.dir.unwrap()].free_bytes -= replica.bytes;
-            replica.dir = if broker.running { replica.dir } else { None };
+            replica.dir = replica.dir.filter(|&dir| broker.running && !broker.dirs[dir].offline);
         }
         cluster.brokers.iter_mut().filter(|broker| !broker.running).for_each(|broker| broker.dirs.clear());
         cluster
@@ -35,6 +36,10 @@ impl Controller {
             cluster.brokers[id as usize].dirs.iter().position(|dir| dir.path == path).unwrap()
         };
         for (name, target) in &actions.reassignments {
+            let factor = self.partition(name).target().count();
+            assert!(target.as_ref().is_none_or(|target| target.len() == factor), "{name} changes its factor");
+        }
+        for (name, target) in actions.reassignments.iter().chain(&actions.resizes) {
             match target {
                 Some(target) => self.reassign(name, target),
                 None => self.cancel(name),
@@ -64,6 +69,7 @@ impl Controller {
                 let topic = self.cluster.topics.iter_mut().find(|topic| topic.name == *name).unwrap();
                 topic.throttled.0[position(&Throttled::KEYS)] = value.clone().unwrap_or_default();
             }
+            Resource::Cluster => self.outages = value.clone().unwrap_or_default(),
             Resource::Broker(id) => {
                 let rate = value.as_ref().map(|rate| rate.parse().unwrap());
                 self.cluster.brokers[*id as usize].rates.0[position(&Rates::KEYS)] = rate;
@@ -98,9 +104,13 @@ impl Controller {
 
     /// Lets all replicas of a partition on running brokers catch up, also those in new log dirs.
     pub(crate) fn catch_up(&mut self, name: &TopicPartition) {
-        let running: Vec<_> = self.cluster.brokers.iter().map(|broker| broker.running).collect();
+        let brokers = self.cluster.brokers.clone();
+        let works = |replica: &&mut Replica| {
+            let broker = &brokers[replica.broker as usize];
+            broker.running && !broker.dirs[replica.dir.unwrap()].offline
+        };
         let partition = self.partition(name);
-        for replica in partition.replicas.iter_mut().filter(|replica| running[replica.broker as usize]) {
+        for replica in partition.replicas.iter_mut().filter(works) {
             replica.in_sync = true;
             replica.bytes = partition.bytes;
             replica.dir = replica.future.take().map(|(dir, _)| dir).or(replica.dir);
@@ -113,6 +123,16 @@ impl Controller {
         let partition = self.partition(name);
         partition.replicas.iter_mut().filter(|one| one.broker == id).for_each(|one| one.in_sync = false);
         settle(partition);
+    }
+
+    /// Takes a log dir offline, with its replicas.
+    pub(crate) fn fail_dir(&mut self, id: NodeId, dir: usize) {
+        self.cluster.brokers[id as usize].dirs[dir].offline = true;
+        for name in self.names() {
+            if self.partition(&name).replica(id).is_some_and(|replica| replica.dir == Some(dir)) {
+                self.fall_behind(&name, id);
+            }
+        }
     }
 
     pub(crate) fn names(&self) -> Vec<TopicPartition> {

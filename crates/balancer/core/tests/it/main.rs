@@ -2,6 +2,8 @@
 
 mod cases;
 mod controller;
+mod factor;
+mod faults;
 mod hostile;
 mod oracle;
 mod properties;

@@ -51,7 +51,10 @@ fn moves_only_allowed_replicas_when_troubled() {
                 assert!(accepts(&cluster.brokers[*id as usize], &goals), "{one:?}");
             }
             let leaves = |id: &i32| goals.leaving.contains(id);
-            assert!(one.from == one.to || !one.to.iter().any(leaves), "{one:?}");
+            // A drain keeps a dead broker only if it has used all others.
+            let uses_all = cluster.brokers.iter().all(|it| !accepts(it, &goals) || one.to.contains(&it.id));
+            let may_stay = |id| goals.only_leaving && !cluster.runs(id) && (tight || uses_all);
+            assert!(one.from == one.to || one.to.iter().all(|id| !leaves(id) || may_stay(*id)), "{one:?}");
             for id in one.from.iter().filter(|id| !one.to.contains(id)) {
                 let must_go = !accepts(&cluster.brokers[*id as usize], &goals) && one.from.iter().any(leaves);
                 assert!(!is_down(id) && (must_go || !goals.only_leaving), "{one:?}");

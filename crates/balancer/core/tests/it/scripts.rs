@@ -8,8 +8,8 @@ use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_balancer_core::{
-    Actions, Cluster, Continuous, Goals, Limits, Move, Mover, Policy, Rates, Reason, Resource, Setting,
-    Throttled,
+    Actions, Cluster, Continuous, Factor, Goals, Limits, Move, Mover, Outages, Policy, Rates, Reason,
+    Resource, Setting, Throttled, plan,
 };
 use ottla_types::{Millis, NodeId, TopicPartition};
 use test_each_file::test_each_path;
@@ -55,7 +55,14 @@ impl Default for Script {
             controller: Controller::default(),
             mover: Mover::default(),
             continuous: Continuous::default(),
-            policy: Policy { enabled: true, interval_ms, broker_timeout_ms, disk_limit_percent: 85, limits },
+            policy: Policy {
+                enabled: true,
+                interval_ms,
+                broker_timeout_ms,
+                disk_limit_percent: 85,
+                keeps_racks: true,
+                limits,
+            },
             goals: Goals::default(),
             moves: Vec::new(),
             survey: Cluster::default(),
@@ -112,6 +119,14 @@ impl Script {
                 topic.name = (*name).into();
                 topic.min_in_sync = number("min", 1)? as usize;
             }
+            // racks <one letter for each broker>
+            ("racks", [racks]) => {
+                cluster
+                    .brokers
+                    .iter_mut()
+                    .zip(racks.chars())
+                    .for_each(|(it, rack)| it.rack = Some(rack.into()));
+            }
             ("delete", [name]) => cluster.topics.retain(|topic| *topic.name != **name),
             // fill <broker> <MiB of other files>
             ("fill", [id, mib]) => {
@@ -146,6 +161,14 @@ impl Script {
             ("lag", [name, id]) => controller.fall_behind(&parse_name(name)?, id.parse()?),
             ("reassign", [name, ids]) => controller.reassign(&parse_name(name)?, &parse_ids(ids)),
             ("cancel", [name]) => controller.cancel(&parse_name(name)?),
+            ("fail", [id, dir]) => controller.fail_dir(id.parse()?, dir.parse()?),
+            // The dir fails, and the metadata does not show it.
+            ("offline", [id]) => controller.cluster.brokers[id.parse::<usize>()?].dirs[0].offline = true,
+            ("unregister", [id]) => controller.cluster.brokers[id.parse::<usize>()?].rack = None,
+            ("mend", [id, dir]) => {
+                controller.cluster.brokers[id.parse::<usize>()?].dirs[dir.parse::<usize>()?].offline = false
+            }
+            ("outages", [text]) => set(Resource::Cluster, Outages::KEY, text),
             ("up", [id]) => controller.cluster.brokers[id.parse::<usize>()?].running = true,
             ("down", [id]) => {
                 let id: NodeId = id.parse()?;
@@ -163,6 +186,11 @@ impl Script {
             // move <partition> <brokers> [<broker> <path of a log dir>]
             ("move", [name, to, dir @ ..]) => self.add_move(&parse_name(name)?, parse_ids(to), dir)?,
             ("begin", []) => self.mover.begin(std::mem::take(&mut self.moves)),
+            ("factor", [topic, replicas]) => {
+                self.goals.factor = Some(Factor { topic: (*topic).into(), replicas: replicas.parse()? });
+                self.mover.begin(plan(&self.controller.survey(), &self.goals).moves);
+            }
+            ("allow_fewer_racks", []) => self.policy.keeps_racks = false,
             ("stop", []) => self.mover.stop(),
             ("restart", []) => (self.mover, self.continuous) = Default::default(),
             ("leaving", [ids]) => self.goals.leaving = parse_ids(ids).into_iter().collect(),
@@ -203,7 +231,9 @@ impl Script {
             self.survey = self.controller.survey();
         }
         let (actions, state): (Actions, _) = if is_tick {
-            let report = self.continuous.step(&self.survey, &self.policy, self.now);
+            let outages = Outages { stored: &self.controller.outages, wall: self.now };
+            let report = self.continuous.step(&self.survey, &self.policy, outages, self.now);
+            report.outages.iter().for_each(|setting| self.controller.set(setting));
             (report.actions.clone(), text::report(&report))
         } else {
             let (actions, progress) =

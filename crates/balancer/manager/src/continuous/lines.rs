@@ -16,6 +16,9 @@ pub(super) struct Lines {
     pause: Option<Discriminant<Pause>>,
     problems: Vec<Discriminant<Problem>>,
     given_up: BTreeSet<NodeId>,
+    failed_dirs: BTreeSet<NodeId>,
+    /// True if the last change of `ottla.balance.outages` has failed.
+    is_unstored: bool,
     nearly_full: Vec<NodeId>,
     error: Option<ErrorCode>,
 }
@@ -29,6 +32,13 @@ impl Lines {
             );
         }
         self.given_up.clone_from(&report.given_up);
+        for id in report.failed_dirs.difference(&self.failed_dirs) {
+            warn!(
+                "A log directory of broker {id} has been offline for ottla.balance.broker.timeout.ms. The \
+                 balancer makes its replicas again on other brokers"
+            );
+        }
+        self.failed_dirs.clone_from(&report.failed_dirs);
         for id in report.nearly_full.iter().filter(|id| !self.nearly_full.contains(id)) {
             info!(
                 "Broker {id} gets too few replicas, because its disks are close to ottla.balance.disk.limit.percent"
@@ -36,7 +46,11 @@ impl Lines {
         }
         self.nearly_full.clone_from(&report.nearly_full);
         for problem in report.problems.iter().filter(|it| !self.problems.contains(&discriminant(it))) {
-            warn!("The balancer cannot reach a goal. {problem}");
+            let consent = match problem {
+                Problem::Racks(_) => " Or allow these moves with ottla.balance.allow.fewer.racks=true.",
+                _ => "",
+            };
+            warn!("The balancer cannot reach a goal. {problem}{consent}");
         }
         self.problems = report.problems.iter().map(discriminant).collect();
         let pause = if report.progress.moves_left > 0 { report.progress.pause.as_ref() } else { None };
@@ -57,6 +71,9 @@ impl Lines {
             None => {}
         }
         if let Some(plan) = &report.begun {
+            if let Some(racks) = &plan.fewer_racks {
+                warn!("The balancer gives up racks, as ottla.balance.allow.fewer.racks allows. {racks}");
+            }
             info!(
                 "The balancer begins {} moves with {} bytes ({})",
                 plan.moves.len(),
@@ -69,6 +86,15 @@ impl Lines {
     pub(super) fn failed(&mut self, error: &Error) {
         if self.error.replace(error.code()) != Some(error.code()) {
             warn!("A request of the balancer has failed: {error}. The balancer tries again");
+        }
+    }
+
+    pub(super) fn stored(&mut self, outcome: Result<(), Error>) {
+        if let (false, Err(error)) = (std::mem::replace(&mut self.is_unstored, outcome.is_err()), outcome) {
+            warn!(
+                "The balancer cannot change ottla.balance.outages: {error}. It tries again. Until then, the \
+                 timeout of a dead broker begins anew when another broker takes over"
+            );
         }
     }
 

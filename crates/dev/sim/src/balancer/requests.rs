@@ -51,6 +51,7 @@ pub(crate) fn configure(settings: &[Setting]) -> Command {
     let resources = configs.into_iter().map(|(resource, configs)| {
         let (kind, name) = match resource {
             Resource::Topic(name) => (ResourceType::TOPIC, text(name)),
+            Resource::Cluster => (ResourceType::BROKER, text("")),
             Resource::Broker(id) => (ResourceType::BROKER, text(&id.to_string())),
         };
         AlterConfigsResource::default()

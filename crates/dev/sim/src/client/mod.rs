@@ -45,6 +45,8 @@ pub(crate) struct Known {
     pub(crate) controllers: Vec<NodeId>,
     /// False until the staged fault is over, which must be the only one at its time.
     pub(crate) has_random_faults: bool,
+    /// True while the operator changes nothing. Its random moves would do the balancer's work.
+    pub(crate) operator_rests: bool,
     /// True if clients must finish their work and start no more.
     pub(crate) draining: bool,
     /// A partition that has waited long for a leader after it lost files. The operator ends the wait.

@@ -157,7 +157,7 @@ impl Operator {
             None if let Some((name, index)) = &known.leaderless => {
                 elect_uncleanly(env, Risk::EndOfWait, name, vec![*index])
             }
-            None if known.draining => return,
+            None if known.draining || known.operator_rests => return,
             None => {
                 let pause = env.rng.between(200, 1500);
                 self.next = env.now.plus(pause);

@@ -1,7 +1,7 @@
 //! Work for the balancer: brokers join, get cordoned, or die for good.
 
 use ottla_balancer_core::{Resource, Setting};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, TopicPartitionId};
 
 use super::gray::run_for;
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     balancer::configure,
     broker::CORDONED_DIRS,
     message::Message,
-    oracle::Violation,
+    oracle::{Violation, wrong},
     world::{End, World},
 };
 
@@ -21,6 +21,10 @@ const MOST: usize = 6;
 const FIRST_MOVES_US: u64 = 1_000_000;
 /// Time in microseconds in which a host is fenced, and its successor gives up the wait for it.
 const TAKEOVER_US: u64 = 4_000_000;
+/// Time in microseconds in which each partition must get its copies back. After it, the run fails.
+const RESTORING_US: u64 = 30_000_000;
+/// Time in microseconds between two looks at the copies.
+const LOOK_US: u64 = 50_000;
 
 /// Adds, cordons or destroys one broker, if the cluster can bear that.
 pub(super) fn change(world: &mut World) {
@@ -43,6 +47,52 @@ pub(crate) fn replace_host(world: &mut World) -> Result<(), Violation> {
     run_for(world, FIRST_MOVES_US)?;
     world.pause(world.known.brokers[0], TAKEOVER_US);
     run_for(world, TAKEOVER_US)
+}
+
+/// Lets a log dir fail, and another broker die. Each partition must get all its copies back while both faults
+/// last. The checks at the end of a run cannot show that, because all log dirs work again by then.
+pub(crate) fn hold_failed_dir(world: &mut World) -> Result<(), Violation> {
+    while world.known.brokers.len() < FEWEST + 2 {
+        join(world);
+    }
+    run_for(world, FIRST_MOVES_US)?;
+    let mut brokers = world.known.brokers.clone();
+    let degraded = brokers.swap_remove(world.rng.index(brokers.len()));
+    let victim = brokers[world.rng.index(brokers.len())];
+    let mut lacking = Vec::new();
+    for topic in world.oracle.image.topics.iter() {
+        lacking.extend(topic.iter().map(|(partition, _)| TopicPartitionId { topic: topic.id, partition }));
+    }
+    // The two faults must leave a copy of each partition.
+    if lacking.iter().any(|tp| lacks_copies(world, *tp)) {
+        return Ok(());
+    }
+    world.known.operator_rests = true;
+    super::fail_dir(world, degraded);
+    if may_die(world, victim) {
+        destroy(world, victim);
+    }
+    for _ in 0..RESTORING_US / LOOK_US {
+        run_for(world, LOOK_US)?;
+        lacking.retain(|tp| lacks_copies(world, *tp));
+        if lacking.is_empty() {
+            world.known.operator_rests = false;
+            return Ok(());
+        }
+    }
+    let first = world.oracle.image.partition_by_id(lacking[0].topic, lacking[0].partition);
+    wrong("copies-return", format!("a log dir of broker {degraded} is offline, and copies lack in {first:?}"))
+}
+
+/// True if a partition has too few in-sync replicas on working disks, and a replica to copy from. It can lose
+/// all of those if a change of the active controller fences a third broker.
+fn lacks_copies(world: &World, tp: TopicPartitionId) -> bool {
+    let works = |id: &&NodeId| world.nodes.get(id).is_some_and(|node| !node.disk.is_offline(tp));
+    let partition = world.oracle.image.partition_by_id(tp.topic, tp.partition);
+    partition.is_some_and(|it| {
+        let has_source = it.isr.iter().chain(&it.elr).any(|id| works(&id));
+        has_source && it.isr.iter().filter(works).count() < FEWEST
+    })
 }
 
 fn join(world: &mut World) {

@@ -19,6 +19,7 @@ pub(super) fn actions(actions: &Actions) -> Vec<String> {
     for (resource, values) in settings {
         match resource {
             Resource::Topic(name) => lines.push(format!("set topic {name}:{values}")),
+            Resource::Cluster => lines.push(format!("set cluster:{values}")),
             Resource::Broker(id) => rates.entry(values).or_default().push(id),
         }
     }
@@ -27,6 +28,10 @@ pub(super) fn actions(actions: &Actions) -> Vec<String> {
     lines.extend(actions.reassignments.iter().map(|(name, target)| match target {
         Some(target) => format!("reassign {name} to {target:?}"),
         None => format!("cancel {name}"),
+    }));
+    lines.extend(actions.resizes.iter().map(|(name, target)| match target {
+        Some(target) => format!("resize {name} to {target:?}"),
+        None => format!("cancel the resize of {name}"),
     }));
     lines.extend(actions.elections.iter().map(|name| format!("elect {name}")));
     lines
@@ -46,6 +51,11 @@ pub(super) fn progress(progress: &Progress) -> String {
 pub(super) fn report(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend((!report.given_up.is_empty()).then(|| format!("given up: {:?}", report.given_up)));
+    lines
+        .extend((!report.failed_dirs.is_empty()).then(|| format!("dirs given up: {:?}", report.failed_dirs)));
+    lines.extend(
+        report.outages.iter().map(|it| format!("store outages: {}", it.value.as_deref().unwrap_or("none"))),
+    );
     lines.extend(report.ended.map(|end| format!("plan ended: {end:?}")));
     for one in report.begun.iter().flat_map(|plan| &plan.moves) {
         lines.push(format!("planned {}: {:?} to {:?} for {}", one.name(), one.from, one.to, one.reason));

@@ -1,0 +1,121 @@
+//! Faults as moves see them. A fault that may pass pauses the moves. One that is given up has lost replicas.
+//!
+//! A move that replaces a lost replica never pauses (ADR 0064).
+
+use std::{collections::BTreeSet, fmt};
+
+use ottla_types::{NodeId, TopicPartition};
+
+use crate::{Broker, Cluster, Goals, Partition, Replica};
+
+/// The reason why only urgent moves start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// A broker with replicas is down.
+    BrokerDown(NodeId),
+    /// The replica of a partition on this broker is not in sync.
+    NotInSync(TopicPartition, NodeId),
+    /// Another tool moves this partition.
+    OtherMove(TopicPartition),
+    /// The move of this partition waits for a lost replica, which no broker can replace.
+    NoReplacement(TopicPartition),
+}
+
+impl fmt::Display for Pause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BrokerDown(id) => write!(
+                f,
+                "broker {id} is down or cut off. Bring it back, or give it up with: ottla cluster drain {id}"
+            ),
+            Self::NotInSync(name, id) => write!(f, "the replica of {name} on broker {id} is not in sync"),
+            Self::OtherMove(name) => write!(f, "another tool moves {name}"),
+            Self::NoReplacement(name) => write!(
+                f,
+                "the move of {name} waits for a lost replica. Add a broker with free space to its rack, or \
+                 use ottla cluster set-replication-factor"
+            ),
+        }
+    }
+}
+
+impl Broker {
+    /// True if a log dir has failed or hangs. Admin requests show both as offline.
+    pub(crate) fn has_offline_dir(&self) -> bool {
+        self.dirs.iter().any(|dir| dir.offline)
+    }
+}
+
+impl Cluster {
+    /// Returns the brokers with a log dir that has failed or hangs.
+    #[must_use]
+    pub fn with_offline_dirs(&self) -> BTreeSet<NodeId> {
+        self.brokers.iter().filter(|broker| broker.has_offline_dir()).map(|broker| broker.id).collect()
+    }
+
+    /// True if a replica is on a dead broker or in an offline log dir, and the goals give that up.
+    pub(crate) fn is_lost(&self, goals: &Goals, partition: &Partition, replica: &Replica) -> bool {
+        let id = replica.broker;
+        // An offline dir lists no logs. Its replicas of idle partitions may still be in the in-sync sets.
+        let is_missing = replica.dir.is_none() && partition.leader != id;
+        let has_failed =
+            goals.failed_dirs.contains(&id) && self.broker(id).is_some_and(Broker::has_offline_dir);
+        (has_failed && is_missing) || (goals.leaving.contains(&id) && !self.runs(id))
+    }
+
+    /// Returns the brokers of a partition's lost replicas.
+    pub(crate) fn lost(&self, goals: &Goals, partition: &Partition) -> impl Iterator<Item = NodeId> {
+        partition.replicas.iter().filter(|it| self.is_lost(goals, partition, it)).map(|it| it.broker)
+    }
+
+    /// Returns the number of a partition's replicas that work.
+    pub(crate) fn copies(&self, partition: &Partition) -> usize {
+        partition.replicas.iter().filter(|it| self.works(it)).count()
+    }
+
+    /// True if a replica is in sync, and neither its broker nor its log dir has failed.
+    pub(crate) fn works(&self, replica: &Replica) -> bool {
+        let has_log =
+            |broker: &Broker| broker.running && (replica.dir.is_some() || !broker.has_offline_dir());
+        replica.in_sync && self.broker(replica.broker).is_some_and(has_log)
+    }
+
+    /// True if a reassignment has made its copies, and only waits for an old replica that does not work.
+    pub(crate) fn is_parked(&self, partition: &Partition) -> bool {
+        let failing = || partition.replicas.iter().filter(|it| !self.works(it)).map(|it| it.broker);
+        partition.is_reassigned()
+            && failing().all(|id| !partition.adding.contains(&id))
+            && failing().any(|id| !partition.removing.contains(&id))
+    }
+
+    /// Returns a fault for which moves wait, unless they are urgent. Faults that only moves can end do not
+    /// count: lost replicas, those on leaving brokers, and those in log dirs that are cordoned or above their
+    /// limit. A partition without a leader does not count either, because a pause cannot help it.
+    #[must_use]
+    pub fn pause(&self, goals: &Goals) -> Option<Pause> {
+        let must_leave = |replica: &Replica| {
+            let broker = self.broker(replica.broker);
+            let dir = broker.zip(replica.dir).and_then(|(broker, at)| broker.dirs.get(at));
+            goals.leaving.contains(&replica.broker)
+                || broker.is_some_and(|broker| broker.is_cordoned())
+                || dir.is_some_and(|dir| dir.cordoned || dir.room(goals.disk_limit_percent) < 0)
+        };
+        let mut pause = None;
+        for (topic, partition) in self.partitions().filter(|(_, partition)| partition.leader >= 0) {
+            let stays = |replica: &&Replica| {
+                !partition.removing.contains(&replica.broker)
+                    && !must_leave(replica)
+                    && !self.is_lost(goals, partition, replica)
+            };
+            for replica in partition.replicas.iter().filter(stays) {
+                if !self.runs(replica.broker) {
+                    return Some(Pause::BrokerDown(replica.broker));
+                }
+                if !replica.in_sync && !partition.adding.contains(&replica.broker) {
+                    pause.get_or_insert_with(|| Pause::NotInSync(topic.name_of(partition), replica.broker));
+                }
+            }
+        }
+        pause
+    }
+}

@@ -1,0 +1,71 @@
+//! Facts about one move.
+
+use ottla_types::{NodeId, TopicPartition};
+
+use crate::{Cluster, Goals, Move, Partition, Reason, Topic};
+
+impl Move {
+    /// Returns the reassignment that a partition is in. Without one, the move changes nothing.
+    pub(crate) fn of(topic: &Topic, partition: &Partition) -> Self {
+        Self {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            index: partition.index,
+            from: partition.brokers().filter(|broker| !partition.adding.contains(broker)).collect(),
+            to: partition.target().collect(),
+            dirs: Vec::new(),
+            bytes: partition.bytes_left(),
+            reason: Reason::Replicas,
+        }
+    }
+
+    /// Returns the name of the partition.
+    #[must_use]
+    pub fn name(&self) -> TopicPartition {
+        TopicPartition { topic: self.topic.clone(), partition: self.index }
+    }
+
+    /// Returns the brokers that get a new replica.
+    pub fn adding(&self) -> impl Iterator<Item = NodeId> {
+        self.to.iter().copied().filter(|broker| !self.from.contains(broker))
+    }
+
+    /// Returns the replicas that stay on their broker and change their log dir, each with its new path.
+    pub fn changing_dirs(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        let stays = self.dirs.iter().filter(|(broker, _)| self.from.contains(broker));
+        stays.map(|(broker, path)| (*broker, path.as_str()))
+    }
+
+    /// True if the move makes a copy of the log, even of an empty one.
+    #[must_use]
+    pub fn copies(&self) -> bool {
+        self.adding().next().is_some() || !self.dirs.is_empty()
+    }
+
+    /// True if the move waits for no other partition: it replaces a lost replica, or lowers the replication
+    /// factor. The latter is the remedy when too few brokers are left.
+    #[must_use]
+    pub fn is_urgent(&self, cluster: &Cluster, goals: &Goals) -> bool {
+        let replaces = |partition| cluster.lost(goals, partition).any(|id| !self.to.contains(&id));
+        self.to.len() < self.from.len() || self.find(cluster).is_some_and(replaces)
+    }
+
+    /// Finds the partition, unless its topic was deleted.
+    pub(super) fn find<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
+        let (topic, partition) = cluster.partition(&self.topic, self.index)?;
+        (topic.id == self.topic_id).then_some(partition)
+    }
+}
+
+impl Partition {
+    /// Returns the bytes that its new replicas and log dirs still lack.
+    #[must_use]
+    pub fn bytes_left(&self) -> u64 {
+        let left = self.replicas.iter().map(|replica| match replica.future {
+            Some((_, copied)) => replica.bytes.saturating_sub(copied),
+            None if replica.in_sync || !self.adding.contains(&replica.broker) => 0,
+            None => self.bytes.saturating_sub(replica.bytes),
+        });
+        left.fold(0, u64::saturating_add)
+    }
+}

@@ -1,0 +1,48 @@
+//! Finds another target for a running move.
+
+use ottla_types::NodeId;
+
+use super::running::leaves;
+use crate::{Broker, Cluster, Dir, Goals, Partition, Topic};
+
+/// Returns a target with fewer lost replicas and leaving brokers, for a move that cannot end. Racks come
+/// first, and then brokers that have the partition. The next plan mends the counts.
+pub(super) fn other_target(
+    cluster: &Cluster,
+    goals: &Goals,
+    topic: &Topic,
+    partition: &Partition,
+) -> Option<Vec<NodeId>> {
+    let has_room = |dir: &Dir| {
+        let room = u64::try_from(dir.room(goals.disk_limit_percent));
+        !dir.cordoned && !dir.offline && room.is_ok_and(|room| partition.bytes <= room)
+    };
+    let takes = |broker: &Broker| {
+        let is_able = match partition.replica(broker.id) {
+            Some(replica) => !cluster.is_lost(goals, partition, replica),
+            None => broker.dirs.iter().any(has_room),
+        };
+        is_able && broker.running && !leaves(cluster, goals, broker.id)
+    };
+    let old: Vec<_> = partition.target().collect();
+    let mut to = old.clone();
+    // Each partition begins with another broker, so that one broker does not get all copies.
+    let count = cluster.brokers.len();
+    let brokers = cluster.brokers.iter().cycle().skip(partition.index as usize % count.max(1)).take(count);
+    let must_go = |id| leaves(cluster, goals, id) || cluster.lost(goals, partition).any(|lost| lost == id);
+    for &gone in old.iter().filter(|id| must_go(**id)) {
+        let mut next: Vec<_> = to.iter().copied().filter(|id| *id != gone).collect();
+        let best =
+            brokers.clone().filter(|broker| takes(broker) && !to.contains(&broker.id)).min_by_key(|broker| {
+                let in_rack = next.iter().filter(|id| cluster.rack(**id) == broker.rack.as_deref()).count();
+                (in_rack, partition.replica(broker.id).is_none(), broker.has_offline_dir())
+            });
+        next.extend(best.map(|broker| broker.id));
+        if best.is_some() && !(goals.keeps_racks && cluster.gives_up_racks(topic, &old, &next)) {
+            to = next;
+        }
+    }
+    // The controller refuses a target with a cordoned broker.
+    let is_cordoned = |id: &NodeId| cluster.broker(*id).is_some_and(Broker::is_cordoned);
+    (to != old && !to.iter().any(is_cordoned)).then_some(to)
+}

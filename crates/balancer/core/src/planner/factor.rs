@@ -1,0 +1,111 @@
+//! Changes a topic's replication factor.
+//!
+//! A copy of the cluster gets the new factor: surplus replicas are removed, and missing ones are put on dead
+//! brokers that do not exist. The planner replaces these like all lost replicas, so racks and disks count.
+
+use std::collections::BTreeMap;
+
+use ottla_types::NodeId;
+
+use super::{
+    model::{Model, Withheld},
+    report, required,
+};
+use crate::{Broker, Cluster, Factor, Goals, Move, Partition, Plan, Problem, Reason, Replica, Topic};
+
+/// Plans the moves that give a topic another factor. Partitions that move already are left to a later plan,
+/// unless the lower factor lets their move end.
+pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: &Withheld) -> Plan {
+    let before = cluster.loads();
+    let mut unchanged = Plan { after: before.clone(), before, ..Plan::default() };
+    let Some(at) = cluster.topics.iter().position(|topic| topic.name == factor.topic) else {
+        return unchanged;
+    };
+    let topic = &cluster.topics[at];
+    let differs = |one: &&Partition| match one.is_moving() {
+        true => {
+            cluster.is_parked(one)
+                && cluster.copies(one) >= factor.replicas
+                && one.target().count() > factor.replicas
+        }
+        false => one.replicas.len() != factor.replicas,
+    };
+    let changed =
+        topic.partitions.iter().filter(differs).filter(|one| !withheld.contains(&(topic.id, one.index)));
+    let changed: BTreeMap<_, _> = changed.map(|one| (one.index, one)).collect();
+    unchanged.problems.extend(obstacle(cluster, topic, factor, &changed));
+    if !unchanged.problems.is_empty() {
+        return unchanged;
+    }
+    let mut wanted = cluster.clone();
+    let mut counts = unchanged.before.iter().map(|load| (load.broker, load.replicas)).collect();
+    for partition in wanted.topics[at].partitions.iter_mut().filter(|one| changed.contains_key(&one.index)) {
+        resize(cluster, partition, factor.replicas, &mut counts);
+    }
+    // A reassignment that keeps a dead broker would not end.
+    let brokers = wanted.topics[at].partitions.iter().flat_map(Partition::brokers);
+    let goals = Goals { leaving: brokers.filter(|id| !cluster.runs(*id)).collect(), ..goals.clone() };
+    let in_scope = |of: &Topic, one: &Partition| of.id == topic.id && changed.contains_key(&one.index);
+    let mut model = Model::new(&wanted, &goals, Some(&in_scope), withheld);
+    required::evict(&mut model);
+    let Plan { moves, problems, failed_dirs, mut after, .. } = report::report(&model, &wanted);
+    if !problems.is_empty() {
+        return Plan { problems, ..unchanged };
+    }
+    let mut placed: BTreeMap<_, _> =
+        moves.into_iter().filter(|one| one.topic_id == topic.id).map(|one| (one.index, one)).collect();
+    let moves = wanted.topics[at].partitions.iter().filter_map(|new| {
+        let from = changed.get(&new.index)?.brokers().collect();
+        let one = placed.remove(&new.index).unwrap_or_else(|| Move::of(topic, new));
+        Some(Move { from, reason: Reason::Factor, ..one })
+    });
+    after.retain(|load| cluster.broker(load.broker).is_some());
+    Plan { moves: moves.collect(), failed_dirs, after, ..unchanged }
+}
+
+/// Returns the reason why these partitions of a topic cannot get the factor.
+fn obstacle(
+    cluster: &Cluster,
+    topic: &Topic,
+    factor: &Factor,
+    changed: &BTreeMap<i32, &Partition>,
+) -> Option<Problem> {
+    let minimum = topic.min_in_sync.max(1);
+    let brokers = cluster.brokers.iter().filter(|broker| broker.running && !broker.is_cordoned()).count();
+    let offline = changed.values().filter(|one| !cluster.runs(one.leader)).count();
+    let topic = topic.name.clone();
+    if changed.is_empty() {
+        None
+    } else if factor.replicas < minimum {
+        Some(Problem::BelowMinimum { factor: factor.clone(), minimum })
+    } else if brokers < factor.replicas {
+        Some(Problem::TooFewBrokers { partitions: changed.len(), topic, factor: factor.replicas, brokers })
+    } else {
+        (offline > 0).then_some(Problem::Offline { partitions: offline, topic })
+    }
+}
+
+/// Gives a partition `factor` replicas. `counts` has the replicas of each broker, and loses the removed ones.
+fn resize(cluster: &Cluster, partition: &mut Partition, factor: usize, counts: &mut BTreeMap<NodeId, usize>) {
+    partition.adding.clear();
+    partition.removing.clear();
+    while partition.replicas.len() > factor {
+        // The replica with the highest rank goes. So an in-sync replica goes only after all others.
+        let rank = |replica: &Replica| {
+            let id = replica.broker;
+            let is_cordoned = cluster.broker(id).is_some_and(Broker::is_cordoned);
+            let in_rack =
+                partition.brokers().filter(|other| cluster.rack(*other) == cluster.rack(id)).count();
+            let health = (!replica.in_sync, !cluster.runs(id), replica.dir.is_none());
+            (health, is_cordoned, in_rack, id != partition.leader, counts.get(&id).copied())
+        };
+        let ranked = partition.replicas.iter().map(rank).zip(0..);
+        let Some((_, at)) = ranked.max() else { break };
+        counts.entry(partition.replicas.remove(at).broker).and_modify(|count| *count -= 1);
+    }
+    if partition.replica(partition.leader).is_none() {
+        partition.leader = partition.replicas.iter().find(|it| it.in_sync).map_or(-1, |it| it.broker);
+    }
+    let missing = (NodeId::MIN..).take(factor - partition.replicas.len());
+    partition.replicas.extend(missing.map(|broker| Replica { broker, ..Replica::default() }));
+}

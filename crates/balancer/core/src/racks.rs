@@ -1,0 +1,119 @@
+//! The one rule for the loss of a rack. Plans and the diagnosis of a cluster both use it.
+
+use std::{fmt, sync::Arc};
+
+use ottla_types::NodeId;
+
+use crate::{Cluster, Move, Topic};
+
+/// The state of a partition after the loss of the rack with most of its replicas, the mildest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RackLoss {
+    /// Reads and writes go on.
+    Survives,
+    /// Fewer replicas than `min.insync.replicas` remain, so writes with `acks=all` fail.
+    BelowMinimum,
+    /// No replica remains.
+    Offline,
+}
+
+impl RackLoss {
+    /// Judges a placement by the rack of each replica. Brokers without a rack form one rack.
+    #[must_use]
+    pub fn of(racks: &[Option<&str>], min_in_sync: usize) -> Self {
+        let remaining = |lost| racks.iter().filter(|rack| *rack != lost).count();
+        match racks.iter().map(remaining).min().unwrap_or(0) {
+            0 => Self::Offline,
+            left if left < min_in_sync => Self::BelowMinimum,
+            _ => Self::Survives,
+        }
+    }
+}
+
+impl Cluster {
+    /// Judges a partition of a topic that has its replicas on these brokers.
+    #[must_use]
+    pub fn rack_loss(&self, topic: &Topic, brokers: &[NodeId]) -> RackLoss {
+        RackLoss::of(&self.racks(brokers), topic.min_in_sync)
+    }
+
+    /// True if a partition would bear the loss of a rack less well, or more replicas would share racks.
+    pub(crate) fn gives_up_racks(&self, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> bool {
+        let used = |brokers| {
+            let racks = self.racks(brokers);
+            (0..racks.len()).filter(|&at| !racks[..at].contains(&racks[at])).count()
+        };
+        let is_weaker = self.rack_loss(topic, to) > self.rack_loss(topic, from);
+        is_weaker || used(to) < used(from).min(to.len())
+    }
+
+    pub(crate) fn rack(&self, id: NodeId) -> Option<&str> {
+        self.broker(id)?.rack.as_deref()
+    }
+
+    /// Returns the rack of each broker. Omits dead brokers without one, because they may be unregistered.
+    fn racks(&self, brokers: &[NodeId]) -> Vec<Option<&str>> {
+        brokers
+            .iter()
+            .filter(|id| self.runs(**id) || self.rack(**id).is_some())
+            .map(|id| self.rack(*id))
+            .collect()
+    }
+}
+
+/// The partitions for which moves give up racks. Its text tells the harm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FewerRacks {
+    /// Number of such partitions.
+    pub partitions: usize,
+    /// Number of those that the loss of one rack would take offline.
+    pub offline: usize,
+    /// Number of the others that it would take below `min.insync.replicas`.
+    pub below_minimum: usize,
+    /// Topic of one partition.
+    pub topic: Arc<str>,
+}
+
+impl Move {
+    /// Returns the effect of a rack's loss after the move, if the move gives up racks.
+    pub(crate) fn given_up_racks(&self, cluster: &Cluster) -> Option<RackLoss> {
+        let (topic, _) = cluster.partition(&self.topic, self.index)?;
+        cluster.gives_up_racks(topic, &self.from, &self.to).then(|| cluster.rack_loss(topic, &self.to))
+    }
+}
+
+impl FewerRacks {
+    /// Counts the moves that give up racks. `None` if none does.
+    pub(crate) fn of(cluster: &Cluster, moves: &[Move]) -> Option<Self> {
+        let mut found = None;
+        for one in moves {
+            let Some(loss) = one.given_up_racks(cluster) else { continue };
+            let empty = || Self { partitions: 0, offline: 0, below_minimum: 0, topic: one.topic.clone() };
+            let sum = found.get_or_insert_with(empty);
+            sum.partitions += 1;
+            sum.offline += usize::from(loss == RackLoss::Offline);
+            sum.below_minimum += usize::from(loss == RackLoss::BelowMinimum);
+        }
+        found
+    }
+}
+
+impl fmt::Display for FewerRacks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { partitions, offline, below_minimum, topic } = self;
+        match partitions {
+            1 => write!(f, "1 partition of topic {topic} would depend more on one rack.")?,
+            _ => write!(
+                f,
+                "{partitions} partitions would depend more on one rack, for example of topic {topic}."
+            )?,
+        }
+        if *offline > 0 {
+            write!(f, " {offline} would not survive the loss of that rack.")?;
+        }
+        if *below_minimum > 0 {
+            write!(f, " {below_minimum} would fall below min.insync.replicas without that rack.")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Decides whether an operator's plan may run.
+
+use ottla_balancer_core::{Cluster, Goals, Move, Pause, Plan, Problem};
+use ottla_types::FirstFew;
+
+use crate::run::{RunError, impossible};
+
+/// Checks the first plan of a command, before anything changes. Racks need a consent besides this check.
+///
+/// # Errors
+/// A broker is down and no move is urgent, or the goals cannot be reached.
+pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
+    match cluster.pause(goals) {
+        Some(pause @ Pause::BrokerDown(_)) if !is_urgent(cluster, plan, goals) => {
+            // A problem of the plan may remain when the broker is back.
+            let problem = check_goals(cluster, plan, goals).err().map(|why| format!("{why} Besides, "));
+            impossible(format!("{}{pause}", problem.unwrap_or_default()))
+        }
+        _ => check_goals(cluster, plan, goals),
+    }
+}
+
+/// True if a move of the plan also runs during a pause.
+pub(crate) fn is_urgent(cluster: &Cluster, plan: &Plan, goals: &Goals) -> bool {
+    plan.moves.iter().any(|one| one.is_urgent(cluster, goals))
+}
+
+/// Fails if the plan cannot drain its brokers, or change its replication factor. A drain first does the part
+/// that it can, if that replaces lost replicas or only offline partitions remain. The next plan then fails.
+pub(crate) fn check_goals(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
+    let blocking = || plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
+    let reasons = blocking().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    if let Some(factor) = &goals.factor {
+        return impossible(format!("the replication factor of {} cannot change. {reasons}", factor.topic));
+    }
+    let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
+    let Some(id) = keeps.map(|load| load.broker) else { return Ok(()) };
+    // An earlier run may have left moves and throttles.
+    let has_work = plan.moves.iter().any(Move::copies) || cluster.has_own_throttle();
+    let only_offline = blocking().all(|it| matches!(it, Problem::Offline { .. }));
+    if is_urgent(cluster, plan, goals) || (has_work && (only_offline || !cluster.runs(id))) {
+        return Ok(());
+    }
+    let mut kept = FirstFew::default();
+    let held = cluster.partitions().filter(|(_, partition)| partition.replica(id).is_some());
+    held.for_each(|(topic, partition)| kept.push(topic.name_of(partition)));
+    impossible(format!("broker {id} cannot be drained. It still has {kept}. {reasons}"))
+}
+
+/// True if the leaving brokers are empty, and the topic has its new replication factor.
+#[must_use]
+pub fn is_reached(cluster: &Cluster, goals: &Goals) -> bool {
+    let has_factor = goals.factor.as_ref().is_none_or(|factor| {
+        let mut own = cluster.partitions().filter(|(topic, _)| topic.name == factor.topic);
+        cluster.partition(&factor.topic, 0).is_some()
+            && own.all(|(_, partition)| {
+                partition.replicas.len() == factor.replicas && !partition.is_reassigned()
+            })
+    });
+    has_factor && goals.leaving.iter().all(|id| cluster.replicas_on(*id) == 0)
+}
