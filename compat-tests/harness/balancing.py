@@ -64,6 +64,20 @@ def spread(cluster: Cluster, nodes: list[Node]) -> Cluster:
     return cluster
 
 
+def configure(cluster: Cluster, **values: str) -> None:
+    """Sets keys below `ottla.balance` for all brokers. Their names have `_` instead of a dot."""
+    config = {f"ottla.balance.{key.replace('_', '.')}": value for key, value in values.items()}
+    view.configure(view.askable(cluster)[0], view.BROKER_CONFIGS, "", config)
+
+
+def in_racks(cluster: Cluster, racks: str) -> Cluster:
+    """Gives each broker one letter as its rack, before the start."""
+    for node, rack in zip(cluster.brokers, racks, strict=True):
+        node.overrides["broker.rack"] = rack
+        node.configure()
+    return cluster
+
+
 def lopsided(cluster: Cluster) -> Cluster:
     """Puts TOPIC on the first two brokers. A third broker must get four of the twelve replicas."""
     return spread(cluster, cluster.brokers[:2])

@@ -15,9 +15,7 @@ pytestmark = [pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own")
 
 def test_balance_separates_replicas_when_they_share_a_rack(new_cluster):
     cluster, racks = new_cluster("1+4", overrides=balancing.PROPERTIES), {2: "a", 3: "a", 4: "b", 5: "b"}
-    for node in cluster.brokers:
-        node.overrides["broker.rack"] = racks[node.number]
-        node.configure()
+    balancing.in_racks(cluster, "".join(racks.values()))
     make_topic_at(cluster.start(), TOPIC, {0: [2, 3], 1: [3, 2], 2: [4, 5], 3: [5, 4]}, min_insync_replicas="1")
     balancing.fill(cluster, TOPIC)
     with balance.Watch(cluster) as watch:

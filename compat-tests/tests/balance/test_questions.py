@@ -141,6 +141,15 @@ def test_drain_refuses_when_too_few_brokers_remain(cluster):
     assert done.status == 1 and "triple" in done.json["error"]
 
 
+@pytest.mark.parametrize(
+    ("topic", "factor", "reason"),
+    [("triple", "1", "min.insync.replicas=2"), ("triple", "4", "only 3 of the brokers"), ("absent", "2", "no topic")],
+)
+def test_refuses_a_factor_when_it_is_impossible(cluster, topic, factor, reason):
+    done = run(cluster, "--json", "set-replication-factor", topic, factor, *AGREED)
+    assert done.status == 1 and reason in done.json["error"]
+
+
 @pytest.mark.parametrize(("typed", "meant"), [("balanse", "balance"), ("balance --dry-rum", "--dry-run")])
 def test_suggests_the_right_word_when_one_is_mistyped(cluster, typed, meant):
     done = run(cluster, *typed.split())

@@ -6,9 +6,8 @@ import subprocess
 import pytest
 
 from harness import balancing
-from harness.balancing import TOPIC
+from harness.balancing import TOPIC, configure
 from harness.checks import balance, metrics
-from harness.nodes import view
 from harness.nodes.placement import make_topic_at
 from harness.nodes.restarts import start_again
 from harness.ports import free_port
@@ -30,12 +29,6 @@ def cluster(new_cluster):
         node.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
         node.configure()
     return made.start()
-
-
-def configure(cluster, **values: str) -> None:
-    """Sets keys below `ottla.balance` for all brokers. Their names have `_` instead of a dot."""
-    config = {f"ottla.balance.{key.replace('_', '.')}": value for key, value in values.items()}
-    view.configure(view.askable(cluster)[0], view.BROKER_CONFIGS, "", config)
 
 
 def metric(node, name: str) -> float | None:
@@ -155,8 +148,9 @@ def test_drain_takes_over_when_setting_fills_the_broker(cluster):
 
 @pytest.fixture
 def small_disks(new_cluster):
-    """Broker 2 has a file system of 64 MB in memory, and broker 3 has one of 512 MB."""
-    made = new_cluster("1+2", overrides=PROPERTIES | {"log.segment.delete.delay.ms": "0"})
+    """Broker 2 has a file system of 64 MB in memory, and broker 3 has one of 512 MB. The long delay of deletions
+    does not apply to moved replicas."""
+    made = new_cluster("1+2", overrides=PROPERTIES | {"log.segment.delete.delay.ms": "3600000"})
     for node, size in zip(made.brokers, ("64m", "512m")):
         node.data.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", node.data], check=True)

@@ -6,6 +6,8 @@ from collections import defaultdict
 
 import pytest
 
+from harness import balancing
+from harness.checks import balance
 from harness.disks import checks, logs
 from harness.disks.client import GROUP, Client, error_in, produce_body
 from harness.disks.disk import Disk, LayeredDisk
@@ -331,3 +333,21 @@ def test_fails_no_write_when_the_disk_stalls_for_4_s(new_watched):
     scene.assert_recovered()
     assert scene.states() == before
     assert HANGS not in scene.victim.log
+
+
+@pytest.mark.long
+def test_balancer_replaces_replicas_when_dir_stays_hung(new_watched):
+    machines = new_watched("3", overrides=SHORT, two_dirs=(3,))
+    victim, client = machines.nodes[3], Client(machines)
+    disk = machines.second_disks[victim]
+    client.create("hung", [[1, 3], [2, 3]], {"min.insync.replicas": "1"})
+    checks.until_in_sync(machines, client, {"hung"})
+    log_dirs.move(victim, "hung", [0, 1], disk.place)
+    has_moved = lambda: all(set(p.replicas) == set(p.isr) == {1, 2} for p in view.partitions(machines, "hung").values())
+    with disk.frozen():
+        balancing.fill(machines, "hung")
+        machines.until("a hung dir", lambda: HANGS in victim.log)
+        balancing.configure(machines, enable="true", interval_ms="200", broker_timeout_ms="1000")
+        machines.until("copies on the other brokers", has_moved)
+    balance.until_even(machines, {1, 2, 3})
+    balancing.check_records(machines, "hung")

@@ -4,9 +4,11 @@
 
 mod args;
 mod can_stop;
+mod findings;
 mod jobs;
 mod meter;
 mod plan;
+mod resend;
 mod signals;
 mod status;
 
@@ -52,12 +54,16 @@ pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)
 /// Returns the exit code.
 async fn execute(args: &Args, output: &mut Output) -> Result<u8> {
     match &args.command {
-        Command::Status => status::run(&connect(args)?, output).await,
+        Command::Status { brokers_only } => status::run(&connect(args)?, *brokers_only, output).await,
         Command::CanStop { id } => can_stop::run(&connect(args)?, *id, output).await,
         Command::Balance(options) => jobs::balance(&connect(args)?, options, output).await,
         Command::Drain { ids, unregister, options } => {
             jobs::drain(&connect(args)?, ids, *unregister, options, output).await
         }
+        Command::SetReplicationFactor { topic, factor, options } => {
+            jobs::set_factor(&connect(args)?, topic, (*factor).into(), options, output).await
+        }
+        Command::ResendDeadLetters(what) => resend::run(&connect(args)?, what, output).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Ottla::command(), "ottla", &mut script);

@@ -43,8 +43,12 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Shows brokers, disks, the quorum, unhealthy partitions and running moves
-    Status,
+    /// Shows the problems of the cluster and its groups, with brokers, disks and running moves
+    Status {
+        /// Judges only nodes, disks and replicas, and ignores groups and racks. Suits the wait after a restart
+        #[arg(long)]
+        brokers_only: bool,
+    },
     /// Spreads replicas and leaders evenly: shows a plan, asks, and moves them
     Balance(Options),
     /// Cordons brokers, moves their replicas away, and says when they may stop
@@ -58,6 +62,18 @@ pub(super) enum Command {
         #[command(flatten)]
         options: Options,
     },
+    /// Adds or removes replicas, until each partition of a topic has this number
+    SetReplicationFactor {
+        /// Name of the topic
+        topic: String,
+        /// Number of replicas of each partition
+        #[arg(value_parser = value_parser!(u16).range(1..))]
+        factor: u16,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Sends the dead letters of a share group to its queue again, with keys and headers
+    ResendDeadLetters(super::resend::Args),
     /// Says whether a restart of a node is safe now
     CanStop {
         /// Id of the broker or controller
@@ -78,6 +94,9 @@ pub(super) struct Options {
     /// Skips the question
     #[arg(long, short)]
     pub yes: bool,
+    /// Accepts a plan after which partitions depend more on one rack; --yes does not
+    #[arg(long)]
+    pub allow_fewer_racks: bool,
     /// Bytes per second that each broker may send and fetch for moves, or "none"
     #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = throttle)]
     pub throttle: Throttle,

@@ -1,10 +1,10 @@
-//! `ottla cluster balance` and `ottla cluster drain`.
+//! `ottla cluster balance`, `drain` and `set-replication-factor`.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use ottla_balancer_core::{Goals, Limits, Pause, Plan, plan};
-use ottla_balancer_manager::{Outcome, Run, Survey, Watch, check_drains};
+use ottla_balancer_core::{Factor, Goals, Limits, Plan, plan};
+use ottla_balancer_manager::{Outcome, Run, Survey, Watch, check_plan, is_reached};
 use ottla_client::{Client, Failure as _, Node, Topic};
 use ottla_types::{ErrorCode, NodeId, SystemClock};
 use tokio::time::sleep;
@@ -28,10 +28,10 @@ const FENCING_SURVEYS: usize = 30;
 const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
-    let goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
+    let mut goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
     let clock = SystemClock::new();
     let mut watch = Watch::new(client, &clock);
-    let (survey, plan) = prepare(&mut watch, &goals, output).await?;
+    let (survey, plan) = prepare(&mut watch, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
         return finish("planned", &plan, output);
@@ -40,6 +40,7 @@ pub(super) async fn balance(client: &Client, options: &Options, output: &mut Out
     if !plan.moves.is_empty() || survey.cluster.has_own_throttle() {
         confirm(
             if plan.moves.is_empty() { "Finish the moves of an earlier run?" } else { "Move them?" },
+            &plan,
             options,
         )?;
         let mut signals = Signals::catch()?;
@@ -59,21 +60,24 @@ pub(super) async fn drain(
     output: &mut Output,
 ) -> Result<u8> {
     let leaving = ids.iter().copied().collect();
-    let goals =
+    let mut goals =
         Goals { disk_limit_percent: options.disk_limit, leaving, only_leaving: true, ..Goals::default() };
     let clock = SystemClock::new();
     let mut watch = Watch::new(client, &clock);
-    let (_, plan) = prepare(&mut watch, &goals, output).await?;
-    check_drains(&plan, &goals)?;
+    let (survey, plan) = prepare(&mut watch, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
         return finish("planned", &plan, output);
     }
-    confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), options)?;
+    confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), &plan, options)?;
     let mut signals = Signals::catch()?;
     let outcome = carry_out(watch, goals.clone(), &plan, options, &mut signals).await;
     if !outcome.as_ref().is_ok_and(|outcome| *outcome != Outcome::Interrupted) {
-        output.say("The cordon stays. Delete cordoned.log.dirs with kafka-configs to use the broker again.");
+        if goals.leaving.iter().any(|id| survey.cluster.runs(*id)) {
+            output.say(
+                "The cordon stays. Delete cordoned.log.dirs with kafka-configs to use the broker again.",
+            );
+        }
         outcome?;
         return interrupted(&plan, output);
     }
@@ -97,8 +101,41 @@ pub(super) async fn drain(
     finish("done", &plan, output)
 }
 
-/// Surveys the cluster and plans. Refuses an unknown broker, and a cluster with a broker that is down.
-async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> Result<(Survey, Plan)> {
+pub(super) async fn set_factor(
+    client: &Client,
+    topic: &str,
+    replicas: usize,
+    options: &Options,
+    output: &mut Output,
+) -> Result<u8> {
+    let factor = Some(Factor { topic: topic.into(), replicas });
+    let mut goals = Goals { disk_limit_percent: options.disk_limit, factor, ..Goals::default() };
+    let clock = SystemClock::new();
+    let mut watch = Watch::new(client, &clock);
+    let (Survey { cluster, .. }, plan) = prepare(&mut watch, &mut goals, output).await?;
+    print(&plan, options, output);
+    if replicas == 1 {
+        output.say("Warning: With one replica, the loss of a disk destroys records.");
+    } else if cluster.partition(topic, 0).is_some_and(|(topic, _)| topic.min_in_sync == replicas) {
+        output.say(format_args!(
+            "Warning: min.insync.replicas is {replicas}, too. Writes with acks=all fail while one replica is down."
+        ));
+    }
+    if options.dry_run {
+        return finish("planned", &plan, output);
+    }
+    if !is_reached(&cluster, &goals) || cluster.has_own_throttle() {
+        confirm(&format!("Change the replication factor of {topic} to {replicas}?"), &plan, options)?;
+        if carry_out(watch, goals, &plan, options, &mut Signals::catch()?).await? == Outcome::Interrupted {
+            return interrupted(&plan, output);
+        }
+    }
+    output.say(format_args!("Each partition of {topic} has {}.", count(replicas, "replica")));
+    finish("done", &plan, output)
+}
+
+/// Surveys the cluster and plans. Refuses an unknown broker or topic, and a plan that cannot run.
+async fn prepare(watch: &mut Watch<'_>, goals: &mut Goals, output: &mut Output) -> Result<(Survey, Plan)> {
     watch.client.cluster_at_once().await?;
     let mut survey = watch.survey().await.map_err(|error| match error.retriable_if_temporary() {
         error if error.is_retriable() => anyhow!("{NO_CONTROLLER} The last error: {error}"),
@@ -106,6 +143,11 @@ async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> R
     })?;
     if let Some(id) = goals.leaving.iter().find(|id| survey.cluster.broker(**id).is_none()) {
         return Err(unknown(&survey, *id));
+    }
+    if let Some(Factor { topic, .. }) = &goals.factor
+        && survey.cluster.partition(topic, 0).is_none()
+    {
+        bail!("the cluster has no topic {topic}. List its topics with: ottla kafka-topics --list");
     }
     for round in 1.. {
         sleep(SAMPLE).await;
@@ -120,10 +162,10 @@ async fn prepare(watch: &mut Watch<'_>, goals: &Goals, output: &mut Output) -> R
             _ => {}
         }
     }
-    if let Some(pause @ Pause::BrokerDown(_)) = survey.cluster.pause(goals) {
-        bail!("{pause}");
-    }
+    // The operator sees the plan, so an offline log dir needs no timeout.
+    goals.failed_dirs = survey.cluster.with_offline_dirs();
     let plan = plan(&survey.cluster, goals);
+    check_plan(&survey.cluster, &plan, goals)?;
     Ok((survey, plan))
 }
 
@@ -134,6 +176,8 @@ async fn carry_out(
     options: &Options,
     signals: &mut Signals,
 ) -> Result<Outcome> {
+    // Later plans of the run need the same consent as the first one.
+    let goals = Goals { keeps_racks: !options.allow_fewer_racks, ..goals };
     let limits = Limits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
     Ok(Run::new(watch, goals, limits, &mut Meter::new(signals)).carry_out(plan).await?)
 }

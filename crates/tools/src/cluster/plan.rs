@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use indicatif::HumanDuration;
-use ottla_balancer_core::{Load, Plan};
+use ottla_balancer_core::{Load, Plan, Reason};
 use serde_json::{Value, json};
 
 use super::{Output, args::Options, count, few, size};
@@ -73,6 +73,14 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
             options.disk_limit
         ));
     }
+    for id in &plan.failed_dirs {
+        output
+            .line(format_args!("Warning: A log directory of broker {id} is offline. The plan gives it up."));
+    }
+    if let Some(racks) = &plan.fewer_racks {
+        output
+            .line(format_args!("Warning: The plan gives up racks. {racks} This needs --allow-fewer-racks."));
+    }
     output.line(summary(plan, options));
     output.console.flush();
 }
@@ -82,14 +90,16 @@ fn summary(plan: &Plan, options: &Options) -> String {
         return "The plan has no moves.".to_owned();
     }
     let copies = plan.moves.iter().filter(|one| one.copies()).count();
-    let leaders = count(plan.moves.len() - copies, "partition");
+    let is_factor = plan.moves.iter().any(|one| one.reason == Reason::Factor);
+    let change = if is_factor { "deletes replicas" } else { "changes the leader" };
+    let others = count(plan.moves.len() - copies, "partition");
     if copies == 0 {
-        return format!("The plan changes the leader of {leaders}, and copies nothing.");
+        return format!("The plan {change} of {others}, and copies nothing.");
     }
     let mut text =
         format!("The plan moves {} and copies {}.", count(copies, "partition"), size(plan.bytes()));
     if copies < plan.moves.len() {
-        text += &format!(" It also changes the leader of {leaders}.");
+        text += &format!(" It also {change} of {others}.");
     }
     // The broker that receives the most bytes needs the longest time.
     let mut received = BTreeMap::new();
@@ -109,9 +119,19 @@ fn summary(plan: &Plan, options: &Options) -> String {
     text
 }
 
-/// Asks on the terminal, unless `--yes` was given.
-pub(super) fn confirm(question: &str, options: &Options) -> Result<()> {
-    if options.yes {
+/// Asks on the terminal, unless `--yes` was given. Refuses a plan that gives up racks without its own option.
+pub(super) fn confirm(question: &str, plan: &Plan, options: &Options) -> Result<()> {
+    if let (Some(racks), false) = (&plan.fewer_racks, options.allow_fewer_racks) {
+        bail!(
+            "the plan gives up racks, so nothing was changed. {racks} Add --allow-fewer-racks to accept that"
+        );
+    }
+    ask(question, options.yes)
+}
+
+/// Fails unless the user agrees, or has given `--yes`.
+pub(super) fn ask(question: &str, yes: bool) -> Result<()> {
+    if yes {
         return Ok(());
     }
     ensure!(io::stdin().is_terminal(), "there is no terminal to ask on. Add --yes to carry out the plan");
@@ -133,12 +153,16 @@ pub(super) fn object(result: &str, plan: &Plan) -> Value {
         })
     });
     let load = |Load { broker, replicas, leaders, bytes, traffic }: &Load| json!({ "broker": broker, "replicas": replicas, "leaders": leaders, "bytes": bytes, "traffic": traffic });
+    let fewer_racks = plan.fewer_racks.as_ref().map(
+        |it| json!({ "partitions": it.partitions, "offline": it.offline, "below_minimum": it.below_minimum }),
+    );
     json!({
         "result": result,
         "plan": {
             "moves": Value::from_iter(moves),
             "bytes": plan.bytes(),
             "problems": Value::from_iter(plan.problems.iter().map(ToString::to_string)),
+            "fewer_racks": fewer_racks,
             "nearly_full": plan.nearly_full,
             "before": Value::from_iter(plan.before.iter().map(load)),
             "after": Value::from_iter(plan.after.iter().map(load)),

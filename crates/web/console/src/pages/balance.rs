@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use maud::{Markup, html};
-use ottla_balancer_core::{Goals, Limits, Load, Pause, Plan, Progress, plan};
-use ottla_balancer_manager::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_drains};
+use ottla_balancer_core::{Goals, Limits, Load, Plan, Progress, plan};
+use ottla_balancer_manager::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_plan};
 use ottla_security_core::Principal;
 use ottla_types::{Millis, NodeId};
 
@@ -110,7 +110,7 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
     let throttle = request.given("throttle").unwrap_or("50MiB").trim();
     let limit = request.given("limit").unwrap_or("85").trim();
     let percent = limit.parse().ok().filter(|percent| (1..=100).contains(percent));
-    let goals = Goals {
+    let mut goals = Goals {
         disk_limit_percent: percent.unwrap_or(85),
         leaving: drained.into_iter().collect(),
         only_leaving: drained.is_some(),
@@ -119,10 +119,13 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
     let image = request.shared.parts.image.get();
     let is_large = image.topics.iter().flat_map(|topic| topic.iter()).nth(MANY_PARTITIONS).is_some();
     let is_late = is_large && !request.is_post && request.given("plan").is_none();
-    let (planned, obstacle) = if is_late { Default::default() } else { make_plan(request, &goals).await? };
+    let (planned, obstacle) =
+        if is_late { Default::default() } else { make_plan(request, &mut goals).await? };
     let id = drained.map(|id| id.to_string());
     let title = id.as_ref().map_or("Balance the cluster".into(), |id| format!("Drain broker {id}"));
-    let job = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
+    let mut job = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
+    goals.keeps_racks = !(request.is_post && request.is_checked("fewer_racks"));
+    job.extend((!goals.keeps_racks).then_some("--allow-fewer-racks"));
     let change = Change {
         title: title.clone(),
         action: "Start the moves",
@@ -130,6 +133,11 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
             p { @if drained.is_some() { "This cordons the broker, and moves all its replicas away." } @else { "This evens out replicas, bytes and leaders." } " Clients go on meanwhile." }
             (html::field("Throttle", "throttle", throttle, "Bytes per second that each broker may copy, or none."))
             (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
+            // A link must not give this consent, so only a sent form selects the box.
+            @if is_late || planned.fewer_racks.is_some() {
+                label.check { input type="checkbox" name="fewer_racks" checked[!goals.keeps_racks]; "Allow fewer racks" }
+            }
+            input type="hidden" name="fewer_racks" value="";
         },
         preview: html! {
             @if is_late { p #late role="status" { "The cluster is large, so " a href=(request.with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
@@ -146,6 +154,11 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
     change
         .offer(request, async {
             obstacle.map_or(Ok(()), |why| Err(PageError::invalid(why)))?;
+            if goals.keeps_racks && planned.fewer_racks.is_some() {
+                return Err(PageError::invalid(
+                    "Nothing was changed. Select \"Allow fewer racks\" to accept this plan.",
+                ));
+            }
             percent.ok_or_else(|| PageError::invalid("Enter a disk limit from 1 to 100."))?;
             let rate =
                 throttle.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|rate| *rate >= 1000);
@@ -160,17 +173,15 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
 }
 
 /// Returns the plan, and the reason why it cannot run.
-async fn make_plan(request: &Request, goals: &Goals) -> Result<(Plan, Option<String>)> {
+async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option<String>)> {
     let survey = Survey::take(request.client()).await?;
     if goals.leaving.iter().any(|id| survey.cluster.broker(*id).is_none()) {
         return Err(PageError::missing("The cluster has no such broker. Choose one from the list."));
     }
+    goals.failed_dirs = survey.cluster.with_offline_dirs();
     let planned = plan(&survey.cluster, goals);
-    let obstacle = match survey.cluster.pause(goals) {
-        Some(pause @ Pause::BrokerDown(_)) => Some(pause.to_string()),
-        _ => check_drains(&planned, goals).err().map(|why| why.to_string()),
-    };
-    Ok((planned, obstacle.map(|why| html::sentence(&why))))
+    let obstacle = check_plan(&survey.cluster, &planned, goals).err();
+    Ok((planned, obstacle.map(|why| html::sentence(&why.to_string()))))
 }
 
 fn preview(plan: &Plan) -> Markup {
@@ -182,8 +193,12 @@ fn preview(plan: &Plan) -> Markup {
         }
     };
     html! {
+        @if let Some(racks) = &plan.fewer_racks {
+            (html::alert(Tone::Bad, &html! { strong { "The plan gives up racks." } " " (racks) " To avoid this, first add a broker to the missing rack." }))
+        }
         p { strong { @if plan.moves.is_empty() { "Nothing needs to move." } @else { "The plan has " (count(plan.moves.len(), "move")) ", and copies " (size(plan.bytes())) "." } } }
         @for problem in &plan.problems { (html::alert(Tone::Warn, &html! { (problem) })) }
+        @for id in &plan.failed_dirs { (html::alert(Tone::Warn, &html! { "A log directory of broker " (id) " is offline. The plan gives it up." })) }
         (html::table("Plan", &["Broker", "#Replicas", "#Leaders", "#On disks"], &rows))
     }
 }
@@ -218,9 +233,10 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: P
             (Ok(Outcome::Interrupted), _) => {
                 (Tone::Plain, format!("The moves were stopped. Finished ones stay.{cordon}"))
             }
-            (Err(error), _) => {
-                (Tone::Bad, format!("The moves have failed. {}{cordon}", html::sentence(&error.to_string())))
-            }
+            (Err(error), _) => (
+                Tone::Bad,
+                format!("The job is not complete. {}{cordon}", html::sentence(&error.to_string())),
+            ),
         };
         onlooker.with(|job| job.end = Some(end));
     });

@@ -1,0 +1,143 @@
+"""Lost replicas are replaced, while other faults last."""
+
+import time
+
+import pytest
+
+from harness import balancing
+from harness.balancing import AGREED, TOPIC, Command, configure, run
+from harness.checks import balance
+from harness.nodes import log_dirs, view
+from harness.nodes.placement import make_topic_at, until_led
+from harness.nodes.restarts import start_again
+from harness.waiting import until
+from harness.wire import requests
+from harness.wire.raw import build_batch
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no balancer")
+
+PROPERTIES = balancing.PROPERTIES | {"ottla.balance.interval.ms": "200", "ottla.balance.disk.limit.percent": "100"}
+OUTAGES = "ottla.balance.outages"
+
+
+def partitions(cluster) -> list[view.Partition]:
+    return [partition for (topic, _), partition in balance.layout(cluster).items() if topic == TOPIC]
+
+
+def until_whole(cluster, factor: int) -> None:
+    is_whole = lambda p: len(p.replicas) == len(p.isr) == factor
+    until("all copies", lambda: all(map(is_whole, partitions(cluster))))
+    balancing.check_records(cluster)
+
+
+def kill(cluster, number: int) -> None:
+    cluster.nodes[number].kill()
+    until("smaller in-sync sets", lambda: all(number not in p.isr for p in partitions(cluster)))
+
+
+@pytest.fixture
+def degraded(new_cluster):
+    """Five brokers. A failed log dir of broker 3 had two replicas of TOPIC, and the only one of another topic."""
+    cluster = new_cluster("1+5", overrides=PROPERTIES)
+    log_dirs.start_with_two_dirs(cluster)
+    make_topic_at(cluster, TOPIC, {0: [2, 3, 6], 1: [3, 4, 5], 2: [6, 4, 5], 3: [5, 3, 6]}, min_insync_replicas="1")
+    make_topic_at(cluster, "scratch", {0: [3]})
+    balancing.fill(cluster, TOPIC)
+    victim = cluster.nodes[3]
+    log_dirs.move(victim, TOPIC, [3], victim.data)
+    log_dirs.move(victim, TOPIC, [0, 1], log_dirs.second_dir(victim))
+    log_dirs.move(victim, "scratch", [0], log_dirs.second_dir(victim))
+    log_dirs.take_away(log_dirs.second_dir(victim))
+    balance.ask(victim, *requests.produce(8, "scratch", build_batch([b"x"])))
+    until_led(cluster, "scratch", 0, -1)
+    return cluster
+
+
+def test_setting_heals_when_a_dir_and_a_broker_have_failed(degraded):
+    kill(degraded, 6)
+    configure(degraded, enable="true", broker_timeout_ms="1000")
+    until("no failed replica", lambda: all(3 not in p.replicas for p in partitions(degraded) if p.index < 2))
+    until_whole(degraded, 3)
+    assert "A log directory of broker 3 has been offline" in degraded.nodes[2].log
+
+
+@pytest.mark.long
+def test_balance_heals_when_a_dir_has_failed(degraded):
+    done = run(degraded, "balance", "--json", *AGREED)
+    assert done.status == 0 and "scratch" in done.json["plan"]["problems"][0]
+    lost = {move["partition"] for move in done.json["plan"]["moves"] if move["reason"] == "lost"}
+    assert lost == {f"{TOPIC}-0", f"{TOPIC}-1"}
+    until_whole(degraded, 3)
+    drained = run(degraded, "drain", "3", *AGREED)
+    assert drained.status == 1 and "It still has scratch-0." in drained.text
+
+
+@pytest.mark.long
+def test_drain_moves_the_rest_when_one_partition_is_lost(new_cluster):
+    cluster = new_cluster("1+4", overrides=PROPERTIES).start()
+    balancing.spread(cluster, cluster.brokers)
+    make_topic_at(cluster, "scratch", {0: [5]})
+    kill(cluster, 5)
+    done = run(cluster, "drain", "5", "--unregister", *AGREED)
+    assert done.status == 1 and "It still has scratch-0." in done.text and 5 in balance.registered(cluster)
+    until_whole(cluster, 2)
+    balance.until_no_throttle(cluster)
+    # The lost partition blocks no later job either.
+    assert run(cluster, "drain", "4", *AGREED).status == 0
+
+
+@pytest.mark.long
+def test_drain_makes_copies_when_another_broker_is_down(new_cluster):
+    cluster = new_cluster("1+5", overrides=PROPERTIES).start()
+    make_topic_at(cluster, TOPIC, {0: [2, 3, 6], 1: [2, 5, 6], 2: [2, 5, 6]}, min_insync_replicas="1")
+    balancing.fill(cluster, TOPIC)
+    kill(cluster, 5)
+    kill(cluster, 6)
+    copies = lambda: {p.index: len(p.isr) for p in partitions(cluster)}
+    with Command(cluster, "drain", "6", "--moves-per-broker", "1", *AGREED) as first:
+        first.until("one more copy of each partition", lambda: copies() == {0: 3, 1: 2, 2: 2})
+        assert first.text.index(f"{TOPIC}-2") < first.text.index(f"{TOPIC}-0")
+        first.until_said("ottla cluster drain 5")
+        assert run(cluster, "drain", "5", *AGREED).status == 0
+        assert first.status == 0
+    until_whole(cluster, 3)
+
+
+@pytest.mark.long
+def test_timeout_goes_on_when_balancers_broker_restarts(new_cluster):
+    cluster = new_cluster("1+3", overrides=PROPERTIES).start()
+    balancing.spread(cluster, cluster.brokers)
+    stored = lambda: view.config_by(cluster.nodes[3], view.BROKER_CONFIGS, "3", OUTAGES) or ""
+    kill(cluster, 4)
+    configure(cluster, enable="true", broker_timeout_ms="36000000")
+    until("the stored outage", lambda: stored().startswith("broker:4:"))
+    # No balancer of this test can see an outage for an hour. So only the stored start can end the timeout.
+    old = f"broker:4:{int(time.time() - 7200) * 1000}"
+    cluster.nodes[2].terminate()
+    until("both outages", lambda: "broker:2:" in stored())
+    configure(cluster, outages=f"{stored().split(',')[0]},{old}")
+    start_again(cluster.nodes[2])
+    until("the end of the short outage", lambda: stored() == old)
+    assert balance.counts(cluster)[0][4] == 4
+    configure(cluster, broker_timeout_ms="3600000")
+    until_whole(cluster, 2)
+    until("no stored outage", lambda: not stored())
+
+
+@pytest.mark.long
+def test_drain_makes_one_copy_when_two_are_lost(new_cluster):
+    cluster = new_cluster("1+4", overrides=PROPERTIES).start()
+    for topic, brokers in {TOPIC: [2, 4, 5], "other": [2, 3]}.items():
+        make_topic_at(cluster, topic, {0: brokers}, min_insync_replicas="1")
+    balancing.fill(cluster, TOPIC)
+    kill(cluster, 4)
+    kill(cluster, 5)
+    done = run(cluster, "drain", "4", "5", *AGREED)
+    assert done.status == 1 and "all possible copies are made" in done.text
+    assert [p.isr for p in partitions(cluster)] == [(2, 3)]
+    # The setting adopts the move that cannot end. It keeps no command from ending.
+    configure(cluster, enable="true", broker_timeout_ms="1000")
+    until("the adoption", lambda: balance.throttles(cluster))
+    assert run(cluster, "set-replication-factor", "other", "1", *AGREED).status == 0
+    assert run(cluster, "set-replication-factor", TOPIC, "2", *AGREED).status == 0
+    until_whole(cluster, 2)
