@@ -220,6 +220,9 @@ impl Applier {
         dynamic_values::report_missing_store(&config, &self.cell.load(), image);
         if !Arc::ptr_eq(&before, &config) {
             dynamic_values::report(&config, &before);
+            if dynamic_values::has_elr(image) && !dynamic_values::has_elr(&self.cell.load()) {
+                dynamic_values::report_lower_minimum(&config, &before);
+            }
             self.config.send_replace(config);
         }
         // This comes last, because it releases the response to the change.

@@ -136,6 +136,25 @@ pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
     }
 }
 
+/// True if the cluster has eligible leader replicas (KIP-966).
+pub(crate) fn has_elr(image: &Image) -> bool {
+    image.feature_level(ottla_metadata::feature::ELIGIBLE_LEADER_REPLICAS_VERSION) > 0
+}
+
+/// Warns if eligible leader replicas have lowered this broker's `min.insync.replicas`. As in Kafka, the
+/// controller's value then becomes the cluster's. The controller does not know the brokers' files.
+pub(crate) fn report_lower_minimum(config: &BrokerConfig, before: &BrokerConfig) {
+    let old = before.topic_defaults.min_insync_replicas;
+    let new = config.topic_defaults.min_insync_replicas;
+    if config.is_broker && new < old {
+        warn!(
+            "This broker's min.insync.replicas falls from {old} to {new}, because eligible leader replicas use \
+             one value for the whole cluster. To raise it, run: kafka-configs --alter --entity-type brokers \
+             --entity-default --add-config min.insync.replicas={old}"
+        );
+    }
+}
+
 /// Reads the newest snapshot and the records after it.
 fn read(log: &SegmentLog, configs: &mut Configs) -> Result<(), RaftError> {
     let dir = log.path();

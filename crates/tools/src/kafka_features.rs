@@ -1,7 +1,8 @@
 //! `kafka-features`: shows and changes the feature levels of a cluster (KIP-584, KIP-1022).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
+use ottla_client::{ConfigScope, Resource};
 use ottla_codec::messages::{
     ApiVersionsRequest, UpdateFeaturesRequest, update_features_request::FeatureUpdateKey,
 };
@@ -24,6 +25,11 @@ const METADATA: Arg = setting("metadata", "RELEASE", "Deprecated: the release fo
 const RELEASE: Arg = setting("release-version", "RELEASE", "All features get the levels of this release.");
 const UNSAFE: Arg = switch("unsafe", "Asks for the change even if it can destroy metadata.");
 const DRY_RUN: Arg = switch("dry-run", "Only checks whether the change is possible.");
+
+/// Time for the questions behind a hint. After it, the update goes on without the hint.
+const HINT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Kafka's number of the source `DYNAMIC_DEFAULT_BROKER_CONFIG`.
+const OF_ALL_BROKERS: i8 = 3;
 
 static PROGRAM: Program = Program {
     name: "kafka-features",
@@ -201,6 +207,15 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
         _ if call.has("unsafe") => 3,
         _ => 2,
     };
+    if levels.get("eligible.leader.replicas.version").is_some_and(|level| *level > 0)
+        && let Ok(Some(minimum @ 2..)) = tokio::time::timeout(HINT_TIMEOUT, own_minimum(client)).await
+    {
+        crate::hints::now(format_args!(
+            "A broker has its own min.insync.replicas={minimum}. Eligible leader replicas replace it by the \
+             value of the cluster or the controller, which may be lower. To keep it, run: kafka-configs --alter \
+             --entity-type brokers --entity-default --add-config min.insync.replicas={minimum}"
+        ));
+    }
     // The controller names only the first feature with an error.
     let ordered = java::map_order(levels.iter().collect::<Vec<_>>(), |(name, _)| name.as_str());
     let request = |_| {
@@ -223,6 +238,16 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
     answer.await.unwrap_or_else(|error: Exception| {
         levels.keys().map(|name| (name.clone(), error.clone())).collect_tree()
     })
+}
+
+/// Returns the highest `min.insync.replicas` of the brokers that do not take it from the cluster's default.
+async fn own_minimum(client: &Client) -> Option<u32> {
+    let nodes = client.cluster().await.ok()?.nodes;
+    let brokers: Vec<_> =
+        nodes.iter().map(|node| Resource::new(ConfigScope::Broker, node.id.to_string())).collect();
+    let configs = client.describe_configs(&brokers, Some(&["min.insync.replicas"]), false).await.ok()?;
+    let entries = configs.into_iter().flatten().flat_map(|config| config.0);
+    entries.filter(|it| it.config_source != OF_ALL_BROKERS).filter_map(|it| it.value?.parse().ok()).max()
 }
 
 /// Returns the line that tells the outcome for a feature.
