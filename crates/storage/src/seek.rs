@@ -3,6 +3,7 @@
 use std::{fs::File, sync::Arc};
 
 use bytes::BytesMut;
+use ottla_records::BatchHeader;
 use ottla_types::Offset;
 use smallvec::SmallVec;
 
@@ -88,6 +89,25 @@ impl LogReader {
         let state = self.state.read();
         let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
         (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
+    }
+
+    /// Returns the header of the first batch that ends after `offset`. Unlike a read, this loads nothing
+    /// ahead, and does not count as a demand for the tail cache.
+    ///
+    /// # Errors
+    /// The disk fails, or the batch is damaged.
+    pub fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, Fault> {
+        let find = || {
+            let Some(found) = self.locate(offset)? else { return Ok(None) };
+            self.walk(&found.view, (found.position, offset), |_, _, header| Ok(Some(header)))
+        };
+        loop {
+            let truncations = self.state.read().truncations;
+            let result = find();
+            if self.state.read().truncations == truncations {
+                return result;
+            }
+        }
     }
 
     /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`, or if unsent

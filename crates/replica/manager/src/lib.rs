@@ -72,6 +72,7 @@ mod traffic;
 mod transactions;
 mod unstored;
 mod upkeep;
+mod waiting;
 mod watchdog;
 
 pub use append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
@@ -105,3 +106,4 @@ pub use slow_calls::DiskCall;
 pub use standing::SharedStanding;
 pub use ticket::Ticket;
 pub use transactions::{Verification, abort_markers, marker};
+pub use waiting::Waiting;

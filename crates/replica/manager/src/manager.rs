@@ -438,6 +438,12 @@ impl ReplicaManager {
         !is_online && self.parts.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
+    /// True if the log dir with this path gets no new replicas (KIP-1066).
+    #[must_use]
+    pub fn is_dir_cordoned(&self, path: &Path) -> bool {
+        is_cordoned(&self.config(), path)
+    }
+
     /// Returns the health of the online log dirs, in the order of `log.dirs`.
     #[must_use]
     pub fn dir_status(&self) -> Vec<DirStatus> {

@@ -1,0 +1,61 @@
+//! Finds the record that waits for a consumer, by the headers of batches (ADR 0067).
+
+use std::ops::Range;
+
+use ottla_records::BatchHeader;
+use ottla_types::{Offset, ProducerId};
+
+use crate::Replica;
+
+/// Maximum number of batches that one search skips. Beyond it, the result is unknown.
+const MAX_SKIPPED: usize = 256;
+
+/// The first record in a range of offsets that an application would receive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiting {
+    /// The range has only markers, aborted transactions and gaps of compaction.
+    Nothing,
+    /// A record.
+    Record {
+        /// Its offset. Compaction may have left only later records of this batch.
+        offset: Offset,
+        /// The newest timestamp of its batch; -1 if there is none.
+        timestamp: i64,
+        /// The producer of its batch; -1 without idempotence.
+        producer: ProducerId,
+    },
+}
+
+impl Replica {
+    /// Looks at local offsets, and may wait for the disk. `None` if the result is unknown.
+    #[must_use]
+    pub fn waiting(&self, mut offsets: Range<Offset>) -> Option<Waiting> {
+        for _ in 0..MAX_SKIPPED {
+            if offsets.is_empty() {
+                return Some(Waiting::Nothing);
+            }
+            let header = self.read_log(|log| Ok(log.header_at(offsets.start)?)).ok()?;
+            let Some(header) = header.filter(|header| header.base_offset < offsets.end) else {
+                return Some(Waiting::Nothing);
+            };
+            if !header.is_control() && header.records_count > 0 && !self.is_of_aborted(&header)? {
+                return Some(Waiting::Record {
+                    offset: header.base_offset.max(offsets.start),
+                    timestamp: header.max_timestamp,
+                    producer: header.producer_id,
+                });
+            }
+            offsets.start = header.next_offset();
+        }
+        None
+    }
+
+    fn is_of_aborted(&self, header: &BatchHeader) -> Option<bool> {
+        if !header.is_transactional() {
+            return Some(false);
+        }
+        let aborted = self.aborted(header.base_offset..header.next_offset())?;
+        let mut own = aborted.iter().filter(|it| it.producer_id == header.producer_id);
+        Some(own.any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset)))
+    }
+}
