@@ -18,15 +18,15 @@ def test_leads_to_the_stuck_record_when_a_group_lags(tab, broker):
     write(broker, name, [{"value": f"payment {n}", "partition": 1, "timestamp": then} for n in range(40)])
     commit(broker, "billing", name, {0: 0, 1: 17, 2: 0})
     tab.open("/")
-    assert tab.rows("Groups") == [["billing", "classic", "Empty", "0", name, "23"]]
+    assert tab.rows("Groups") == [["billing", "no members", "23\n10 min", "classic", "0", name]]
     tab.click("billing")
     assert "has no members" in tab.text and (tab.tile("Lag in records"), tab.tile("Lag in time")) == ("23", "10 min")
     idle_members.settle([idle_members.consumer(broker, "billing", "m" * 22, [name])], 3)
-    tab.until_shown("Most lag is in payments-1")
-    assert tab.rows("Partitions")[0][:7] == [name, "1", "the-client", "17", "40", "23", "10 min"]
+    tab.until_shown("The group is behind. Its lag in payments-1")
+    assert tab.rows("Partitions")[0][:6] == ["payments-1", "23", "10 min", "17", "40", "the-client"]
     until("the lag over time", lambda: "L" in tab.main.locator("path.s0").get_attribute("d"))
     tab.inspect("group")
-    tab.click("Show the oldest waiting record")
+    tab.click("Show the waiting record")
     assert "payment 17" in tab.text
     tab.click("Let the group skip this record")
     assert tab.rows("Preview") == [["payments-1", "17", "18", "skips 1 record"]]
@@ -43,7 +43,7 @@ def test_shows_members_when_group_has_a_modern_type(tab, broker, kind):
     member = getattr(idle_members, kind)(broker, kind, "m" * 22, name if kind == "streams" else [name])
     idle_members.settle([member], 4 if kind == "streams" else 2)
     tab.open("/groups", q=kind)
-    assert tab.rows("Groups")[0][:4] == [kind, kind, "Stable", "1"]
+    assert tab.rows("Groups")[0][:5] == [kind, "finished", "0", kind, "1"]
     tab.click(kind)
     [[client, host, partitions]] = tab.rows("Members")
     assert "the-client" in client and host == "127.0.0.1" and f"{name}-0" in partitions and f"{name}-1" in partitions
@@ -75,11 +75,11 @@ def test_sends_a_dead_letter_again_when_it_is_chosen(tab, broker, admin, copies)
     tab.click(f"Dead letters in {letters}")
     tab.click("0")
     tab.click("Send again")
-    tab.change(confirm=name)
+    tab.change(confirm=group)
     assert record_at(broker, name, 2) == (b"k", b"1 reject", [("own", b"h")])
     tab.open("/groups/reset", group=group)
     tab.change(to="latest", confirm=group)
-    assert tab.rows("Partitions")[0][3:6] == ["3", "3", "0"]
+    assert tab.rows("Partitions")[0][1:5] == ["0", "0 s", "3", "3"]
 
 
 @pytest.mark.long

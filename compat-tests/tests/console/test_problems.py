@@ -1,13 +1,12 @@
 """The overview names each fault, and a controller's console reaches the brokers."""
 
-import time
-
 import pytest
 from confluent_kafka import Producer
 
 from harness import balancing, tiering
 from harness.checks import balance
 from harness.checks.console import commit, create, write
+from harness.checks.diagnosis import until_findings
 from harness.clients import browser
 from harness.clients.browser import request
 from harness.disks import rot
@@ -17,7 +16,7 @@ from harness.nodes.placement import make_topic_at
 from harness.nodes.restarts import start_again
 from harness.nodes.secure_cluster import NODE
 from harness.waiting import until
-from harness.wire import idle_members, requests
+from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch
 
@@ -47,30 +46,11 @@ def test_shows_the_disk_when_it_is_damaged_or_gone(new_tab, tmp_path):
         log_dirs.take_away(second)
         numbers.client.ask(node, *requests.produce(8, "other", build_batch([b"x"])))
         tab.until_shown(f"{second} of broker 1: failed")
+        until_findings(node, ("fault", "failed", str(second)), ("warning", "damaged", str(node.data)))
         tab.inspect("damaged-overview")
         tab.open("/brokers")
         assert [(row[1], row[4]) for row in tab.rows("Disks")][0] == ("damaged", "1 range found, 0 repaired")
         tab.inspect("damaged-brokers")
-
-
-@pytest.mark.timeout(400)
-def test_names_a_group_when_its_lag_keeps_growing(tab, broker):
-    name = create(broker, "flood")
-    write(broker, name, [{"value": "x"}])
-    for group in ("stuck", "stopped"):
-        commit(broker, group, name, {0: 0})
-    member = idle_members.consumer(broker, "stuck", "m" * 22, [name])
-
-    def is_named() -> bool:
-        time.sleep(1)
-        member.heartbeat()
-        write(broker, name, [{"value": "x"}])
-        return "has grown since" in request(broker, "/")[2]
-
-    until("the warning", is_named, 200)
-    tab.open("/")
-    assert "The lag of group stuck has grown" in tab.text and "other group" not in tab.text
-    tab.inspect("growing-overview")
 
 
 def test_marks_the_list_when_a_coordinator_is_slow(new_cluster):

@@ -58,7 +58,9 @@ def test_shows_only_the_permitted_when_user_has_few_acls(new_tab, new_cluster):
 
     until("the login with SCRAM", lambda: eve.log_in("ann", "anns-secret") or "Overview" in eve.text)
     until("the ACLs", lambda: eve.open("/topics/records", topic="open") and len(eve.rows("Records")) == 3)
-    until("the group", lambda: eve.open("/groups") and [row[4:] for row in eve.rows("Groups")] == [["open", "1"]])
+    [row] = until("the group", lambda: eve.open("/groups") and eve.rows("Groups"))
+    assert (row[1], row[2].splitlines()[0], row[5]) == ("no permission", "≥ 1", "open")
+    assert eve.open("/") == 200 and "healthy" not in eve.text and "You may not see some groups" in eve.text
     for path in ("/", "/topics", "/groups", "/brokers", "/transactions", "/access", "/access/users", "/access/quotas"):
         assert eve.open(path) == 200 and "classified" not in eve.page.content() and str(node.data) not in eve.text
     assert eve.open("/groups/show", group="open-group") == 200 and "classified" not in eve.page.content()
@@ -259,6 +261,7 @@ def test_changes_nothing_when_another_page_sends_the_form(tab, broker):
         (None, {"Sec_Fetch_Site": "cross-site", "Sec_Fetch_Dest": "image"}),
     ]:
         assert request(broker, "/topics/create", form, **headers)[0] == 403, headers
+    assert "Add it to ottla.console.host.names" in request(broker, "/console.js", Host="evil.example")[2]
     assert request(broker, f"/topics/create?topic=forged&token={secret}")[0] == 200 and "forged" not in topics(broker)
     status, headers, _ = request(broker, "/topics/create", fields, Origin=tab.origin)
     assert status == 303 and "forged" in topics(broker) and "default-src 'none'" in headers["Content-Security-Policy"]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use ottla_codec::{
-    Decodable, StrBytes,
+    StrBytes,
     messages::{
-        ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest,
-        FindCoordinatorRequest, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
-        OffsetFetchRequest, consumer_group_describe_response as modern, describe_groups_response as classic,
+        ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
+        ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+        consumer_group_describe_response as modern, describe_groups_response as classic,
         offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
         offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
         offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
@@ -77,6 +77,13 @@ pub struct Committed {
     pub offset: i64,
     /// Leader epoch of the last record that was read, if the consumer has committed it.
     pub leader_epoch: Option<i32>,
+}
+
+/// Committed offsets with their metadata. A partition without one has the offset -1.
+type Noted = BTreeMap<TopicPartition, (Committed, String)>;
+
+fn without_notes(offsets: Noted) -> BTreeMap<TopicPartition, Option<Committed>> {
+    offsets.into_iter().map(|(at, (one, _))| (at, (one.offset >= 0).then_some(one))).collect()
 }
 
 impl Client {
@@ -193,7 +200,12 @@ impl Client {
         &'a self,
         group: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
-        self.fetch_offsets(group, None)
+        Box::pin(async move { self.fetch_offsets(group, None).await.map(without_notes) })
+    }
+
+    /// Same as [`committed`](Self::committed), with the metadata of each offset.
+    pub(crate) async fn committed_with_notes(&self, group: &str) -> Result<Noted, Error> {
+        self.fetch_offsets(group, None).await
     }
 
     /// Returns the offsets at which a group continues in these partitions. Consumers need this call, because
@@ -209,14 +221,15 @@ impl Client {
         let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
             OffsetFetchRequestTopics::default().with_name(topic_name(topic)).with_partition_indexes(indexes)
         });
-        self.fetch_offsets(group, Some(topics.collect()))
+        let fetched = self.fetch_offsets(group, Some(topics.collect()));
+        Box::pin(async move { fetched.await.map(without_notes) })
     }
 
     fn fetch_offsets<'a>(
         &'a self,
         group: &'a str,
         topics: Option<Vec<OffsetFetchRequestTopics>>,
-    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
+    ) -> BoxFuture<'a, Result<Noted, Error>> {
         Box::pin(async move {
             let request = |_| {
                 let wanted = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
@@ -236,7 +249,7 @@ impl Client {
                             };
                             offsets.insert(
                                 TopicPartition::new(topic.name.as_str(), partition.partition_index),
-                                Some(committed).filter(|committed| committed.offset >= 0),
+                                (committed, partition.metadata.as_deref().unwrap_or_default().to_owned()),
                             );
                         }
                     }
@@ -257,6 +270,17 @@ impl Client {
         member: Option<(&'a str, i32)>,
         offsets: &'a BTreeMap<TopicPartition, i64>,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        self.commit_with_note(group, member, offsets, "")
+    }
+
+    /// Same as [`commit`](Self::commit), with this metadata for each offset.
+    pub(crate) fn commit_with_note<'a>(
+        &'a self,
+        group: &'a str,
+        member: Option<(&'a str, i32)>,
+        offsets: &'a BTreeMap<TopicPartition, i64>,
+        note: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (member, generation) = member.unwrap_or(("", -1));
             let request = |_| {
@@ -264,7 +288,7 @@ impl Client {
                     let partitions = partitions.into_iter().map(|partition| {
                         let offset = offsets[&TopicPartition::new(topic, partition)];
                         let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
-                        commit.with_committed_offset(offset)
+                        commit.with_committed_offset(offset).with_committed_metadata(Some(text(note)))
                     });
                     let commits = OffsetCommitRequestTopic::default().with_name(topic_name(topic));
                     commits.with_partitions(partitions.collect())
@@ -396,13 +420,21 @@ fn classic_group(group: classic::DescribedGroup, coordinator: Node) -> Group {
 
 /// Decodes the assignment of a member of the classic protocol. Members can send anything, so malformed bytes
 /// count as no partitions.
-pub fn assigned(mut bytes: bytes::Bytes) -> Vec<TopicPartition> {
+pub fn assigned(bytes: bytes::Bytes) -> Vec<TopicPartition> {
+    read_assignment(&bytes).unwrap_or_default()
+}
+
+/// The library's decoder would allocate whatever a length claims. All versions begin with these fields.
+fn read_assignment(mut bytes: &[u8]) -> Option<Vec<TopicPartition>> {
     use bytes::Buf as _;
-    let Ok(version) = bytes.try_get_i16() else { return Vec::new() };
-    let decoded = ConsumerProtocolAssignment::decode(&mut bytes, version.clamp(0, 3));
-    let topics = decoded.map(|assignment| assignment.assigned_partitions).unwrap_or_default();
-    let partitions = topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
-    });
-    partitions.collect()
+    let _version = bytes.try_get_i16().ok()?;
+    let mut partitions = Vec::new();
+    for _ in 0..bytes.try_get_i32().ok()? {
+        let length = usize::from(bytes.try_get_u16().ok()?);
+        let first = TopicPartition::new(str::from_utf8(bytes.split_off(..length)?).ok()?, 0);
+        for _ in 0..bytes.try_get_i32().ok()? {
+            partitions.push(TopicPartition { partition: bytes.try_get_i32().ok()?, ..first.clone() });
+        }
+    }
+    Some(partitions)
 }

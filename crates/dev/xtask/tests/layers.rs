@@ -24,12 +24,13 @@ const LAYERS: &[&[&str]] = &[
         "client-metrics",
         "tiered-core",
         "balancer-core",
+        "diagnosis",
     ],
     &["service"],
     &["storage", "raft", "net", "bucket"],
     &["replica-manager", "sasl-providers", "client", "http"],
     &["membership", "balancer-manager"],
-    &["coordinator-manager", "tiered-manager"],
+    &["coordinator-manager", "tiered-manager", "gatherer"],
     &["share-manager", "backup"],
     &["router", "exporter", "tools", "console"],
     &["server"],
@@ -41,6 +42,8 @@ const BESIDE: &[(&str, &str)] = &[
     ("raft", "storage"),
     // The controller computes SCRAM credentials.
     ("controller-core", "security-core"),
+    // Plans and findings share the rule for the loss of a rack.
+    ("diagnosis", "balancer-core"),
 ];
 
 /// Tools outside of the layers. They may use every crate, but no crate may use them.

@@ -60,7 +60,7 @@ impl Leaders {
         are_all: bool,
     ) -> Ends {
         let image = replicas.image();
-        let current = self.current_ends(replicas, &image, &partitions).await;
+        let current = self.current(replicas, &image, &partitions, Spec::LATEST).await;
         let mut known = self.known.lock();
         let before = if are_all { std::mem::take(&mut *known) } else { known.clone() };
         let mut ends = Ends::new();
@@ -82,12 +82,22 @@ impl Leaders {
         ends
     }
 
-    /// Returns the high watermarks that in-sync replicas on this broker have, or that leaders tell in time.
-    async fn current_ends(
+    /// Returns the first offsets of partitions, as far as they are known now.
+    pub(crate) async fn starts(
+        &self,
+        replicas: &ReplicaManager,
+        partitions: &HashSet<TopicPartition>,
+    ) -> Ends {
+        self.current(replicas, &replicas.image(), partitions, Spec::EARLIEST).await
+    }
+
+    /// Returns the starts or ends that in-sync replicas on this broker have, or that leaders tell in time.
+    async fn current(
         &self,
         replicas: &ReplicaManager,
         image: &Image,
         partitions: &HashSet<TopicPartition>,
+        spec: Spec,
     ) -> Ends {
         let mut ends = Ends::new();
         let mut elsewhere = Vec::new();
@@ -95,12 +105,14 @@ impl Leaders {
             let Some(assigned) = image.partition(&partition.topic, partition.partition) else { continue };
             match replicas.by_name(partition) {
                 Some(replica) if assigned.is_in_sync(replicas.node()) => {
-                    ends.insert(partition.clone(), replica.view().high_watermark);
+                    let view = replica.view();
+                    let offset = if spec.0 == Spec::LATEST.0 { view.high_watermark } else { view.log_start };
+                    ends.insert(partition.clone(), offset);
                 }
                 _ => elsewhere.push((partition.clone(), assigned.leader)),
             }
         }
-        let answers = self.client.offsets_at(elsewhere, Spec::LATEST).await;
+        let answers = self.client.offsets_at(elsewhere, spec).await;
         ends.extend(answers.into_iter().filter_map(|(at, end)| Some((at, end.ok()?))));
         ends
     }

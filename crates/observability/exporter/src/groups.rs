@@ -1,7 +1,9 @@
 //! Groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics` and
 //! `GroupMetadataManager`, and the metrics of kafka_exporter about groups.
 
+mod assignments;
 mod lags;
+mod places;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -49,6 +51,8 @@ pub(crate) struct Groups {
     /// True if each coordinator has answered.
     pub(crate) is_complete: bool,
     ends: Ends,
+    /// The first offsets. Metrics have none, because kafka_exporter counts deleted records as lag.
+    starts: Ends,
 }
 
 /// A group with its committed offsets.
@@ -95,6 +99,16 @@ pub(crate) struct KnownGroups(Mutex<HashMap<i32, Shard>>);
 impl KnownGroups {
     /// Describes all groups or `only` one, sorted by id. A slow coordinator does not affect the others.
     pub(crate) async fn describe(&self, broker: &Broker, only: Option<&str>) -> Groups {
+        self.ask(broker, only, false).await
+    }
+
+    /// Same as [`describe`](Self::describe), but deleted records are no lag. Keeps no offsets, because that
+    /// would cost memory without a browser.
+    pub(crate) async fn for_report(broker: &Broker, only: Option<&str>) -> Groups {
+        Self::default().ask(broker, only, true).await
+    }
+
+    async fn ask(&self, broker: &Broker, only: Option<&str>, with_starts: bool) -> Groups {
         let mut asked = Vec::new();
         for (partition, listing) in broker.groups.submit_by_partition(&ListGroups::default()) {
             let answer = describe_shard(listing, only, |group, fetch| broker.groups.submit(group, fetch));
@@ -105,8 +119,12 @@ impl KnownGroups {
         let are_all = only.is_none() && is_complete;
         let (groups, stale) = self.update(answers);
         let partitions = block_in_place_if(offset_count(&groups) > MANY_OFFSETS, || partitions(&groups));
-        let ends = broker.leaders.ends(&broker.replicas, partitions, are_all).await;
-        Groups { groups, stale, is_complete, ends }
+        let purgeable = if with_starts { partitions.clone() } else { HashSet::new() };
+        let (ends, starts) = futures::join!(
+            broker.leaders.ends(&broker.replicas, partitions, are_all),
+            broker.leaders.starts(&broker.replicas, &purgeable),
+        );
+        Groups { groups, stale, is_complete, ends, starts }
     }
 
     /// Stores the answers, and forgets the coordinators that have moved away. A coordinator without an answer
@@ -230,7 +248,7 @@ impl Groups {
             state: group.listed.state.to_owned(),
             members: group.listed.members,
             topics: group.topics.iter().map(lag).collect(),
-            grows_since: None,
+            ..GroupLag::default()
         });
         groups.collect()
     }
@@ -240,7 +258,8 @@ impl Groups {
         let mut key = TopicPartition { topic: topic.name.clone(), partition: 0 };
         topic.offsets.iter().filter(|(_, offset)| *offset >= 0).map(move |&(partition, offset)| {
             key.partition = partition;
-            (partition, offset, self.ends.get(&key).map(|end| (end - offset).max(0)))
+            let first = self.starts.get(&key).map_or(offset, |start| offset.max(*start));
+            (partition, offset, self.ends.get(&key).map(|end| (end - first).max(0)))
         })
     }
 

@@ -6,11 +6,13 @@ use std::{
     time::Duration,
 };
 
+use ottla_diagnosis::Motions;
+use ottla_metadata::Image;
 use ottla_metrics::{Flow, Histogram, QUANTILES, Times};
 use ottla_report::{HISTORY_SECONDS, Report, SAMPLE_SECONDS, Sample};
 use ottla_service::Task;
 
-use crate::{Broker, Exporter};
+use crate::{Broker, Exporter, groups::Groups};
 
 /// Maximum number of groups with a history. Further groups get none.
 const MAX_GROUPS: usize = 2000;
@@ -27,6 +29,7 @@ pub(crate) struct History {
     pub(crate) samples: VecDeque<Sample>,
     /// Time and lag of each group.
     pub(crate) lags: HashMap<String, VecDeque<(u32, f32)>>,
+    pub(crate) motions: Motions,
 }
 
 /// Counters at one time.
@@ -53,7 +56,11 @@ impl History {
     /// Adds a sample. `lags` has all groups, if they were measured.
     fn add(&mut self, mut sample: Sample, lags: Option<HashMap<String, i64>>) {
         let is_kept = |time: u32| time < sample.time && sample.time - time < HISTORY_SECONDS;
-        sample.lag = self.samples.back().map_or(0.0, |last| last.lag);
+        if let (None, Some(last)) = (&lags, self.samples.back()) {
+            sample.lag = last.lag;
+            // Groups may have come from another broker since the last measurement.
+            sample.lacks_groups = last.lacks_groups || last.brokers != sample.brokers;
+        }
         self.samples.retain(|old| is_kept(old.time));
         if let Some(lags) = lags {
             sample.lag = lags.values().map(|lag| *lag as f32).sum();
@@ -89,9 +96,10 @@ impl Exporter {
             tokio::time::sleep(Duration::from_millis((next - wall).unsigned_abs())).await;
             let time = u32::try_from(next / 1000).unwrap_or(0);
             let now = self.counts(broker);
-            let sample = self.sample(time, &std::mem::replace(&mut before, now), &now);
+            let mut sample = self.sample(time, &std::mem::replace(&mut before, now), &now);
+            sample.brokers = broker.replicas.image().alive_brokers().count();
             let is_due = self.history.lock().lags.len() <= MANY_GROUPS || time % (3 * SAMPLE_SECONDS) == 0;
-            let lags = if is_due { Some(self.lags(broker).await) } else { None };
+            let lags = if is_due { Some(self.lags(broker, &mut sample).await) } else { None };
             self.history.lock().add(sample, lags);
         }
     }
@@ -117,13 +125,29 @@ impl Exporter {
         };
         let produce_ms = slowest(0, "Produce", |it| &it.total);
         let fetch_ms = slowest(1, "Fetch", |it| &it.local);
-        Sample { time, bytes_in, bytes_out, produce_ms, fetch_ms, lag: 0.0 }
+        Sample { time, bytes_in, bytes_out, produce_ms, fetch_ms, ..Sample::default() }
     }
 
-    /// Returns the lag of this broker's groups, and its part of the lag of share groups.
-    async fn lags(&self, broker: &Broker) -> HashMap<String, i64> {
+    fn note_motions(&self, groups: &Groups, report: &Report) {
+        let now = self.node.clock.monotonic();
+        let motions = &mut self.history.lock().motions;
+        motions.expire(now);
+        groups.note_motions(motions, now);
+        for queue in report.queues.iter().filter(|queue| queue.load_error.is_none()) {
+            motions.note((&queue.group, &queue.topic, queue.partition), queue.start, queue.lag > 0, now);
+        }
+    }
+
+    /// Returns the lag of this broker's groups, and its part of the lag of share groups. Notes in the
+    /// sample whether some groups are missing.
+    async fn lags(&self, broker: &Broker, sample: &mut Sample) -> HashMap<String, i64> {
         let mut report = Report::default();
-        self.add_groups(&mut report, broker, None).await;
+        let lacks_queues = broker.deliveries.may_lack_queues();
+        let described = self.add_groups(&mut report, broker, None).await;
+        self.note_motions(&described, &report);
+        sample.lacks_groups = report.lacks_groups || has_offline_partition(&broker.replicas.image());
+        sample.lacks_groups |= described.has_unknown_lag();
+        sample.lacks_groups |= lacks_queues || report.queues.iter().any(|queue| queue.load_error.is_some());
         let Report { groups, queues, .. } = report;
         let groups = groups.into_iter().filter(|group| !group.topics.is_empty());
         let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
@@ -131,6 +155,12 @@ impl Exporter {
         queues.into_iter().for_each(|queue| *lags.entry(queue.group).or_default() += queue.lag);
         lags
     }
+}
+
+/// True if the loss of a broker has taken a partition offline. No broker knows the lag that depends on it.
+fn has_offline_partition(image: &Image) -> bool {
+    image.brokers.values().any(|broker| broker.fenced)
+        && image.topics.iter().any(|topic| topic.iter().any(|(_, partition)| !partition.has_leader()))
 }
 
 #[cfg(test)]

@@ -1,17 +1,30 @@
 //! Collects this node's report for the console.
 
-use std::{collections::BTreeMap, sync::Arc};
+mod probes;
+mod states;
+
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ottla_replica_manager::{HostedTopic, ReplicaManager};
-use ottla_report::{Disk, Queue, Report, TopicState, TopicUse, part};
+use ottla_report::{Disk, Report, TopicUse, part, progress::Probe};
+pub(crate) use states::is_below_minimum;
 
-use crate::{Broker, Exporter, groups::KnownGroups, running::Running, shares};
+use crate::{
+    Broker, Exporter,
+    groups::{Groups, KnownGroups},
+    shares,
+};
 
 impl Exporter {
     /// Returns the wanted parts of the report. `name` limits its topics and groups. The decisions are those
     /// of this node.
-    pub fn report(self: Arc<Self>, parts: i32, name: Option<String>) -> BoxFuture<'static, Report> {
+    pub fn report(
+        self: Arc<Self>,
+        parts: i32,
+        name: Option<String>,
+        probes: Vec<Probe>,
+    ) -> BoxFuture<'static, Report> {
         Box::pin(async move {
             let mut report = Report::default();
             let wants = move |part| parts & part != 0;
@@ -21,12 +34,10 @@ impl Exporter {
             let Some(broker) = self.broker.get() else { return report };
             let _place = self.reporting.acquire().await;
             if wants(part::GROUPS) {
-                self.add_groups(&mut report, broker, name.as_deref()).await;
-                let history = self.history.lock();
-                report.groups.iter_mut().for_each(|group| group.grows_since = history.grows_since(&group.id));
-                report
-                    .lag_history
-                    .extend(name.as_ref().and_then(|id| history.lags.get(id)).into_iter().flatten());
+                let groups = self.add_groups(&mut report, broker, name.as_deref()).await;
+                if wants(part::PLACES) {
+                    groups.add_places(&mut report, broker).await;
+                }
             }
             if wants(part::SAMPLES) {
                 report.samples.extend(&self.history.lock().samples);
@@ -40,7 +51,7 @@ impl Exporter {
             let completed = tokio::task::spawn_blocking(move || {
                 let broker = exporter.broker.get()?;
                 if let Some(running) = running {
-                    add_states(&mut report, &broker.replicas, &running);
+                    states::add(&mut report, &broker.replicas, &running);
                 }
                 if wants(part::TOPICS) {
                     report.topics = exporter.topics(broker, name.as_deref());
@@ -48,6 +59,10 @@ impl Exporter {
                 if wants(part::UNDECIDED) {
                     report.undecided = undecided(&broker.replicas);
                 }
+                if wants(part::GROUPS) {
+                    exporter.add_past(&mut report, name.as_deref());
+                }
+                report.logs = probes::answer(&broker.replicas, &probes, &*exporter.node.clock);
                 Some(report)
             });
             completed.await.ok().flatten().unwrap_or_default()
@@ -55,22 +70,34 @@ impl Exporter {
     }
 
     /// Adds the groups that this broker coordinates, and the share partitions that it leads.
-    pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) {
-        // The offsets of all groups are not kept, because that would cost memory without a browser.
-        let groups = KnownGroups::default().describe(broker, id).await;
+    pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) -> Groups {
+        let groups = KnownGroups::for_report(broker, id).await;
         report.groups = groups.lags();
         report.lacks_groups = !groups.is_complete;
         let queues = shares::describe(&broker.deliveries).await.into_iter();
-        let queues = queues.filter(|queue| id.is_none_or(|id| *queue.key.group == *id)).map(|queue| Queue {
-            group: queue.key.group.to_string(),
-            topic: queue.topic.to_string(),
-            partition: queue.key.partition.partition,
-            lag: queue.lag,
-            open: queue.open,
-            retries: queue.retries,
-            waiting_for_dead_letter: queue.waiting_for_dead_letter,
-        });
+        let queues = queues.filter(|queue| id.is_none_or(|id| *queue.key.group == *id)).map(shares::reported);
         report.queues = queues.collect();
+        groups
+    }
+
+    /// Adds all that the history knows about the report's groups and queues.
+    fn add_past(&self, report: &mut Report, name: Option<&str>) {
+        let now = self.node.clock.monotonic();
+        let history = self.history.lock();
+        report.lag_history.extend(name.and_then(|id| history.lags.get(id)).into_iter().flatten());
+        for group in report.groups.iter_mut().filter(|group| !group.is_queue()) {
+            group.grows = history.grows_since(&group.id).is_some();
+            for (topic, places) in &mut group.places {
+                for place in places {
+                    place.motion = history.motions.of((&group.id, topic, place.partition), place.offset, now);
+                }
+            }
+        }
+        for queue in &mut report.queues {
+            queue.grows = history.grows_since(&queue.group).is_some();
+            queue.motion =
+                history.motions.of((&queue.group, &queue.topic, queue.partition), queue.start, now);
+        }
     }
 
     fn topics(&self, broker: &Broker, name: Option<&str>) -> Vec<TopicUse> {
@@ -92,39 +119,6 @@ impl Exporter {
     }
 }
 
-fn add_states(report: &mut Report, replicas: &ReplicaManager, running: &Running) {
-    let image = replicas.image();
-    let config = replicas.config();
-    let mut shares = BTreeMap::<i32, (usize, usize)>::new();
-    for topic in image.topics.iter() {
-        let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };
-        let mut minimum = None;
-        state.replicas =
-            topic.partition(0).map_or(0, |first| first.replicas.len() - first.removing_replicas.len());
-        for (_, partition) in topic.iter() {
-            state.partitions += 1;
-            let in_sync = running.in_sync(partition);
-            if running.is_offline(partition) {
-                state.offline += 1;
-            } else if in_sync + partition.newcomers().count() < partition.replicas.len() {
-                let resolve = || config.topic(image.configs.topic(&topic.name)).min_insync_replicas;
-                *if in_sync < *minimum.get_or_insert_with(resolve) {
-                    &mut state.blocked
-                } else {
-                    &mut state.behind
-                } += 1;
-            }
-            for id in &partition.replicas {
-                let share = shares.entry(*id).or_default();
-                *share = (share.0 + 1, share.1 + usize::from(*id == partition.leader));
-            }
-        }
-        report.states.push(state);
-    }
-    report.states.sort_by(|one, other| one.name.cmp(&other.name));
-    report.shares.extend(shares.into_iter().map(|(id, (replicas, leaders))| (id, replicas, leaders)));
-}
-
 fn disks(replicas: &ReplicaManager) -> Vec<Disk> {
     let config = replicas.config();
     let known = replicas.dir_status();
@@ -137,6 +131,7 @@ fn disks(replicas: &ReplicaManager) -> Vec<Disk> {
             space: dir.space,
             is_full: dir.is_full,
             hangs: dir.hangs,
+            is_cordoned: replicas.is_dir_cordoned(&path),
             scrub_progress: dir.scrub_progress,
             damage_found: dir.damage_found,
             damage_repaired: dir.damage_repaired,

@@ -4,7 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_metrics::{Labels, Text};
-use ottla_share_manager::{Deliveries, QueueStatus};
+use ottla_report::{BlockingKey, Queue, QueueLimit};
+use ottla_share_core::delivery::{Limit, Obstacles};
+use ottla_share_manager::{Backlog, Deliveries, Progress, QueueStatus};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::Detail;
@@ -15,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum bytes of a line about a partition, without its group and topic.
 const LINE: usize = 120;
 
-/// Returns the loaded share partitions, sorted by group, topic and partition.
+/// Returns the share partitions that this broker leads, sorted by group, topic and partition.
 pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Vec<QueueStatus> {
     let deliveries = deliveries.clone();
     let reading = spawn_blocking(move || {
@@ -30,6 +32,44 @@ pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Vec<QueueStatus> {
 
 fn order(queue: &QueueStatus) -> (&str, &str, i32) {
     (&queue.key.group, &queue.topic, queue.key.partition.partition)
+}
+
+/// Returns a share partition as the console gets it.
+pub(crate) fn reported(queue: QueueStatus) -> Queue {
+    let Backlog { progress, start, lag, oldest_ms, undecided_from } = queue.backlog;
+    let Progress { settings, numbers, obstacles, dead_letter_error, write_error, .. } = progress;
+    Queue {
+        group: queue.key.group.to_string(),
+        topic: queue.topic.to_string(),
+        partition: queue.key.partition.partition,
+        lag,
+        open: numbers.delivered,
+        retries: obstacles.retries,
+        waiting_for_dead_letter: numbers.archiving,
+        held: obstacles.held,
+        waiting_for_retry: numbers.waiting,
+        waiting_for_key: numbers.blocked,
+        blocking_key: obstacles.key.map(|key| BlockingKey {
+            offset: key.offset,
+            waiting: key.waiting,
+            has_failed: key.has_failed,
+        }),
+        start,
+        oldest_ms,
+        full: obstacles.limit.map(|limit| match limit {
+            Limit::Span => QueueLimit::Span,
+            Limit::Locks => QueueLimit::Locks,
+            Limit::Waiting => QueueLimit::Waiting,
+            Limit::Memory => QueueLimit::Memory,
+        }),
+        undecided_from,
+        dead_letter_topic: settings.dead_letters.as_ref().map(|letters| letters.topic.to_string()),
+        dead_letters: queue.dead_letters,
+        dead_letter_error,
+        write_error: write_error.map(|code| code.to_string()),
+        load_error: queue.load_error.map(|code| code.to_string()),
+        ..Queue::default()
+    }
 }
 
 /// Writes the values of the whole broker.
@@ -67,6 +107,12 @@ pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
             &counts.session_evictions,
         ),
         ("ottla_share_acquired_records_total", "Deliveries of records to share consumers", &counts.acquired),
+        ("ottla_share_failed_loads_total", "Failed loads of share partitions", &counts.failed_loads),
+        (
+            "ottla_share_unpacked_batches_total",
+            "Batches that were unpacked to send only some of their records",
+            &counts.unpacked_batches,
+        ),
         (
             "ottla_share_failed_state_writes_total",
             "Failed writes to share coordinators",
@@ -89,25 +135,7 @@ pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
 /// Writes the values of groups. `queues` come from [`describe`]. `max_bytes` limits the lines about
 /// partitions.
 pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Detail, max_bytes: usize) {
-    let topics =
-        || queues.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
-    let mut sums = |name: &str, help: &str, value: fn(&QueueStatus) -> i64| {
-        let mut family = text.gauge(name, help);
-        for topic in topics() {
-            family.sample(&labels(&topic[0]), topic.iter().map(value).fold(0, i64::saturating_add));
-        }
-    };
-    sums("ottla_share_lag", "Records that a share group has not finished", |queue| queue.lag);
-    sums("ottla_share_open_records", "Records that were delivered and are not finished", |queue| queue.open);
-    sums("ottla_share_waiting_dead_letters", "Records whose dead letters are not written yet", |queue| {
-        queue.waiting_for_dead_letter
-    });
-    let name = "ottla_share_oldest_open_record_age_seconds";
-    let mut ages = text.gauge(name, "Age of the oldest record that a share group has not finished");
-    for topic in topics() {
-        let oldest_ms = topic.iter().map(|queue| queue.oldest_open_ms).fold(0, i64::max);
-        ages.sample(&labels(&topic[0]), oldest_ms as f64 / 1000.0);
-    }
+    write_topics(text, queues);
     if detail >= Detail::Partition {
         let left = |room: &mut usize, queue| {
             *room = room.checked_sub(2 * (LINE + labels(queue).text_len()))?;
@@ -120,17 +148,61 @@ pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Deta
     }
 }
 
+fn write_topics(text: &mut Text, queues: &[QueueStatus]) {
+    let all = || queues.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
+    let name = "ottla_share_stalled_partitions";
+    let mut stalled = text.gauge(name, "Share partitions that cannot load, or have too many waiting records");
+    for topic in all() {
+        stalled.sample(&labels(&topic[0]), topic.iter().filter(|queue| is_stalled(queue)).count());
+    }
+    let mut letters = text.counter("ottla_share_dead_letters_total", "Written dead letters of a share group");
+    for topic in all() {
+        letters.sample(&labels(&topic[0]), topic[0].dead_letters_of_topic);
+    }
+    // An unknown backlog must not look like a small one.
+    let known = || all().filter(|topic| topic.iter().all(|queue| queue.load_error.is_none()));
+    let mut sums = |name: &str, help: &str, value: fn(&Backlog) -> i64| {
+        let mut family = text.gauge(name, help);
+        for topic in known() {
+            let sum = topic.iter().map(|queue| value(&queue.backlog)).fold(0, i64::saturating_add);
+            family.sample(&labels(&topic[0]), sum);
+        }
+    };
+    sums("ottla_share_lag", "Records that a share group has not finished", |it| it.lag);
+    sums("ottla_share_open_records", "Records that were delivered and are not finished", |it| {
+        it.progress.numbers.delivered
+    });
+    sums("ottla_share_waiting_retries", "Records in their back-off", |it| it.progress.numbers.waiting);
+    sums("ottla_share_blocked_records", "Records that wait for their key", |it| it.progress.numbers.blocked);
+    sums("ottla_share_waiting_dead_letters", "Records whose dead letters are not written yet", |it| {
+        it.progress.numbers.archiving
+    });
+    let name = "ottla_share_oldest_open_record_age_seconds";
+    let mut ages = text.gauge(name, "Age of the oldest record that a share group has not finished");
+    for topic in known() {
+        let oldest_ms = topic.iter().map(|queue| queue.backlog.oldest_ms).fold(0, i64::max);
+        ages.sample(&labels(&topic[0]), oldest_ms as f64 / 1000.0);
+    }
+}
+
+/// True if no worker has records or can get any. A busy queue with few keys also reaches the limits.
+fn is_stalled(queue: &QueueStatus) -> bool {
+    let Obstacles { limit, held, .. } = queue.backlog.progress.obstacles;
+    queue.load_error.is_some() || (held == 0 && matches!(limit, Some(Limit::Waiting | Limit::Memory)))
+}
+
 fn write_partitions(text: &mut Text, queues: &[QueueStatus]) {
     let of_partition = |queue: &QueueStatus| labels(queue).with("partition", queue.key.partition.partition);
     let name = "kafka_server_sharepartitionmetrics_inflightmessagecount";
     let mut offsets = text.gauge(name, "Offsets from the start offset to the end of the delivered records");
     for queue in queues {
-        offsets.sample(&of_partition(queue), queue.in_flight);
+        let numbers = queue.backlog.progress.numbers;
+        offsets.sample(&of_partition(queue), numbers.end - numbers.start);
     }
     let name = "kafka_server_sharepartitionmetrics_inflightbatchcount";
     let mut ranges = text.gauge(name, "Ranges in which the leader tracks these offsets");
     for queue in queues {
-        ranges.sample(&of_partition(queue), queue.in_flight_batches);
+        ranges.sample(&of_partition(queue), queue.backlog.progress.numbers.ranges);
     }
 }
 

@@ -1,8 +1,12 @@
 //! The report of a node for the console (ADR 0034). It travels as JSON, and missing fields are empty.
 
 pub mod network;
+pub mod progress;
+
+use std::collections::BTreeMap;
 
 pub use ottla_metrics::Decision;
+use progress::{Log, Motion, Place};
 use serde::{Deserialize, Serialize};
 
 /// Seconds between two samples.
@@ -26,6 +30,8 @@ pub mod part {
     pub const UNDECIDED: i32 = 1 << 5;
     /// [`Report::states`](super::Report::states) and the brokers' shares. Any broker knows them.
     pub const STATES: i32 = 1 << 6;
+    /// With [`GROUPS`]: [`GroupLag::places`](super::GroupLag::places) and the fields after them.
+    pub const PLACES: i32 = 1 << 7;
 }
 
 /// Facts of one node that Kafka's requests do not show.
@@ -56,6 +62,18 @@ pub struct Report {
     pub decisions: Vec<Decision>,
     /// Partitions that this broker leads, with records of an open transaction.
     pub undecided: Vec<(String, i32)>,
+    /// One answer for each probe of the request. `None` unless this broker leads the partition.
+    pub logs: Vec<Option<Log>>,
+    /// True if a partition of `__consumer_offsets` has no leader.
+    pub lacks_coordinator: bool,
+    /// True if a topic or broker has a throttle of the balancer.
+    pub has_throttle: bool,
+    /// True if `states` lacks topics, because the user may not describe them.
+    pub hides_topics: bool,
+    /// The same for `groups`.
+    pub hides_groups: bool,
+    /// True if `shares` is empty, because the user may not describe the cluster.
+    pub hides_shares: bool,
 }
 
 /// The load of a broker during [`SAMPLE_SECONDS`].
@@ -74,9 +92,13 @@ pub struct Sample {
     pub fetch_ms: Option<f32>,
     /// Records that the groups of this broker have not finished.
     pub lag: f32,
+    /// True if the lag of some groups may be in no broker's sample.
+    pub lacks_groups: bool,
+    /// Number of unfenced brokers. A sum of fewer samples is incomplete.
+    pub brokers: usize,
 }
 
-/// A topic with the numbers of its partitions in each state. Metadata with all partitions takes much longer.
+/// A topic with its unusual partitions. Metadata with all partitions takes much longer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicState {
@@ -86,12 +108,39 @@ pub struct TopicState {
     pub partitions: usize,
     /// Replicas of the first partition.
     pub replicas: usize,
-    /// Partitions without a leader that answers.
-    pub offline: usize,
-    /// Other partitions with too few in-sync replicas for a write.
-    pub blocked: usize,
-    /// Other partitions with a replica out of sync.
-    pub behind: usize,
+    /// The indexes of the partitions with each condition.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub conditions: BTreeMap<Condition, Vec<i32>>,
+}
+
+impl TopicState {
+    /// Counts a partition.
+    pub fn add(&mut self, index: i32, conditions: impl Iterator<Item = Condition>) {
+        self.partitions += 1;
+        conditions.for_each(|condition| self.conditions.entry(condition).or_default().push(index));
+    }
+
+    /// Returns the partitions with a condition.
+    pub fn with(&self, condition: Condition) -> &[i32] {
+        self.conditions.get(&condition).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// An unusual state of a partition. The first three exclude each other, and so do the last two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Condition {
+    /// It has no leader that answers.
+    Offline,
+    /// It has too few in-sync replicas for a write.
+    BelowMinimum,
+    /// A replica is out of sync. New replicas of a move do not count.
+    OutOfSync,
+    /// A reassignment runs.
+    Moving,
+    /// The loss of one rack would take it offline.
+    InOneRack,
+    /// The loss of one rack would take it below `min.insync.replicas`.
+    NeedsRack,
 }
 
 /// A topic on one broker. Rates are averages of a minute.
@@ -127,9 +176,30 @@ pub struct GroupLag {
     pub members: usize,
     /// Records after the committed offsets, by topic.
     pub topics: Vec<(String, i64)>,
-    /// Seconds since 1970 from which the lag has never shrunk. `None` unless it still keeps growing.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub grows_since: Option<u32>,
+    /// True if the lag has kept growing for minutes.
+    pub grows: bool,
+    /// True if the group has further topics, which the user may not describe.
+    pub hides_topics: bool,
+    /// The partitions with an offset, and all partitions of the topics that members read, by topic.
+    pub places: Vec<(String, Vec<Place>)>,
+    /// True if the coordinator has not told the members' partitions.
+    pub lacks_assignment: bool,
+    /// True if the members have a protocol of their own, so only they know their partitions.
+    pub is_opaque: bool,
+    /// True if the group's partition of `__consumer_offsets` has too few in-sync replicas.
+    pub cannot_commit: bool,
+}
+
+impl GroupLag {
+    /// True for a share group.
+    pub fn is_queue(&self) -> bool {
+        self.kind == "share"
+    }
+
+    /// True if the group has members, and their partitions are known and settled.
+    pub fn has_assignment(&self) -> bool {
+        self.state == "Stable" && !self.lacks_assignment && !self.is_opaque
+    }
 }
 
 /// One partition as one share group sees it.
@@ -150,6 +220,63 @@ pub struct Queue {
     pub retries: i64,
     /// Records that wait until their dead letter is written.
     pub waiting_for_dead_letter: i64,
+    /// Records that members hold now.
+    pub held: i64,
+    /// Records that wait for the end of their back-off.
+    pub waiting_for_retry: i64,
+    /// Records that wait for an earlier record of their key. They do not count as open.
+    pub waiting_for_key: i64,
+    /// The key for which most records wait.
+    pub blocking_key: Option<BlockingKey>,
+    /// Offset of the first record that is not finished.
+    pub start: i64,
+    /// Age of that record in milliseconds.
+    pub oldest_ms: i64,
+    /// The limit that keeps the next records of the log from all members.
+    pub full: Option<QueueLimit>,
+    /// Offset of the open transaction at which a group with `read_committed` has arrived.
+    pub undecided_from: Option<i64>,
+    /// The group's topic for dead letters.
+    pub dead_letter_topic: Option<String>,
+    /// Dead letters that this broker has written since it leads the partition.
+    pub dead_letters: i64,
+    /// The reason why dead letters cannot be written, with the remedy.
+    pub dead_letter_error: Option<String>,
+    /// The reason why acknowledgements cannot be stored.
+    pub write_error: Option<String>,
+    /// The reason why the state cannot be loaded. All numbers are unknown then.
+    pub load_error: Option<String>,
+    /// True if the group has a topic for dead letters that the user may not describe.
+    pub hides_dead_letters: bool,
+    /// The recent past of `start`.
+    pub motion: Motion,
+    /// True if this broker's part of the group's lag keeps growing.
+    pub grows: bool,
+}
+
+/// A key whose records wait. The report lacks the key itself, which needs the permission to read the topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BlockingKey {
+    /// Offset of the key's first record that is not finished.
+    pub offset: i64,
+    /// Records that wait for that record.
+    pub waiting: i64,
+    /// True if a delivery of that record has failed.
+    pub has_failed: bool,
+}
+
+/// A limit for the unfinished records of a share partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueueLimit {
+    /// `share.partition.max.record.locks`, as a span of offsets from the start. One slow record is enough.
+    Span,
+    /// `share.partition.max.record.locks`, as a number of records in work.
+    Locks,
+    /// The limit for records that wait for a retry or for their key.
+    Waiting,
+    /// The broker's memory for such records.
+    Memory,
 }
 
 /// A log dir.
@@ -174,4 +301,13 @@ pub struct Disk {
     pub damage_repaired: u64,
     /// Replicas whose repair is not complete.
     pub damaged_replicas: usize,
+    /// True if the dir gets no new replicas (KIP-1066).
+    pub is_cordoned: bool,
+}
+
+impl Disk {
+    /// Returns the used share of the volume, from 0 to 1.
+    pub fn used(&self) -> Option<f64> {
+        self.space.filter(|(total, _)| *total > 0).map(|(total, free)| 1.0 - free as f64 / total as f64)
+    }
 }

@@ -1,12 +1,16 @@
-//! OttlaReport: facts for the console that Kafka's requests do not show (ADR 0034). This is a private API.
+//! OttlaReport: facts for the diagnosis and the console that Kafka's requests do not show (ADR 0034 and
+//! 0067). This is a private API.
 //!
 //! Each part needs the permission of the Kafka request that tells the most similar facts.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use futures::future::BoxFuture;
 use ottla_codec::messages::{OttlaConsoleResponse, OttlaReportRequest};
-use ottla_report::{Report, part};
+use ottla_report::{
+    Condition, Report, part,
+    progress::{MAX_PROBE_BYTES, MAX_PROBES, Next, Probe},
+};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 
@@ -14,7 +18,7 @@ use super::ottla_act_as::answer;
 use crate::{Authorization, Handler, Reply, RequestContext};
 
 /// Collects the wanted parts of this node's report.
-pub type Reporter = Arc<dyn Fn(OttlaReportRequest) -> BoxFuture<'static, Report> + Send + Sync>;
+pub type Reporter = Arc<dyn Fn(OttlaReportRequest, Vec<Probe>) -> BoxFuture<'static, Report> + Send + Sync>;
 
 pub(crate) struct OttlaReport {
     pub(crate) reporter: Reporter,
@@ -30,18 +34,24 @@ impl Handler for OttlaReport {
     }
 
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
-        // Only a console sends this request to a broker. Brokers send it to controllers.
-        if ctx.client.user.get().is_none() && !ctx.is_broker() {
+        // A report is costly. Only consoles, brokers and the users of `ottla cluster status` need one.
+        let is_of_node = ctx.client.user.get().is_some() || ctx.is_broker();
+        if !is_of_node && !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
             return Reply::Now(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
         }
         let denied = request.parts & denied_parts(ctx);
         request.parts &= !denied;
-        let report = (self.reporter)(request);
+        let name = request.name.clone();
+        let Some(probes) = probes(ctx, &request.probes) else {
+            return Reply::Now(answer(ErrorCode::INVALID_REQUEST));
+        };
+        let report = (self.reporter)(request, probes.clone());
         let ctx = ctx.clone();
         let reply = Reply::later(async move {
             let mut report = Report { denied, ..report.await };
             let encoded = tokio::task::spawn_blocking(move || {
-                hide(&ctx, &mut report);
+                hide(&ctx, name.as_deref(), &mut report);
+                hide_producers(&ctx, &probes, &mut report);
                 serde_json::to_vec(&report).ok()
             });
             match encoded.await.ok().flatten() {
@@ -50,6 +60,32 @@ impl Handler for OttlaReport {
             }
         });
         reply.before_next_request()
+    }
+}
+
+/// Reads the probes. Those of hidden topics lose their names. ListOffsets tells timestamps with Describe, too.
+fn probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
+    let mut probes: Vec<Probe> = match json.len() {
+        0 => Vec::new(),
+        1..=MAX_PROBE_BYTES => {
+            serde_json::from_slice(json).ok().filter(|all: &Vec<_>| all.len() <= MAX_PROBES)?
+        }
+        _ => return None,
+    };
+    for (topic, ..) in &mut probes {
+        if !ctx.would_allow(Operation::Describe, Resource::topic(topic)) {
+            topic.clear();
+        }
+    }
+    Some(probes)
+}
+
+/// Removes the producer ids that DescribeProducers would refuse.
+fn hide_producers(ctx: &RequestContext, probes: &[Probe], report: &mut Report) {
+    for ((topic, ..), log) in probes.iter().zip(&mut report.logs) {
+        if let Some(Next::Record { producer, .. }) = log.as_mut().map(|log| &mut log.next) {
+            producer.take_if(|_| !ctx.would_allow(Operation::Read, Resource::topic(topic)));
+        }
     }
 }
 
@@ -62,35 +98,62 @@ fn denied_parts(ctx: &RequestContext) -> i32 {
 }
 
 /// Removes the topics and groups that the client may not describe.
-fn hide(ctx: &RequestContext, report: &mut Report) {
+fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     let sees_topic = |name: &str| ctx.would_allow(Operation::Describe, Resource::topic(name));
     let sees_group = |id: &str| ctx.would_allow(Operation::Describe, Resource::group(id));
     // The history is the sum of all topics of the named group.
     let sees_groups =
         report.groups.iter().all(|it| sees_group(&it.id) && it.topics.iter().all(|it| sees_topic(&it.0)));
     let sees_queues = report.queues.iter().all(|it| sees_group(&it.group) && sees_topic(&it.topic));
-    if !sees_groups || !sees_queues || (report.groups.is_empty() && report.queues.is_empty()) {
+    // A former coordinator no longer knows the group's topics. The cluster's charts show such sums, too.
+    let has_moved = report.groups.is_empty() && report.queues.is_empty();
+    let sees_past = name.is_some_and(sees_group) && ctx.would_allow(Operation::Describe, Resource::CLUSTER);
+    if !sees_groups || !sees_queues || (has_moved && !sees_past) {
         report.lag_history.clear();
     }
-    if !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
-        report.shares.clear();
-    }
-    report.states.retain(|topic| sees_topic(&topic.name));
-    for topic in report.states.iter_mut().filter(|topic| topic.blocked > 0) {
-        // The difference shows `min.insync.replicas`.
-        if !ctx.would_allow(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
-            topic.behind += std::mem::take(&mut topic.blocked);
-        }
-    }
+    hide_states(ctx, report);
     report.topics.retain(|topic| sees_topic(&topic.name));
     report.undecided.retain(|(topic, _)| sees_topic(topic));
-    report.queues.retain(|queue| sees_group(&queue.group) && sees_topic(&queue.topic));
-    report.groups.retain(|group| sees_group(&group.id));
-    for group in &mut report.groups {
-        let all = group.topics.len();
-        group.topics.retain(|(topic, _)| sees_topic(topic));
-        if all == 0 || group.topics.len() < all {
-            group.grows_since = None;
+    // The growth is that of all topics of a group.
+    let hidden = report.queues.extract_if(.., |queue| !sees_group(&queue.group) || !sees_topic(&queue.topic));
+    let partial: HashSet<_> = hidden.map(|queue| queue.group).collect();
+    report.queues.iter_mut().for_each(|queue| queue.grows &= !partial.contains(&queue.group));
+    for queue in &mut report.queues {
+        if queue.dead_letter_topic.take_if(|topic| !sees_topic(topic)).is_some() {
+            queue.hides_dead_letters = true;
+            let hidden = "The topic for dead letters refuses them. The broker's log has the reason";
+            queue.dead_letter_error = queue.dead_letter_error.as_ref().map(|_| hidden.to_owned());
         }
     }
+    report.hides_groups = removes(&mut report.groups, |group| !sees_group(&group.id));
+    for group in &mut report.groups {
+        group.hides_topics = removes(&mut group.topics, |(topic, _)| !sees_topic(topic));
+        group.hides_topics |= removes(&mut group.places, |(topic, _)| !sees_topic(topic));
+        group.grows &= !group.hides_topics;
+    }
+}
+
+fn hide_states(ctx: &RequestContext, report: &mut Report) {
+    let denies = |operation, topic: &str| !ctx.would_allow(operation, Resource::topic(topic));
+    if !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
+        report.shares.clear();
+        report.hides_shares = true;
+        report.has_throttle = false;
+    }
+    report.hides_topics = removes(&mut report.states, |topic| denies(Operation::Describe, &topic.name));
+    for topic in &mut report.states {
+        // The difference shows `min.insync.replicas`.
+        if !topic.with(Condition::BelowMinimum).is_empty() && denies(Operation::DescribeConfigs, &topic.name)
+        {
+            let blocked = topic.conditions.remove(&Condition::BelowMinimum).unwrap_or_default();
+            let behind = topic.conditions.entry(Condition::OutOfSync).or_default();
+            behind.extend(blocked);
+            behind.sort_unstable();
+        }
+    }
+}
+
+/// Removes the hidden items. True if there were any.
+fn removes<T>(items: &mut Vec<T>, is_hidden: impl Fn(&T) -> bool) -> bool {
+    items.extract_if(.., |item| is_hidden(item)).count() > 0
 }

@@ -1,20 +1,20 @@
 //! `ottla cluster status`: the health of a cluster on one screen.
 
 use anyhow::Result;
-use ottla_balancer_core::{Broker, Dir, Load, Partition, Quorum, Unhealthy};
+use ottla_balancer_core::{Broker, Dir, Load, Partition, Quorum};
 use ottla_balancer_manager::Survey;
 use ottla_client::Client;
-use ottla_report::network::{NodeView, findings};
-use ottla_types::{NodeId, TopicPartition};
+use ottla_diagnosis::{BrokerState, Controllers, Diagnosis, Facts};
+use ottla_gatherer::{CLUSTER, GROUPS, add_foreign, gather};
+use ottla_report::{Condition, network};
+use ottla_types::{NodeId, TopicPartition, is_protected_topic};
 use serde_json::{Value, json};
 
-use super::{Output, UNHEALTHY, count, few, look, plan::table, size};
+use super::{Output, UNHEALTHY, count, few, findings, look, plan::table, size};
 use crate::java::join;
 
 pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a majority of the quorum's voters. \
      If they run, check the network, and name another broker in --bootstrap-server.";
-/// Use of a disk in percent from which it is a problem.
-const NEARLY_FULL: u8 = 95;
 /// Number of moves that the text shows.
 const SHOWN_MOVES: usize = 10;
 
@@ -22,23 +22,33 @@ struct Status {
     survey: Survey,
     quorum: Option<Quorum>,
     loads: Vec<Load>,
-    unhealthy: Unhealthy,
-    /// The views of the nodes that have told theirs.
-    network: Vec<NodeView>,
+    facts: Facts,
+    diagnosis: Diagnosis,
 }
 
-pub(super) async fn run(client: &Client, output: &mut Output) -> Result<u8> {
+pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output) -> Result<u8> {
+    // The survey has the sizes for the tables, and all that brokers of Kafka can tell.
     let (survey, quorum) = look(client).await?;
-    let unhealthy = survey.cluster.unhealthy(None);
-    let network = client.network(&survey.nodes).await;
-    let status = Status { loads: survey.cluster.loads(), survey, quorum, unhealthy, network };
-    let problems = status.problems();
-    output.object(|| status.object(&problems));
-    status.print(&problems, output);
-    Ok(if problems.is_empty() { 0 } else { UNHEALTHY })
+    let (_, mut facts) = gather(client, if brokers_only { CLUSTER } else { CLUSTER | GROUPS }, None).await?;
+    facts.controllers = quorum.clone().map_or(Controllers::Silent, Controllers::Known);
+    add_foreign(&mut facts, &survey.cluster);
+    let diagnosis = if brokers_only { Diagnosis::of_service(&facts) } else { Diagnosis::of(&facts) };
+    let status = Status { loads: survey.cluster.loads(), survey, quorum, facts, diagnosis };
+    output.object(|| status.object());
+    status.print(output);
+    Ok(if status.diagnosis.is_healthy() { 0 } else { UNHEALTHY })
 }
 
 impl Status {
+    fn state(&self, broker: &Broker) -> &'static str {
+        BrokerState::of(&self.facts, broker.id).name()
+    }
+
+    fn partitions_with(&self, condition: Condition) -> Value {
+        let topics = self.facts.layout.iter().flat_map(|layout| &layout.states);
+        topics.flat_map(|it| it.with(condition).iter().map(|index| format!("{}-{index}", it.name))).collect()
+    }
+
     fn brokers(&self) -> impl Iterator<Item = (&Broker, &Load)> {
         self.survey.cluster.brokers.iter().zip(&self.loads)
     }
@@ -53,61 +63,16 @@ impl Status {
         moving.map(|(topic, partition)| (topic.name_of(partition), partition))
     }
 
-    /// Returns one text for each problem, the worst first.
-    fn problems(&self) -> Vec<String> {
-        let mut found = Vec::from_iter(self.quorum.is_none().then(|| NO_CONTROLLER.to_owned()));
-        let Unhealthy { offline, below_minimum, under_replicated } = &self.unhealthy;
-        for (names, state) in [
-            (offline, "offline"),
-            (below_minimum, "below min.insync.replicas"),
-            (under_replicated, "with a replica out of sync"),
-        ] {
-            if !names.is_empty() {
-                found.push(format!("{} {state}: {}.", count(names.len(), "partition"), few(names)));
-            }
-        }
-        for Broker { id, running, dirs, .. } in &self.survey.cluster.brokers {
-            if !running && self.network.iter().any(|view| view.id == *id) {
-                found.push(format!(
-                    "Broker {id} runs, but is fenced or stalled. Check its log and its network."
-                ));
-            } else if !running {
-                found.push(format!(
-                    "Broker {id} is down. Start it, or remove it with: ottla cluster drain {id} --unregister"
-                ));
-            }
-            for dir in dirs.iter().filter(|dir| dir.offline || dir.room(NEARLY_FULL) < 0) {
-                let fault = match dir.offline {
-                    true => "has failed. Replace the disk, and restart the broker",
-                    false => "is nearly full. Free space, or run: ottla cluster balance",
-                };
-                found.push(format!("Log directory {} of broker {id} {fault}", dir.path));
-            }
-        }
-        let behind = self.quorum.iter().flat_map(|quorum| &quorum.voters).filter(|voter| !voter.current);
-        found.extend(behind.map(|voter| format!("Voter {} of the quorum is down or behind.", voter.id)));
-        // A node that is down is a problem above already.
-        let faults = findings(&self.network).into_iter().filter(|fault| !fault.may_be_down);
-        found.extend(faults.map(|fault| format!("{} {}", fault.fact, fault.remedy)));
-        found
-    }
-
-    fn print(&self, problems: &[String], output: &mut Output) {
+    fn print(&self, output: &mut Output) {
         let Survey { id, cluster, .. } = &self.survey;
-        let verdict = if problems.is_empty() {
-            "is healthy.".to_owned()
-        } else {
-            format!("has {}:", count(problems.len(), "problem"))
-        };
-        output.line(format_args!("Cluster {id} {verdict}"));
-        problems.iter().for_each(|problem| output.line(format_args!("  - {problem}")));
+        findings::print(id, &self.diagnosis, output);
         output.line("");
         let rows = self.brokers().map(|(broker, load)| {
             [
                 broker.id.to_string(),
                 self.address(broker.id).unwrap_or_else(|| "not registered".into()),
                 broker.rack.clone().unwrap_or_else(|| "-".into()),
-                state(broker).to_owned(),
+                self.state(broker).to_owned(),
                 load.replicas.to_string(),
                 load.leaders.to_string(),
                 if broker.running { size(load.bytes) } else { "-".into() },
@@ -123,18 +88,30 @@ impl Status {
             }));
             output.line(format_args!("Quorum:     leader {leader}, voters {voters}"));
         }
-        let topics = count(cluster.topics.len(), "topic");
-        output.line(format_args!("Partitions: {} in {topics}", cluster.partitions().count()));
+        let [own, internal] = [false, true].map(|wanted| {
+            let topics = cluster.topics.iter().filter(|topic| is_protected_topic(&topic.name) == wanted);
+            (topics.clone().map(|topic| topic.partitions.len()).sum::<usize>(), topics.count())
+        });
+        output.line(format_args!(
+            "Partitions: {} in {}, and {} internal",
+            own.0,
+            count(own.1, "topic"),
+            internal.0
+        ));
+        if !self.diagnosis.groups.is_empty() {
+            output.line(format_args!("Groups:     {}", findings::tally(&self.diagnosis.groups)));
+        }
         self.print_moves(output);
         self.print_network(output);
     }
 
     fn print_network(&self, output: &mut Output) {
-        if self.network.len() > 1 {
-            let skew_ms = self.network.iter().map(|view| view.skew_ms.unsigned_abs()).max().unwrap_or(0);
+        if self.facts.network.len() > 1 {
+            let skew_ms =
+                self.facts.network.iter().map(|view| view.skew_ms.unsigned_abs()).max().unwrap_or(0);
             output.line(format_args!("Clocks:     largest skew {:.1} s", skew_ms as f64 / 1000.0));
         }
-        let mut silent = findings(&self.network);
+        let mut silent = network::findings(&self.facts.network);
         silent.retain(|fault| fault.may_be_down);
         if !silent.is_empty() {
             output.line("Network:    some nodes are down or cut off");
@@ -146,14 +123,6 @@ impl Status {
         let left = self.moves().map(|(_, partition)| partition.bytes_left()).fold(0, u64::saturating_add);
         match self.moves().count() {
             0 if self.quorum.is_none() => output.line("Moves:      unknown"),
-            0 if self.survey.cluster.has_own_throttle() => {
-                output
-                    .line("Moves:      none, but a throttle is left. Remove it with: ottla cluster balance");
-            }
-            0 if self.brokers().any(|(broker, load)| broker.is_cordoned() && load.replicas > 0) => {
-                output
-                    .line("Moves:      none, but a cordoned broker has replicas. Run: ottla cluster balance");
-            }
             0 => output.line("Moves:      none"),
             moves => output.line(format_args!("Moves:      {moves}, with {} left", size(left))),
         }
@@ -168,14 +137,14 @@ impl Status {
         }
     }
 
-    fn object(&self, problems: &[String]) -> Value {
+    fn object(&self) -> Value {
         let brokers = self.brokers().map(|(broker, load)| {
             let dirs = broker.dirs.iter().map(|dir| {
                 let Dir { path, total_bytes, free_bytes, .. } = dir;
                 json!({ "path": path, "total_bytes": total_bytes, "free_bytes": free_bytes, "state": dir_state(dir) })
             });
             json!({
-                "id": broker.id, "rack": broker.rack, "address": self.address(broker.id), "state": state(broker),
+                "id": broker.id, "rack": broker.rack, "address": self.address(broker.id), "state": self.state(broker),
                 "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes,
                 "dirs": Value::from_iter(dirs),
             })
@@ -189,19 +158,20 @@ impl Status {
             let left = partition.bytes_left();
             json!({ "partition": name.to_string(), "from": from, "to": to, "bytes_left": left })
         });
-        let network = self.network.iter().map(
+        let network = self.facts.network.iter().map(
             |view| json!({ "id": view.id, "clock_skew_ms": view.skew_ms, "unreachable": view.unreachable }),
         );
-        let names = |names: &[TopicPartition]| Value::from_iter(names.iter().map(ToString::to_string));
         json!({
-            "cluster_id": self.survey.id, "healthy": problems.is_empty(), "problems": problems,
+            "cluster_id": self.survey.id, "healthy": self.diagnosis.is_healthy(),
+            "problems": findings::problems(&self.diagnosis), "findings": findings::objects(&self.diagnosis.cluster),
+            "groups": Value::from_iter(self.diagnosis.groups.iter().map(findings::group_object)),
             "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
             "network": Value::from_iter(network),
             "partitions": {
                 "total": self.survey.cluster.partitions().count(),
-                "offline": names(&self.unhealthy.offline),
-                "below_minimum": names(&self.unhealthy.below_minimum),
-                "under_replicated": names(&self.unhealthy.under_replicated),
+                "offline": self.partitions_with(Condition::Offline),
+                "below_minimum": self.partitions_with(Condition::BelowMinimum),
+                "under_replicated": self.partitions_with(Condition::OutOfSync),
             },
         })
     }
@@ -210,14 +180,6 @@ impl Status {
 /// Returns the brokers of a partition before and after its move.
 fn ends(partition: &Partition) -> [Vec<NodeId>; 2] {
     [partition.brokers().filter(|id| !partition.adding.contains(id)).collect(), partition.target().collect()]
-}
-
-fn state(broker: &Broker) -> &'static str {
-    match broker.running {
-        true if broker.is_cordoned() => "cordoned",
-        true => "running",
-        false => "down",
-    }
 }
 
 fn dir_state(dir: &Dir) -> &'static str {

@@ -9,7 +9,7 @@ use ottla_codec::{
     Request,
     messages::{OttlaConsoleResponse, OttlaReportRequest},
 };
-use ottla_report::{Report, network::NodeView};
+use ottla_report::Report;
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _, TopicPartition};
 
 use crate::{
@@ -68,26 +68,23 @@ pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
 
 /// Returns parts of the reports of all brokers. `name` limits them to one topic or group.
 pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> Result<Answers<Report>> {
-    ask_all(client, |_| OttlaReportRequest { parts, name: name.map(text) }, |answer| parse(&answer)).await
+    ask_all(
+        client,
+        |_| OttlaReportRequest { parts, name: name.map(text), ..Default::default() },
+        |answer| parse(&answer),
+    )
+    .await
 }
 
 /// Returns parts of the report of any broker.
 pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
-    let request = |_| OttlaReportRequest { parts, name: None };
+    let request = |_| OttlaReportRequest { parts, ..Default::default() };
     let report = client.call("report", To::Any, request, |_, answer| {
         Error::check(answer.error_code, None).map(|()| parse(&answer))
     });
     report.await?.ok_or_else(|| {
         PageError::invalid("A broker has sent a malformed report. Let all nodes run the same version.")
     })
-}
-
-/// Returns each node's view of the network and the clocks. Empty without Describe on the cluster.
-pub(crate) async fn network(client: &Client) -> Vec<NodeView> {
-    match client.cluster_with_fenced().await {
-        Ok(cluster) => client.network(&cluster.nodes).await,
-        Err(_) => Vec::new(),
-    }
 }
 
 fn parse(answer: &OttlaConsoleResponse) -> Option<Report> {
@@ -114,13 +111,6 @@ pub(crate) fn leaders<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Leader
         topic.partitions.iter().map(|one| (TopicPartition::new(topic.name.as_str(), one.index), one.leader))
     };
     topics.into_iter().flat_map(of_topic).collect_tree()
-}
-
-/// Returns the leaders of these partitions. Omits partitions that are deleted or hidden.
-pub(crate) async fn leaders_of(client: &Client, partitions: &[TopicPartition]) -> Result<Leaders> {
-    let names: Vec<&str> = ottla_client::by_topic(partitions).into_keys().collect();
-    let all = leaders(client.named_topics(&names).await?.iter().flatten());
-    Ok(partitions.iter().filter_map(|at| Some((at.clone(), *all.get(at)?))).collect_tree())
 }
 
 /// Asks the leaders for offsets. Omits partitions without an answer.

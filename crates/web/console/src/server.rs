@@ -4,19 +4,19 @@ use std::{hash::BuildHasher as _, sync::Arc, time::Duration};
 
 use axum::{
     Router,
-    body::{Body, to_bytes},
+    body::{Body, HttpBody as _, to_bytes},
     extract::Request as HttpRequest,
     http::{HeaderMap, HeaderValue, Method, StatusCode, header},
-    response::{IntoResponse, Response},
+    response::{IntoResponse, Redirect, Response},
     routing::{MethodFilter, on},
 };
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use ottla_http::Remote;
-use ottla_security_core::Principal;
-use tokio::{sync::OwnedSemaphorePermit, time::timeout};
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     ConsoleState, guard, html,
+    memory::Share,
     pages::*,
     request::{PageError, Reply, Request, Result},
     sessions::is_same,
@@ -24,12 +24,12 @@ use crate::{
 
 /// Maximum number of pages that are rendered at a time. Further requests wait.
 pub(crate) const MAX_PAGES: usize = 8;
-/// Maximum number of large forms that are received at a time. Further ones wait.
-pub(crate) const MAX_UPLOADS: usize = 4;
 /// Maximum size of a form in bytes. A larger form is refused.
 const MAX_FORM: usize = 64 << 10;
-/// The same limit for a form with a record.
+/// The same limit for a form with a record. A small budget lowers it.
 const MAX_RECORD_FORM: usize = 4 << 20;
+/// Bytes for the rows and the HTML of a page with records. The limits of those pages keep them below it.
+const PAGE_BYTES: usize = 3 << 20;
 
 /// Longest time for the transfer of a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,6 +48,7 @@ pages! {
     "/logout" => login::log_out,
     "/topics" => topics::list,
     "/topics/show" => topics::show,
+    "/topics/groups" => topics::groups,
     "/topics/configs" => configs::of_topic,
     "/topics/create" => topic_changes::create,
     "/topics/grow" => topic_changes::grow,
@@ -57,15 +58,19 @@ pages! {
     "/topics/tail" => records::tail,
     "/topics/record" => record::show,
     "/topics/write" => record_changes::write,
-    "/topics/resend" => record_changes::resend,
+    "/topics/resend" => resend::show,
+    "/topics/download" => record::download,
+    "/topics/export" => export::file,
     "/groups" => groups::list,
     "/groups/show" => group::show,
     "/groups/configs" => configs::of_group,
     "/groups/reset" => group_changes::reset,
+    "/groups/delete-offsets" => group_changes::delete_offsets,
     "/groups/delete" => group_changes::delete,
     "/brokers" => brokers::list,
     "/brokers/configs" => configs::of_broker,
     "/brokers/balance" => balance::start,
+    "/brokers/unregister" => unregister::offer,
     "/brokers/stop-moves" => balance::stop,
     "/transactions" => transactions::list,
     "/transactions/abort" => transactions::abort,
@@ -92,13 +97,17 @@ pub(crate) fn routes(shared: Arc<ConsoleState>) -> Router {
         let shared = shared.clone();
         move |http: HttpRequest| answer(shared, page, http).map(protected)
     };
+    let full = |path: &str| format!("{}{path}", shared.prefix);
     let mut routes = Router::new();
+    if !shared.prefix.is_empty() {
+        routes = routes.route(&shared.prefix, on(MethodFilter::GET, Redirect::to(&full("/"))));
+    }
     for (path, page) in PAGES {
-        routes = routes.route(path, on(MethodFilter::GET.or(MethodFilter::POST), handler(*page)));
+        routes = routes.route(&full(path), on(MethodFilter::GET.or(MethodFilter::POST), handler(*page)));
     }
     for (path, kind, text) in ASSETS {
         let asset = async move || protected(([(header::CONTENT_TYPE, kind)], text).into_response());
-        routes = routes.route(path, on(MethodFilter::GET, asset));
+        routes = routes.route(&full(path), on(MethodFilter::GET, asset));
     }
     routes.fallback(handler(|_| async { Err(PageError::missing("This page does not exist.")) }.boxed_local()))
 }
@@ -111,67 +120,104 @@ fn protected(mut response: Response) -> Response {
 }
 
 async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Response {
-    let (request, upload) = match admit(&shared, http).await {
+    let (mut request, upload) = match admit(&shared, http).await {
         Ok(admitted) => admitted,
         Err(refusal) => {
             shared.parts.counts.refused.add(1);
             return refusal.into_response();
         }
     };
-    // A waiting request ends with its connection. A running one keeps its place until it is done.
+    login::attempt(&mut request).await;
+    let bytes = bytes_for_records(&request);
+    let share = match (upload, bytes) {
+        (None, Some(bytes)) => Some(shared.memory.reserve(bytes).await),
+        (upload, _) => upload,
+    };
     let place = shared.pages.clone().acquire_owned().await;
+    shared.memory.make_room(0).await;
     shared.parts.counts.pages.add(1);
-    // Large pages and searches would block a worker.
+    // The end of the connection drops this future, and so the receiver.
+    let (connection, _is_open) = watch::channel(());
+    let request = request.begin(connection);
+    // Large pages would block a worker.
     let rendered = tokio::task::spawn_blocking(move || {
-        let _places = (place, upload);
-        request.shared.run(render(page, &request))
+        let work = async move |request: &Request| {
+            let _held = (place, share);
+            Ok(render(page, request).await)
+        };
+        let work = if bytes.is_some() {
+            request.with_records(work).boxed_local()
+        } else {
+            work(&request).boxed_local()
+        };
+        // Half a change would have no line in the audit log, so a change goes on.
+        let done = request.shared.run(async {
+            tokio::select! { done = work => Some(done), () = request.abandoned(), if !request.is_change() => None }
+        });
+        Some(done??.unwrap_or_else(|fault| (fault.status, fault.text).into_response()))
     });
     let stopping =
         (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
     rendered.await.ok().flatten().unwrap_or_else(|| stopping.into_response())
 }
 
+/// Returns the memory that a page needs, if it holds or prints records.
+fn bytes_for_records(request: &Request) -> Option<usize> {
+    let record = request.shared.memory.record_limit;
+    request.user.as_ref()?;
+    match &*request.path {
+        // A record is in its chunk, in its batch and in its request.
+        "/topics/resend" if request.is_change() => Some(3 * record),
+        "/topics/download" => Some(record),
+        "/topics/export" => Some(export::file_limit(record)),
+        "/topics/records" | "/topics/tail" | "/topics/record" | "/topics/write" | "/topics/resend" => {
+            Some(PAGE_BYTES)
+        }
+        _ => None,
+    }
+}
+
 /// Checks a request, finds its user, and reads its form.
 async fn admit(
     shared: &Arc<ConsoleState>,
     http: HttpRequest,
-) -> Result<(Request, Option<OwnedSemaphorePermit>), (StatusCode, &'static str)> {
+) -> Result<(Request, Option<Share>), (StatusCode, &'static str)> {
     let (head, body) = http.into_parts();
-    let config = shared.config();
     let is_post = head.method == Method::POST;
-    let names =
-        || config.console.host_names.iter().chain(config.listeners.advertised.iter().map(|at| &at.host));
-    let is_known = |name: &str| names().any(|known| known.eq_ignore_ascii_case(name));
-    guard::check(&head.headers, is_post, is_known).map_err(|why| (StatusCode::FORBIDDEN, why))?;
+    guard::check(&head.headers, is_post).map_err(|why| (StatusCode::FORBIDDEN, why))?;
     let remote: &Remote = head.extensions.get().ok_or((StatusCode::FORBIDDEN, "The client is unknown."))?;
     let session = cookie(&head.headers, &shared.cookie).unwrap_or_default();
-    let user = match shared.needs_login() {
-        true => shared.sessions.lock().user(session, shared.parts.clock.ticks()),
-        false => Some(Principal::anonymous()),
-    };
-    let user = user.or_else(|| if shared.trusts_certificates() { remote.certified.clone() } else { None });
+    let user = shared.user(session, remote);
     let token = format!("{:016x}", shared.tokens.hash_one(user.as_ref().map(|user| (user, session))));
-    let path = head.uri.path();
+    let path = without_prefix(head.uri.path(), &shared.prefix)?;
     let query = head.uri.query().unwrap_or_default();
     let is_large = is_post && user.is_some() && path == "/topics/write";
-    let upload = if is_large { shared.uploads.clone().acquire_owned().await.ok() } else { None };
-    let form = to_bytes(
-        if is_post { body } else { Body::empty() },
-        if is_large { MAX_RECORD_FORM } else { MAX_FORM },
-    );
+    let limit = if is_large { MAX_RECORD_FORM.min(shared.memory.record_limit) } else { MAX_FORM };
+    let length = body.size_hint().upper().map_or(limit, |length| limit.min(length as usize));
+    // The form comes in pieces, and is joined. Each byte that is no UTF-8 then becomes three.
+    let upload = if is_large { Some(shared.memory.reserve(PAGE_BYTES + 5 * length).await) } else { None };
+    let form = to_bytes(if is_post { body } else { Body::empty() }, limit);
     let form = timeout(FORM_TIMEOUT, form)
         .await
         .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The form came too slowly. Try again."))?;
     let form = form.map_err(|_| (StatusCode::PAYLOAD_TOO_LARGE, "The form is too large. Use a client."))?;
     let request =
-        Request::new(shared.clone(), (path, query, &form), (user, session, remote.address), token, is_post);
-    if is_post && !is_same(request.text("token"), &request.token) {
+        Request::new(shared.clone(), (path, query, &form), (user, session, remote.clone()), token, is_post);
+    // After the end of a login, each form only leads to the login page.
+    let has_effect = is_post && (request.user.is_some() || request.path == "/login");
+    if has_effect && !is_same(request.text("token"), &request.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
     }
-    if ["topic", "group", "id"].iter().any(|name| request.text(name).len() > i16::MAX as usize) {
+    if ["topic", "group", "id", "to", "partition"].iter().any(|name| request.text(name).len() > i16::MAX as usize) {
         return Err((StatusCode::BAD_REQUEST, "The name is longer than Kafka's protocol allows."));
     }
     Ok((request, upload))
+}
+
+/// Returns a path as the table of pages has it.
+fn without_prefix<'a>(path: &'a str, prefix: &str) -> Result<&'a str, (StatusCode, &'static str)> {
+    let why = "This path is not below ottla.console.path.prefix. A proxy must pass on the whole path.";
+    path.strip_prefix(prefix).filter(|rest| rest.starts_with('/')).ok_or((StatusCode::NOT_FOUND, why))
 }
 
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -181,28 +227,43 @@ fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 async fn render(page: Page, request: &Request) -> Response {
-    let reply = match request.user {
+    let prefix = &request.shared.prefix;
+    // The credential may have changed while the form was on its way.
+    let user = request.shared.user(&request.session, &request.remote);
+    let reply = match user.filter(|user| request.user.as_ref() == Some(user)) {
         None if request.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &request.here())]))),
         _ => page(request).await,
     };
     let document = |status, text: maud::Markup| {
-        (status, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], text.into_string()).into_response()
+        let text = html::with_prefix(text.into_string(), prefix);
+        (status, content(request, "text/html; charset=utf-8", text.into_bytes())).into_response()
     };
     match reply.unwrap_or_else(|fault| html::error_page(with_hint(fault, request))) {
         Reply::Page { status, title, body } => document(status, html::document(request, &title, &body)),
         Reply::Part(part) => document(StatusCode::OK, part),
+        Reply::File { name, bytes } => {
+            let name = [(header::CONTENT_DISPOSITION, format!("attachment; filename={name:?}"))];
+            (name, content(request, "application/octet-stream", bytes)).into_response()
+        }
         Reply::Redirect { to, session } => {
+            let to = format!("{prefix}{to}");
             let mut response = (StatusCode::SEE_OTHER, [(header::LOCATION, to)]).into_response();
             let secure = if request.shared.parts.tls.is_some() { "; Secure" } else { "" };
             // With `Lax`, a link from another page finds the session. A form from there does not.
-            let cookie = session
-                .map(|id| format!("{}={id}; Path=/; HttpOnly; SameSite=Lax{secure}", request.shared.cookie));
+            let cookie = session.map(|id| {
+                format!("{}={id}; Path={prefix}/; HttpOnly; SameSite=Lax{secure}", request.shared.cookie)
+            });
             response
                 .headers_mut()
                 .extend(cookie.and_then(|text| Some((header::SET_COOKIE, text.parse().ok()?))));
             response
         }
     }
+}
+
+fn content(request: &Request, kind: &'static str, bytes: Vec<u8>) -> Response {
+    let length = [(header::CONTENT_LENGTH, bytes.len())];
+    ([(header::CONTENT_TYPE, kind)], length, request.shared.memory.body(bytes)).into_response()
 }
 
 /// Adds the likely cause, if a node without the broker role reaches no broker.

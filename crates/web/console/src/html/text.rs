@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+pub(crate) use ottla_diagnosis::text::{count, duration, number, sentence};
 use time::{Date, Month, OffsetDateTime};
 
 use crate::request::{PageError, Result};
@@ -12,35 +13,12 @@ pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 
-/// Returns a whole number with separators, such as `1,234`.
-pub(crate) fn number(number: impl Display) -> String {
-    let mut text = number.to_string();
-    let first = usize::from(text.starts_with('-')) + 1;
-    for at in (first..text.len().saturating_sub(2)).rev().step_by(3) {
-        text.insert(at, ',');
-    }
-    text
-}
-
-/// Returns a number with its noun, such as `1 topic` or `2 topics`.
-pub(crate) fn count(count: impl Display, noun: &str) -> String {
-    let count = number(count);
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
-}
-
 pub(crate) fn size(bytes: u64) -> String {
     bytesize::ByteSize(bytes).display().si().to_string()
 }
 
 pub(crate) fn rate(bytes_per_second: f32) -> String {
     size(bytes_per_second as u64) + "/s"
-}
-
-/// Returns a duration in its largest fitting unit.
-pub(crate) fn duration(ms: i64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
-    let (length, unit) = units.into_iter().find(|(length, _)| ms >= 2 * length).unwrap_or((1000, "s"));
-    format!("{} {unit}", number(ms.max(0) / length))
 }
 
 /// Returns milliseconds since 1970 as a date and a time in UTC.
@@ -51,21 +29,30 @@ pub(crate) fn moment(ms: i64) -> String {
     }
 }
 
+/// Same as [`moment`], with milliseconds.
+pub(crate) fn exact_moment(ms: i64) -> String {
+    let seconds = moment(ms);
+    if seconds == super::UNKNOWN { seconds } else { format!("{seconds}.{:03}", ms % 1000) }
+}
+
 /// Reads a date in UTC, with as much of a time as the user likes. Returns milliseconds since 1970.
 pub(crate) fn parse_moment(text: &str) -> Result<i64> {
     let parse = || {
-        let parts = text
-            .trim()
-            .trim_end_matches('Z')
-            .split(['-', 'T', ' ', ':'])
-            .map(|part| part.parse::<u16>().ok());
+        let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');
+        let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let follows_seconds = fraction.is_empty() || text.matches(':').count() == 2;
+        if !follows_seconds || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
+            return None;
+        }
+        let ms: i64 = format!("{fraction:0<3.3}").parse().ok()?;
+        let parts = text.split(['-', 'T', ' ', ':']).map(|part| part.parse::<u16>().ok());
         let parts: Vec<u16> =
             parts.collect::<Option<_>>().filter(|parts: &Vec<_>| (3..=6).contains(&parts.len()))?;
         let part = |at: usize| u8::try_from(parts.get(at).copied().unwrap_or(0)).ok();
         let date =
             Date::from_calendar_date(parts[0].into(), Month::try_from(part(1)?).ok()?, part(2)?).ok()?;
         let seconds = date.with_hms(part(3)?, part(4)?, part(5)?).ok()?.assume_utc().unix_timestamp();
-        (seconds >= 0).then_some(seconds * 1000)
+        (seconds >= 0).then_some(seconds * 1000 + ms)
     };
     parse().ok_or_else(|| PageError::invalid("Write the time in UTC, such as 2026-01-31 14:30."))
 }
@@ -79,12 +66,6 @@ pub(crate) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 
 pub(crate) fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// Gives the text of an error a capital letter and a full stop.
-pub(crate) fn sentence(text: &str) -> String {
-    let mut letters = text.trim_end_matches('.').chars();
-    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
 }
 
 /// Returns one word for a shell. A pasted control character could run a command, so it becomes an escape.
@@ -123,6 +104,9 @@ mod tests {
                 .iter()
                 .all(|text| parse_moment(text).is_err())
         );
+        let exact = |text| parse_moment(text).map(exact_moment).ok();
+        assert_eq!(exact("2026-01-01T00:00:00.05").as_deref(), Some("2026-01-01 00:00:00.050"));
+        assert_eq!([exact("2026-01-01 14.30"), exact("2026-01-01T00:00:00.000+01:00")], [None, None]);
         assert_eq!([moment(-1), moment(i64::MAX)], ["–", "–"]);
     }
 

@@ -1,65 +1,83 @@
 //! The first page: problems, charts, lagging groups, and the controller's decisions.
 
 use maud::{Markup, html};
-use ottla_report::{Report, Sample, part};
+use ottla_diagnosis::Diagnosis;
+use ottla_gatherer::{CLUSTER, GROUPS, controllers, gather};
+use ottla_report::{TopicState, part};
+use ottla_types::is_protected_topic;
 
-use super::{brokers, groups, problems};
+use super::{findings, groups};
 use crate::{
     cluster::{self, Answers},
-    html::{
-        self, Tone,
-        chart::{Series, chart},
-        count, number,
-    },
+    html::{self, Tone, count, number},
     request::{Reply, Request, Result},
 };
 
 /// Number of groups that the page shows.
 const SHOWN_GROUPS: usize = 5;
-/// Number of decisions that the page shows.
-const SHOWN_DECISIONS: usize = 8;
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
+    let (nodes, mut facts) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
     // Answers of one connection come in order, so the questions that may wait for a controller come last.
-    let topics = cluster::any_report(client, part::STATES).await?.states;
-    let (network, reports, quorum, decisions) = futures::join!(
-        cluster::network(client),
-        cluster::reports(client, part::SAMPLES | part::GROUPS | part::DISKS, None),
-        brokers::quorum(client),
-        cluster::any_report(client, part::DECISIONS),
-    );
-    let reports = reports?;
-    let problems = problems::find(&topics, &reports, &quorum, &network);
-    let groups = groups::all(&reports);
-    let own = || topics.iter().filter(|topic| !ottla_types::is_protected_topic(&topic.name));
-    let lagging: Vec<_> = groups.iter().filter(|group| group.lag > 0).take(SHOWN_GROUPS).cloned().collect();
+    let (quorum, decisions) =
+        futures::join!(controllers(client), cluster::any_report(client, part::DECISIONS));
+    facts.controllers = quorum;
+    let diagnosis = Diagnosis::of(&facts);
+    let reports = Answers { nodes, by_node: facts.reports };
+    let topics = facts.layout.as_ref().map(|layout| &layout.states[..]);
+    let lagging = diagnosis.groups.iter().filter(|group| group.lag > 0 || !group.is_lag_whole);
+    let lagging: Vec<_> = lagging.take(SHOWN_GROUPS).cloned().collect();
     let live = html! {
-        @for problem in &problems {
-            (html::alert(problem.tone, &html! { strong { (problem.fact) } " " (problem.remedy) }))
+        (summary(request, &diagnosis))
+        dl.tiles {
+            div { dt { "Brokers running" } dd { (reports.by_node.len()) " of " (reports.nodes.len()) } }
+            (tile("Topics", topics, |_| 1))
+            (tile("Partitions", topics, |topic| topic.partitions))
+            div { dt { "Groups" } dd { (number(diagnosis.groups.len())) } }
         }
-        @if problems.is_empty() {
-            (html::alert(Tone::Good, &html! {
-                @if reports.denies(part::DISKS) { "Everything that you may see is healthy." }
-                @else { strong { "The cluster is healthy." } " All brokers run, and all replicas are in sync." }
-            }))
-        }
-        (html::tiles(&[
-            ("Brokers running", format!("{} of {}", reports.by_node.len(), reports.nodes.len())),
-            ("Topics", number(own().count())),
-            ("Partitions", number(own().map(|topic| topic.partitions).sum::<usize>())),
-            ("Groups", number(groups.len())),
-        ]))
-        @if own().next().is_none() { (first_steps(request)) }
-        (charts(&reports, request.now()))
-        @if !lagging.is_empty() { h2 { "Groups with the most lag" } (groups::table(&lagging)) }
-        @if let Some(report) = decisions.ok().filter(|report| report.denied == 0) { (latest(&report)) }
+        @if topics.is_some_and(|all| all.iter().all(|it| is_protected_topic(&it.name))) { (first_steps(request)) }
+        (super::charts::of_cluster(request, &reports))
+        @if !lagging.is_empty() { h2 { "Groups with lag" } (groups::table(&lagging)) }
+        @if let Some(report) = decisions.ok().filter(|report| report.denied == 0) { (super::decisions::latest(&report, request.now())) }
     };
     let about = format!("Cluster {} · Ottla {}", request.shared.parts.cluster_id, env!("CARGO_PKG_VERSION"));
     Reply::page(
         "Overview",
         html! { (html::heading("Overview", &html! { span.hint { (about) } })) (html::live(&live)) },
     )
+}
+
+fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
+    let (problems, notes) =
+        diagnosis.cluster.split_at(diagnosis.cluster.partition_point(|it| it.is_problem()));
+    let further = diagnosis.troubled().skip(SHOWN_GROUPS).count();
+    html! {
+        @if diagnosis.is_healthy() {
+            (html::alert(Tone::Good, &html! { strong { "The cluster is healthy." } " All brokers run, and all replicas are in sync." }))
+        }
+        (findings::all(request, problems, None))
+        @for group in diagnosis.troubled().take(SHOWN_GROUPS) { (findings::of_group(group)) }
+        @if further > 0 {
+            (html::alert(Tone::Warn, &html! { "The list has " a href="/groups" { (count(further, "more group")) } " with a problem." }))
+        }
+        (findings::all(request, notes, None))
+    }
+}
+
+/// Returns a tile with a sum over the topics. As in findings, internal topics are counted apart.
+fn tile(name: &str, topics: Option<&[TopicState]>, of: fn(&TopicState) -> usize) -> Markup {
+    let [own, internal] = [false, true].map(|wanted| {
+        topics
+            .map(|all| all.iter().filter(|it| is_protected_topic(&it.name) == wanted).map(of).sum::<usize>())
+    });
+    html! {
+        div {
+            dt { (name) }
+            dd { (own.map_or(html::UNKNOWN.into(), number)) }
+            @if let Some(internal @ 1..) = internal { dd.hint { "and " (number(internal)) " internal" } }
+        }
+    }
 }
 
 fn first_steps(request: &Request) -> Markup {
@@ -72,47 +90,5 @@ fn first_steps(request: &Request) -> Markup {
             (html::command("In a terminal", &send))
             div.actions { (html::action(request, "Create a topic", "/topics/create")) }
         }
-    }
-}
-
-fn charts(reports: &Answers<Report>, now: i64) -> Markup {
-    if reports.denies(part::SAMPLES) {
-        return html::empty("The charts need the permission Describe on the cluster.");
-    }
-    let series = |value: fn(&Sample) -> Option<f32>, join: fn(f32, f32) -> f32| {
-        let mut points = Series::new();
-        for (time, value) in
-            reports.all().flat_map(|it| &it.samples).filter_map(|it| Some((it.time, value(it)?)))
-        {
-            points.entry(time).and_modify(|known| *known = join(*known, value)).or_insert(value);
-        }
-        points
-    };
-    let sum = |value| series(value, |one, other| one + other);
-    let traffic = [("In", &sum(|it| Some(it.bytes_in))), ("Out", &sum(|it| Some(it.bytes_out)))];
-    let times =
-        [("Produce", &series(|it| it.produce_ms, f32::max)), ("Fetch", &series(|it| it.fetch_ms, f32::max))];
-    html! {
-        div.charts {
-            (chart("Traffic", &traffic, now, html::rate))
-            (chart("Latency, p99", &times, now, |ms| format!("{ms:.1} ms")))
-            (chart("Lag", &[("All groups", &sum(|it| Some(it.lag)))], now, |lag| count(lag as i64, "record")))
-        }
-    }
-}
-
-fn latest(report: &Report) -> Markup {
-    let rows = html! {
-        @for decision in report.decisions.iter().rev().take(SHOWN_DECISIONS) {
-            tr {
-                td.tight { (html::moment(decision.time)) }
-                td.wide { @if decision.is_warning { (html::badge(Tone::Warn, "warning")) " " } (decision.message) }
-            }
-        }
-    };
-    html! {
-        h2 { "Latest decisions of the controller" }
-        @if report.decisions.is_empty() { (html::empty("No decision is known. The controller's log has the older ones.")) }
-        @else { (html::table("Decisions", &["Time (UTC)", "Decision"], &rows)) }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use maud::{Markup, html};
 use ottla_client::{Config, ConfigScope, Resource};
-use ottla_report::{Report, TopicState, TopicUse, part};
+use ottla_report::{Condition, Report, TopicState, TopicUse, part};
 use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
@@ -36,7 +36,11 @@ fn figures(used: Option<&TopicUse>) -> [String; 4] {
 }
 
 fn health(topic: &TopicState) -> (Tone, String) {
-    match (topic.offline, topic.blocked + topic.behind) {
+    let with = |condition| topic.with(condition).len();
+    match (with(Condition::Offline), with(Condition::BelowMinimum) + with(Condition::OutOfSync)) {
+        (0, 0) if with(Condition::InOneRack) > 0 => {
+            (Tone::Warn, format!("{} in one rack", with(Condition::InOneRack)))
+        }
         (0, 0) => (Tone::Good, "in sync".into()),
         (0, lacking) => (Tone::Warn, format!("{lacking} out of sync")),
         (offline, _) => (Tone::Bad, format!("{offline} offline")),

@@ -1,13 +1,14 @@
 //! Members and offsets of a group, in one form for all four types.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 use ottla_client::{Client, Error};
-use ottla_report::{GroupLag, Report, part};
-use ottla_types::{CollectTree as _, NodeId, SharedSort as _, TopicPartition};
+use ottla_diagnosis::{Age, Group, Groups};
+use ottla_report::{GroupLag, Report};
+use ottla_types::{NodeId, SharedSort as _, TopicPartition};
 
 use crate::{
-    cluster::{self, Answers},
+    cluster::Answers,
     request::{PageError, Result},
 };
 
@@ -28,24 +29,29 @@ pub(crate) struct Position {
     /// The offsets of the partition. `None` if its leader does not answer.
     pub offsets: Option<Range<i64>>,
     pub lag: Option<i64>,
+    /// The offset of the record that waits for the group.
+    pub waiting: Option<i64>,
+    pub age: Age,
 }
 
 /// A group.
 pub(crate) struct Facts {
     pub listed: GroupLag,
+    pub judged: Group,
     pub reports: Answers<Report>,
     pub members: Vec<Member>,
-    /// The group's positions, with the largest lag first.
+    /// The group's positions, with unknown and large lags first.
     pub positions: Vec<Position>,
 }
 
 impl Facts {
     pub(crate) async fn gather(client: &Client, id: &str) -> Result<Self> {
-        let reports = cluster::reports(client, part::GROUPS, Some(id)).await?;
-        let Some(listed) = reports.all().find_map(|report| report.groups.first()).cloned() else {
+        let (nodes, facts) = ottla_gatherer::gather(client, ottla_gatherer::GROUPS, Some(id)).await?;
+        let groups = Groups::of(&facts);
+        let Some(listed) = groups.listed().next() else {
             // This request tells whether the user may see the group, and whether its coordinator runs.
             client.committed(id).await?;
-            if reports.all().any(|report| report.lacks_groups) {
+            if facts.reports.values().any(|report| report.lacks_groups) {
                 return Err(PageError::busy(
                     "A coordinator does not answer. Try again, or look at the overview.",
                 ));
@@ -54,44 +60,28 @@ impl Facts {
                 "The group {id} does not exist. Check its name in the list of groups."
             )));
         };
-        let members = members(client, &listed).await?;
-        let mut progress: BTreeMap<TopicPartition, (Option<i64>, Option<i64>)> = match listed.kind.as_str() {
-            "share" => client
-                .share_progress(id)
-                .await?
-                .into_iter()
-                .map(|(at, it)| (at, (it.start_offset, it.lag)))
-                .collect_tree(),
-            _ => client
-                .committed(id)
-                .await?
-                .into_iter()
-                .map(|(at, it)| (at, (it.map(|it| it.offset), None)))
-                .collect_tree(),
+        let position = |it: &ottla_diagnosis::Position<'_>| Position {
+            at: it.at(),
+            leader: it.place.leader,
+            next: (it.place.offset >= 0).then_some(it.place.offset),
+            offsets: it.log.map(|log| log.start..log.end.max(log.start)),
+            lag: it.lag(),
+            waiting: it.waiting(),
+            age: it.age(),
         };
-        members
-            .iter()
-            .flat_map(|member| &member.partitions)
-            .for_each(|at| _ = progress.entry(at.clone()).or_default());
-        let leaders = cluster::leaders_of(client, &Vec::from_iter(progress.keys().cloned())).await?;
-        let mut ranges = cluster::ranges(client, &leaders).await;
-        let position = |(at, leader): (TopicPartition, NodeId)| {
-            let (next, lag) = progress.get(&at).copied().unwrap_or_default();
-            let offsets = ranges.remove(&at);
-            let lag = lag.or_else(|| Some((offsets.as_ref()?.end - next?).max(0)));
-            Position { at, leader, next, offsets, lag }
-        };
-        let mut positions: Vec<_> = leaders.into_iter().map(position).collect();
-        positions.shared_sort_by_key(|position| std::cmp::Reverse(position.lag));
-        Ok(Self { listed, reports, members, positions })
+        let mut positions: Vec<_> = groups.positions(listed).iter().map(position).collect();
+        positions.shared_sort_by_key(|position| std::cmp::Reverse(position.lag.unwrap_or(i64::MAX)));
+        Ok(Self {
+            members: members(client, listed).await?,
+            judged: groups.judge(listed),
+            listed: listed.clone(),
+            reports: Answers { nodes, by_node: facts.reports },
+            positions,
+        })
     }
 
     pub(crate) fn is_queue(&self) -> bool {
-        self.listed.kind == "share"
-    }
-
-    pub(crate) fn lag(&self) -> i64 {
-        self.positions.iter().filter_map(|position| position.lag).fold(0, i64::saturating_add)
+        self.listed.is_queue()
     }
 
     /// Returns the name of the tool for this type of group.

@@ -1,0 +1,187 @@
+//! Findings on controllers, brokers, disks and the network.
+
+use ottla_report::{Disk, network, part};
+use ottla_types::NodeId;
+
+use crate::{
+    Controllers, Facts, Finding,
+    Severity::{self, Fault, Good, Note, Unknown, Warning},
+    Step,
+    text::count,
+};
+
+/// Use of a disk from which it is a problem.
+const NEARLY_FULL: f64 = 0.95;
+
+/// The state of a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerState {
+    /// It answers.
+    Running,
+    /// It answers, and none of its log dirs accepts new replicas.
+    Cordoned,
+    /// It does not answer, although the controller has not fenced it.
+    Silent,
+    /// Its process answers, but the controller has fenced it.
+    Fenced,
+    /// It is fenced or not registered, and does not answer.
+    Down,
+}
+
+impl BrokerState {
+    /// Judges a broker.
+    #[must_use]
+    pub fn of(facts: &Facts, id: NodeId) -> Self {
+        let is_cordoned = |disks: &[Disk]| {
+            disks.iter().any(|it| it.is_cordoned) && disks.iter().all(|it| it.is_cordoned || it.is_offline)
+        };
+        match facts.reports.get(&id) {
+            Some(report) if is_cordoned(&report.disks) => Self::Cordoned,
+            Some(_) => Self::Running,
+            None if facts.brokers.iter().any(|it| it.id == id && !it.is_fenced) => Self::Silent,
+            None if facts.network.iter().any(|view| view.id == id) => Self::Fenced,
+            None => Self::Down,
+        }
+    }
+
+    /// Returns the word for tables.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["running", "cordoned", "no answer", "fenced", "down"][self as usize]
+    }
+
+    /// Returns the weight of the state.
+    #[must_use]
+    pub fn severity(self) -> Severity {
+        match self {
+            Self::Running => Good,
+            Self::Cordoned => Note,
+            Self::Silent | Self::Fenced | Self::Down => Fault,
+        }
+    }
+}
+
+pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
+    let mut found = of_quorum(&facts.controllers);
+    let mut ids: Vec<_> = facts.brokers.iter().map(|broker| broker.id).collect();
+    // A broker that is not registered can still have replicas.
+    ids.extend(facts.layout.iter().flat_map(|layout| &layout.shares).map(|share| share.0));
+    ids.sort_unstable();
+    ids.dedup();
+    found.extend(ids.into_iter().filter_map(|id| of_broker(facts, id)));
+    for (id, report) in &facts.reports {
+        let is_cordoned = BrokerState::of(facts, *id) == BrokerState::Cordoned;
+        let disks = report.disks.iter().filter_map(|disk| disk_finding(*id, disk));
+        found.extend(disks.filter(|finding| finding.is_problem() || !is_cordoned));
+    }
+    // A node that is down has its finding already.
+    let faults = network::findings(&facts.network).into_iter().filter(|fault| !fault.may_be_down);
+    found.extend(faults.map(|fault| Finding::new(Warning, "network", fault.fact).remedy(fault.remedy)));
+    let lacks_disks = facts.reports.values().any(|report| report.denied & part::DISKS != 0);
+    if lacks_disks || matches!(facts.controllers, Controllers::Denied) {
+        found.push(hidden("the disks and the quorum", "the cluster"));
+    }
+    if facts.layout.as_ref().is_some_and(|layout| layout.hides_topics) {
+        found.push(hidden("some topics", "all topics"));
+    }
+    found
+}
+
+pub(crate) fn hidden(parts: &str, resource: &str) -> Finding {
+    Finding::new(Unknown, "no permission", format!("You may not see {parts}, so their state is unknown."))
+        .remedy(&format!("That needs the permission Describe on {resource}."))
+}
+
+/// Returns the reasons why the list of groups may be incomplete, apart from brokers that are down.
+pub(crate) fn missing_groups(facts: &Facts) -> Vec<Finding> {
+    let missing = |fact: String| Finding::new(Unknown, "groups unknown", fact);
+    let mut found = Vec::new();
+    for (id, _) in facts.reports.iter().filter(|(_, report)| report.lacks_groups) {
+        let slow = missing(format!("Some groups of broker {id} do not answer, so groups may be missing."));
+        found.push(
+            slow.remedy("Their coordinator is loading them, or waits for a replica of __consumer_offsets."),
+        );
+    }
+    if facts.reports.values().any(|report| report.lacks_coordinator) {
+        let lost =
+            missing("A partition of __consumer_offsets has no leader, so groups may be missing.".into());
+        found.push(
+            lost.remedy("Its groups can neither join nor commit. Start a broker with an in-sync replica."),
+        );
+    }
+    for broker in facts.brokers.iter().filter(|broker| broker.is_foreign) {
+        let foreign = missing(format!("Broker {} gives no report, so groups may be missing.", broker.id));
+        found.push(foreign.remedy("If it runs Apache Kafka, check them with kafka-consumer-groups."));
+    }
+    if facts.reports.values().any(|report| report.hides_groups) {
+        found.push(hidden("some groups", "all groups"));
+    }
+    found
+}
+
+fn of_quorum(controllers: &Controllers) -> Vec<Finding> {
+    let late = |id| {
+        Finding::new(Warning, "voter behind", format!("Voter {id} of the quorum is down or behind."))
+            .remedy("Start it. Stop no other controller meanwhile.")
+    };
+    match controllers {
+        Controllers::Known(quorum) => {
+            quorum.voters.iter().filter(|it| !it.current).map(|it| late(it.id)).collect()
+        }
+        Controllers::Denied => Vec::new(),
+        Controllers::Silent => vec![
+            Finding::new(Fault, "no controller", "No active controller answers, so no leader can change.")
+                .remedy("Start a majority of the quorum's voters. If they run, check the network."),
+        ],
+    }
+}
+
+fn of_broker(facts: &Facts, id: NodeId) -> Option<Finding> {
+    let state = BrokerState::of(facts, id);
+    let found = |fact: &str| Finding::new(state.severity(), state.name(), format!("Broker {id} {fact}."));
+    Some(match (state, facts.replicas_on(id)) {
+        (BrokerState::Running, _) => return None,
+        (BrokerState::Cordoned, Some(replicas @ 1..)) => {
+            found(&format!("is cordoned, and still has {}", count(replicas, "replica")))
+                .remedy("A drain moves them away.")
+                .step(Step::Drain(id))
+        }
+        (BrokerState::Cordoned, _) => found("is cordoned, so it gets no new replicas")
+            .remedy("To use it again, delete its setting cordoned.log.dirs."),
+        (BrokerState::Silent, _) => found("does not answer, but is not fenced")
+            .remedy("It may have just stopped. Check its process, its load and its advertised address."),
+        (BrokerState::Fenced, _) => found("runs, but is fenced")
+            .remedy("It is starting, or cannot reach the active controller. Check its log and its network."),
+        (BrokerState::Down, Some(0)) => {
+            Finding::new(Warning, "drained", format!("Broker {id} is down, and has no replicas."))
+                .remedy("Start it. If it is gone for good, unregister it.")
+                .step(Step::Unregister(id))
+        }
+        (BrokerState::Down, _) => found("is down or cut off")
+            .remedy("Check its process, its log and its network. If it is gone for good, drain it.")
+            .step(Step::Drain(id)),
+    })
+}
+
+/// Returns the worst finding on a log dir of a broker.
+#[must_use]
+pub fn disk_finding(broker: NodeId, disk: &Disk) -> Option<Finding> {
+    let found = |severity, kind| {
+        Finding::new(severity, kind, format!("Log directory {} of broker {broker}: {kind}.", disk.path))
+    };
+    Some(if disk.hangs {
+        found(Fault, "not answering").remedy("Check the disk. Its replicas return when it answers.")
+    } else if disk.is_offline {
+        found(Fault, "failed").remedy("Replace the disk, and restart the broker.")
+    } else if disk.is_full {
+        found(Fault, "full").remedy("Writes are refused. Lower the retention of large topics, or purge them.")
+    } else if disk.damaged_replicas > 0 {
+        found(Warning, "damaged").remedy("The repair needs other replicas: start them. Check the disk.")
+    } else if disk.used().is_some_and(|used| used >= NEARLY_FULL) {
+        found(Warning, "nearly full").remedy("Free space, or balance the cluster.").step(Step::Balance)
+    } else if disk.is_cordoned {
+        found(Note, "cordoned").remedy("It gets no new replicas while cordoned.log.dirs names it.")
+    } else {
+        return None;
+    })
+}

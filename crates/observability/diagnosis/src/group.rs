@@ -1,0 +1,257 @@
+//! Judges groups of all types. Each partition gets its causes, and each cause becomes one finding.
+
+mod cause;
+mod position;
+mod words;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use cause::Cause;
+use ottla_report::{GroupLag, Queue};
+use ottla_types::{CollectTree as _, SharedSort as _};
+pub use position::{Age, Position};
+
+use crate::{
+    Facts, Finding,
+    Severity::{Fault, Good, Note, Unknown, Warning},
+    Step, cluster,
+    text::{count, duration, number},
+};
+
+/// A judged group.
+#[derive(Clone, Debug)]
+pub struct Group {
+    /// Group id.
+    pub id: String,
+    /// `classic`, `consumer`, `streams` or `share`.
+    pub kind: String,
+    /// Number of members.
+    pub members: usize,
+    /// The topics that it reads or has read.
+    pub topics: Vec<String>,
+    /// The known part of its lag, in records.
+    pub lag: i64,
+    /// True if the lag of each partition is known.
+    pub is_lag_whole: bool,
+    /// The age of its oldest waiting record.
+    pub age: Age,
+    findings: Vec<Finding>,
+}
+
+impl Group {
+    /// Returns at least one finding, the worst first.
+    #[must_use]
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    /// Returns the worst finding.
+    #[must_use]
+    pub fn verdict(&self) -> &Finding {
+        &self.findings[0]
+    }
+
+    /// Returns the lag as a text: `1,200`, `≥ 600` or `unknown`.
+    #[must_use]
+    pub fn lag_text(&self) -> String {
+        match self.lag {
+            lag if self.is_lag_whole => number(lag),
+            0 => "unknown".into(),
+            lag => format!("≥ {}", number(lag)),
+        }
+    }
+}
+
+/// An index of the groups in some facts.
+pub struct Groups<'a> {
+    facts: &'a Facts,
+    listed: BTreeMap<&'a str, &'a GroupLag>,
+    queues: HashMap<(&'a str, &'a str, i32), &'a Queue>,
+    /// The groups that write dead letters to each topic, or have members that read it.
+    users: HashMap<&'a str, HashSet<&'a str>>,
+}
+
+impl<'a> Groups<'a> {
+    /// Builds the index.
+    #[must_use]
+    pub fn of(facts: &'a Facts) -> Self {
+        let listed = facts.reports.values().flat_map(|report| &report.groups);
+        let listed: BTreeMap<_, _> = listed.map(|group| (group.id.as_str(), group)).collect_tree();
+        let mut groups = Self { facts, listed, queues: HashMap::new(), users: HashMap::new() };
+        for queue in facts.stored_queues.iter().chain(facts.reports.values().flat_map(|it| &it.queues)) {
+            groups.queues.insert((&queue.group, &queue.topic, queue.partition), queue);
+            if let Some(topic) = &queue.dead_letter_topic {
+                groups.users.entry(topic).or_default().insert(&queue.group);
+            }
+        }
+        for group in groups.listed.values().filter(|group| group.members > 0) {
+            for (topic, _) in &group.places {
+                groups.users.entry(topic).and_modify(|users| _ = users.insert(&group.id));
+            }
+        }
+        groups
+    }
+
+    /// Returns the groups, sorted by id.
+    pub fn listed(&self) -> impl Iterator<Item = &'a GroupLag> {
+        self.listed.values().copied()
+    }
+
+    /// Returns the positions of a group.
+    #[must_use]
+    pub fn positions(&self, group: &'a GroupLag) -> Vec<Position<'a>> {
+        let mut positions = Vec::new();
+        for (topic, places) in &group.places {
+            let logs = self.facts.logs.get(topic);
+            let is_topic_read = places.iter().any(|place| place.is_assigned);
+            for mut place in places.iter().copied() {
+                let queue = self.queues.get(&(group.id.as_str(), topic.as_str(), place.partition)).copied();
+                if let Some(queue) = queue.filter(|queue| queue.load_error.is_none()) {
+                    place.offset = queue.start;
+                    place.motion = queue.motion;
+                }
+                let log = logs.and_then(|logs| logs.get(&(place.partition, place.offset)));
+                positions.push(Position { topic, place, log, queue, is_topic_read });
+            }
+        }
+        positions
+    }
+
+    /// Judges a group.
+    #[must_use]
+    pub fn judge(&self, group: &'a GroupLag) -> Group {
+        let positions = self.positions(group);
+        let lag = positions.iter().filter_map(Position::lag).fold(0, i64::saturating_add);
+        let is_all = !group.hides_topics && !group.lacks_assignment;
+        let age = positions.iter().map(Position::age).fold(Age { ms: 0, is_exact: is_all }, Age::older);
+        let mut findings = of_coordinator(group, &positions);
+        findings.extend(self.of_partitions(group, &positions));
+        if lag > 0 && !findings.iter().any(|finding| finding.severity <= Warning) {
+            findings.extend(growth(group, &positions));
+        }
+        findings.extend(self.dead_letters(group, &positions));
+        findings.shared_sort_by_key(|finding| finding.severity);
+        if findings.is_empty() {
+            findings.push(match lag {
+                _ if positions.is_empty() => Finding::new(Note, "no topics", "The group reads no topic."),
+                0 => Finding::new(Good, "finished", "The group has finished all records."),
+                _ => Finding::new(Good, "keeps up", "The group keeps up.")
+                    .remedy(&format!("Its oldest waiting record is {} old.", duration(age.ms))),
+            });
+        }
+        Group {
+            id: group.id.clone(),
+            kind: group.kind.clone(),
+            members: group.members,
+            topics: group.places.iter().map(|(topic, _)| topic.clone()).collect(),
+            is_lag_whole: is_all && positions.iter().all(|position| position.lag().is_some()),
+            lag,
+            age,
+            findings,
+        }
+    }
+
+    /// Returns one finding for each cause. It describes the partition with the oldest waiting record.
+    fn of_partitions(&self, group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
+        let weight = |position: &Position<'_>| (position.age().ms, position.lag());
+        let mut causes = BTreeMap::new();
+        for position in positions {
+            for cause in Cause::all(group, position) {
+                let (hit, worst) = causes.entry(cause).or_insert((0_usize, position));
+                *hit += 1;
+                if weight(position) > weight(worst) {
+                    *worst = position;
+                }
+            }
+        }
+        let finding = |(cause, (hit, worst)): (Cause, (usize, _))| {
+            let mut finding = words::finding(cause, worst, group, self.facts);
+            if hit > 1 {
+                finding.fact += &format!(" This also affects {}.", count(hit - 1, "other partition"));
+            }
+            finding
+        };
+        causes.into_iter().map(finding).collect()
+    }
+
+    fn dead_letters(&self, group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
+        if positions.iter().any(|it| it.queue.is_some_and(|queue| queue.hides_dead_letters)) {
+            return Some(cluster::hidden("the queue's dead letters", "their topic"));
+        }
+        let topic = positions.iter().find_map(|position| position.queue?.dead_letter_topic.as_deref())?;
+        let Some(&waiting) = self.facts.dead_letters.get(&group.id) else {
+            let fact = format!("The dead letters in {topic} could not be counted.");
+            let remedy = "Check that topic's leaders, and your permissions for sending dead letters again.";
+            return Some(Finding::new(Unknown, "not counted", fact).remedy(remedy));
+        };
+        let letters = count(waiting, "dead letter");
+        let (severity, fact) = match self.users.get(topic).map_or(0, HashSet::len) {
+            0 | 1 => (Warning, format!("The queue has {letters} in {topic}.")),
+            _ => (Note, format!("The queue has up to {letters} in {topic}, which other groups use, too.")),
+        };
+        let finding = Finding::new(severity, "dead letters", fact)
+            .remedy("Mend their cause. Then send them again, or discard them.")
+            .step(Step::Resend(group.id.clone()));
+        (waiting > 0).then_some(finding)
+    }
+}
+
+/// Returns the findings that concern no single partition.
+fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
+    let is_idle =
+        group.members > 0 && group.has_assignment() && !positions.iter().any(|it| it.place.is_assigned);
+    let state = match group.state.as_str() {
+        "NotReady" => Some(
+            Finding::new(
+                Warning,
+                "not ready",
+                "The topics of the group's topology are missing or do not fit.",
+            )
+            .remedy("The application's log names them. Create them, or correct their partitions."),
+        ),
+        "Stable" | "Empty" => (is_idle && !group.hides_topics).then(|| {
+            Finding::new(Warning, "no partitions", "The group has members, but none has a partition.")
+                .remedy("Check that their topics exist, and that they may describe them.")
+        }),
+        state => Some(
+            Finding::new(Warning, "rebalancing", format!("The group is rebalancing: its state is {state}."))
+                .remedy("If this lasts, look for members that restart, or poll too rarely."),
+        ),
+    };
+    let commits = (group.cannot_commit && group.members > 0).then(|| {
+        let fact = "The group's partition of __consumer_offsets is below min.insync.replicas.";
+        Finding::new(Fault, "cannot commit", fact)
+            .remedy("Commits and joins fail. Start the brokers of the missing replicas.")
+    });
+    let assignment = group.lacks_assignment.then(|| {
+        Finding::new(
+            Unknown,
+            "groups unknown",
+            "The coordinator has not told the group's partitions in time.",
+        )
+        .remedy("It may wait for a replica of __consumer_offsets.")
+    });
+    let hidden = group.hides_topics.then(|| cluster::hidden("some topics of the group", "these topics"));
+    [commits, state, assignment, hidden].into_iter().flatten().collect()
+}
+
+/// Finds a lag that keeps growing. A group without members may be stopped on purpose.
+fn growth(group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
+    let grows = group.grows || positions.iter().any(|it| it.queue.is_some_and(|queue| queue.grows));
+    // The history has one sum, which also grows by a topic that the group has given up.
+    let has_left_topic =
+        group.has_assignment() && positions.iter().any(|it| !it.is_topic_read && it.lag() > Some(0));
+    let is_late = positions.iter().any(|it| it.is_topic_read && it.age().is_old());
+    if !grows || group.members == 0 || (has_left_topic && !is_late) {
+        return None;
+    }
+    let fact = format!("The lag has kept growing for minutes, with {}.", count(group.members, "member"));
+    let partitions = group.places.iter().map(|(_, places)| places.len()).max().unwrap_or(0);
+    Some(Finding::new(Warning, "falling behind", fact).remedy(
+        if group.is_queue() || group.members < partitions {
+            "Check the members and their quotas. If they work, more members can share the load."
+        } else {
+            "Check the members and their quotas. More members would need more partitions."
+        },
+    ))
+}

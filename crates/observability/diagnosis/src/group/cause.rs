@@ -1,0 +1,104 @@
+//! The reasons why a group stands still in a partition, or seems to.
+
+use ottla_report::{
+    GroupLag, Queue, QueueLimit,
+    progress::{Log, Motion},
+};
+
+use super::Position;
+
+/// A reason. Among findings of one severity, the earlier reason is the verdict. `words.rs` explains each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    NoLeader,
+    NotReplicated,
+    StateFails,
+    DeadLetterFails,
+    BeyondEnd,
+    Transaction,
+    Unassigned,
+    QueueFull,
+    BlockedKey,
+    Stuck,
+    Behind,
+    RecordsLost,
+    SilentLeader,
+    NoOffset,
+    AgeUnknown,
+    NoMembers,
+    BackOff,
+    Backlog,
+    LeftTopic,
+}
+
+impl Cause {
+    /// Returns the reasons that apply. There is none if the group keeps up in the partition.
+    pub(super) fn all(group: &GroupLag, position: &Position<'_>) -> impl Iterator<Item = Self> + use<> {
+        let found = match position.log {
+            None if position.place.leader < 0 => [Some(Self::NoLeader), None],
+            None => [Some(Self::SilentLeader), None],
+            Some(_) if group.members > 0 && group.has_assignment() && !position.is_topic_read => {
+                [(position.lag() != Some(0)).then_some(Self::LeftTopic), None]
+            }
+            Some(log) => {
+                let fault = position.queue.and_then(fault_of_queue);
+                [of_log(position, log), fault.or_else(|| of_lag(group, position, log))]
+            }
+        };
+        found.into_iter().flatten()
+    }
+}
+
+fn of_log(position: &Position<'_>, log: &Log) -> Option<Cause> {
+    match position.place.offset {
+        _ if log.stalled > 0 => Some(Cause::NotReplicated),
+        offset if offset > log.end => Some(Cause::BeyondEnd),
+        // Many clients commit the offset of a transaction's marker, so one deleted offset proves no loss.
+        offset if offset >= 0 && offset < log.start.saturating_sub(1) => Some(Cause::RecordsLost),
+        _ => None,
+    }
+}
+
+fn fault_of_queue(queue: &Queue) -> Option<Cause> {
+    if queue.load_error.is_some() || queue.write_error.is_some() {
+        return Some(Cause::StateFails);
+    }
+    queue.dead_letter_error.is_some().then_some(Cause::DeadLetterFails)
+}
+
+fn of_lag(group: &GroupLag, position: &Position<'_>, log: &Log) -> Option<Cause> {
+    match position.lag() {
+        Some(0) => return None,
+        _ if group.members == 0 => return Some(Cause::NoMembers),
+        _ if group.has_assignment() && !position.place.is_assigned => return Some(Cause::Unassigned),
+        None => return Some(Cause::NoOffset),
+        Some(_) => {}
+    }
+    let age = position.age();
+    let motion = position.place.motion;
+    let is_late = age.is_old() || (!age.is_exact && motion == Motion::Still);
+    let reads_committed = position.queue.is_none_or(|queue| queue.undecided_from.is_some());
+    if is_late && reads_committed && position.waiting() == Some(log.stable) {
+        return Some(Cause::Transaction);
+    }
+    let of_queue = position.queue.and_then(|queue| of_queue(queue, is_late && motion != Motion::Moves));
+    of_queue.or(match motion {
+        _ if age.is_exact && !is_late => None,
+        Motion::Moves => Some(Cause::Backlog),
+        Motion::Still => Some(Cause::Stuck),
+        Motion::Unknown if is_late => Some(Cause::Behind),
+        Motion::Unknown => Some(Cause::AgeUnknown),
+    })
+}
+
+/// A busy queue often reaches its limits, and has keys that wait. They are causes only if its start stands.
+fn of_queue(queue: &Queue, stands: bool) -> Option<Cause> {
+    let is_jammed = matches!(queue.full, Some(QueueLimit::Waiting | QueueLimit::Memory)) && queue.held == 0;
+    if is_jammed || (stands && queue.full.is_some()) {
+        Some(Cause::QueueFull)
+    } else if queue.blocking_key.is_some_and(|key| key.has_failed || (stands && queue.held > 0)) {
+        Some(Cause::BlockedKey)
+    } else {
+        (queue.waiting_for_retry > 0).then_some(Cause::BackOff)
+    }
+}

@@ -1,0 +1,99 @@
+//! The lag of a group in one partition, in records and in time.
+
+use std::fmt;
+
+use ottla_report::{
+    Queue,
+    progress::{Log, Next, Place},
+};
+use ottla_types::TopicPartition;
+
+use crate::{PATIENCE_MS, text::duration};
+
+/// The age of a waiting record. Its text is `3 min`, `≥ 3 min` or `unknown`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Age {
+    /// Milliseconds; 0 if no record waits.
+    pub ms: i64,
+    /// False if the true age may be any higher.
+    pub is_exact: bool,
+}
+
+impl Age {
+    pub(super) fn older(self, other: Self) -> Self {
+        Self { ms: self.ms.max(other.ms), is_exact: self.is_exact && other.is_exact }
+    }
+
+    pub(super) fn is_old(self) -> bool {
+        self.ms >= PATIENCE_MS
+    }
+}
+
+impl fmt::Display for Age {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.ms {
+            ms if self.is_exact => out.write_str(&duration(ms)),
+            ..1000 => out.write_str("unknown"),
+            ms => write!(out, "≥ {}", duration(ms)),
+        }
+    }
+}
+
+/// All facts about a group in one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Position<'a> {
+    /// Name of the topic.
+    pub topic: &'a str,
+    /// The group's place. In a share group, its offset is the first one that is not finished.
+    pub place: Place,
+    /// The log at that place. `None` if no leader has answered.
+    pub log: Option<&'a Log>,
+    /// The state of a share partition.
+    pub queue: Option<&'a Queue>,
+    /// True if a member has any partition of the topic.
+    pub(super) is_topic_read: bool,
+}
+
+impl Position<'_> {
+    /// Returns the partition.
+    #[must_use]
+    pub fn at(&self) -> TopicPartition {
+        TopicPartition::new(self.topic, self.place.partition)
+    }
+
+    /// Returns the offset of the first record that the group has not finished.
+    #[must_use]
+    pub fn waiting(&self) -> Option<i64> {
+        let log = self.log?;
+        let first = self.place.offset.max(log.start);
+        match log.next {
+            // A queue with `read_uncommitted` also delivers aborted records.
+            Next::Nothing => self.queue.is_some_and(|queue| queue.open > 0).then_some(first),
+            Next::Record { offset, .. } => Some(offset),
+            Next::Unknown | Next::Tiered(_) => Some(first),
+        }
+    }
+
+    /// Returns the number of offsets from that record on. `None` if it is unknown.
+    #[must_use]
+    pub fn lag(&self) -> Option<i64> {
+        let end = self.log?.end;
+        let Some(waiting) = self.waiting() else { return Some(0) };
+        let lag = end.saturating_sub(waiting).min(self.queue.map_or(i64::MAX, |queue| queue.lag));
+        (self.place.offset >= 0).then_some(lag.max(0))
+    }
+
+    /// Returns the age of that record.
+    #[must_use]
+    pub fn age(&self) -> Age {
+        match (self.lag(), self.log.map(|log| log.next)) {
+            (Some(0), _) => Age { ms: 0, is_exact: true },
+            // A timestamp far in the future tells nothing about the wait.
+            (Some(_), Some(Next::Record { age_ms: Some(ms), .. })) => {
+                Age { ms: ms.max(0), is_exact: ms > -PATIENCE_MS }
+            }
+            (Some(_), Some(Next::Tiered(ms))) => Age { ms: ms.max(0), is_exact: false },
+            _ => Age::default(),
+        }
+    }
+}

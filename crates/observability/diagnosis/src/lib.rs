@@ -1,0 +1,78 @@
+//! Judges a cluster, its groups and its queues. Pure: no I/O and no clock (ADR 0067).
+//!
+//! A driver collects [`Facts`], and [`Diagnosis::of`] returns the findings. The console and
+//! `ottla cluster status` only print them. docs/diagnosis.md lists all kinds.
+
+mod cluster;
+mod facts;
+mod finding;
+mod group;
+mod motion;
+mod partitions;
+pub mod text;
+
+use std::cmp::Reverse;
+
+pub use cluster::{BrokerState, disk_finding};
+pub use facts::{Broker, Controllers, Facts};
+pub use finding::{Finding, Severity, Step};
+pub use group::{Age, Group, Groups, Position};
+pub use motion::Motions;
+use ottla_types::SharedSort as _;
+pub use partitions::Placement;
+
+/// Milliseconds for which a record may wait before its group is behind. Kafka Connect commits each minute.
+pub const PATIENCE_MS: i64 = 120_000;
+
+/// All findings. Each list has the worst first.
+#[derive(Clone, Debug, Default)]
+pub struct Diagnosis {
+    /// Findings on nodes, disks and partitions, and on parts that are unknown.
+    pub cluster: Vec<Finding>,
+    /// The groups of all types.
+    pub groups: Vec<Group>,
+}
+
+impl Diagnosis {
+    /// Judges everything.
+    #[must_use]
+    pub fn of(facts: &Facts) -> Self {
+        let mut cluster = Self::of_service(facts).cluster;
+        let Self { cluster: gaps, groups } = Self::of_groups(facts);
+        cluster.extend(partitions::racks(facts).into_iter().chain(gaps));
+        cluster.shared_sort_by_key(|finding| finding.severity);
+        Self { cluster, groups }
+    }
+
+    /// Judges whether all nodes, disks and replicas are in service. Ignores groups and racks.
+    #[must_use]
+    pub fn of_service(facts: &Facts) -> Self {
+        let mut cluster = cluster::findings(facts);
+        cluster.extend(partitions::findings(facts));
+        cluster.shared_sort_by_key(|finding| finding.severity);
+        Self { cluster, groups: Vec::new() }
+    }
+
+    /// Judges only the groups. The findings on the cluster tell whether groups are missing.
+    #[must_use]
+    pub fn of_groups(facts: &Facts) -> Self {
+        let all = Groups::of(facts);
+        let mut groups: Vec<_> = all.listed().map(|listed| all.judge(listed)).collect();
+        groups.shared_sort_by_key(|it| (it.verdict().severity.min(Severity::Note), Reverse(it.lag)));
+        Self { cluster: cluster::missing_groups(facts), groups }
+    }
+
+    /// Returns the groups whose verdict is a problem.
+    pub fn troubled(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter().filter(|group| group.verdict().is_problem())
+    }
+
+    /// True if nothing is wrong, and nothing is unknown.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        !self.cluster.iter().any(Finding::is_problem) && self.troubled().next().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! Remembers when the offsets of groups last moved. This tells a stuck group from a slow one.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
+
+use ottla_report::progress::Motion;
+
+use crate::PATIENCE_MS;
+
+/// Maximum number of offsets that a broker watches, in about 4 MB. The motion of further ones is unknown.
+const MAX_WATCHED: usize = 100_000;
+
+/// A group's id, a topic, and a partition.
+type Key<'a> = (&'a str, &'a str, i32);
+
+/// The watched offsets, by the hashes of their keys. All times are monotonic.
+#[derive(Default)]
+pub struct Motions(HashMap<u64, Seen>);
+
+/// An offset, with times in seconds.
+struct Seen {
+    offset: i64,
+    moved: Option<u32>,
+    /// The time from which the offset is unchanged and before the log's end.
+    waits_since: u32,
+    sampled: u32,
+}
+
+fn hash(key: Key<'_>) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
+}
+
+fn is_recent(seconds: u32, now: Duration) -> bool {
+    (now.as_secs() as i64 - i64::from(seconds)) * 1000 < PATIENCE_MS
+}
+
+impl Motions {
+    /// Notes a sample of an offset.
+    pub fn note(&mut self, key: Key<'_>, offset: i64, has_lag: bool, now: Duration) {
+        let key = hash(key);
+        if self.0.len() >= MAX_WATCHED && !self.0.contains_key(&key) {
+            return;
+        }
+        let now = now.as_secs() as u32;
+        let seen = self.0.entry(key).or_insert(Seen { offset, moved: None, waits_since: now, sampled: now });
+        if seen.offset != offset {
+            seen.moved = Some(now);
+        }
+        if seen.offset != offset || !has_lag {
+            seen.waits_since = now;
+        }
+        seen.offset = offset;
+        seen.sampled = now;
+    }
+
+    /// Forgets the offsets without a recent sample.
+    pub fn expire(&mut self, now: Duration) {
+        self.0.retain(|_, seen| is_recent(seen.sampled, now));
+    }
+
+    /// Returns the motion of an offset that has this value now.
+    #[must_use]
+    pub fn of(&self, key: Key<'_>, offset: i64, now: Duration) -> Motion {
+        match self.0.get(&hash(key)) {
+            Some(seen) if seen.offset != offset => Motion::Moves,
+            Some(seen) if seen.moved.is_some_and(|moved| is_recent(moved, now)) => Motion::Moves,
+            Some(seen) if !is_recent(seen.waits_since, now) => Motion::Still,
+            _ => Motion::Unknown,
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Findings on partitions: their replicas, their moves and their racks.
+
+use std::collections::HashSet;
+
+use ottla_balancer_core::RackLoss;
+use ottla_report::Condition;
+use ottla_types::{FirstFew, is_protected_topic};
+
+use crate::{
+    Facts, Finding, Severity,
+    Severity::{Fault, Note, Unknown, Warning},
+    Step,
+    text::{count, number},
+};
+
+/// The replicas of one partition. A broker applies this rule to its metadata, so that reports stay small.
+#[derive(Clone, Copy, Debug)]
+pub struct Placement<'a> {
+    /// True if a leader runs.
+    pub has_leader: bool,
+    /// Number of replicas, without new ones of a move that still catch up.
+    pub replicas: usize,
+    /// Number of in-sync replicas that run.
+    pub in_sync: usize,
+    /// True during a reassignment.
+    pub is_moving: bool,
+    /// The rack of each replica that stays. Empty if all brokers have the same rack.
+    pub racks: &'a [Option<&'a str>],
+}
+
+impl Placement<'_> {
+    /// Returns all that is unusual. Asks for `min.insync.replicas` only if it matters.
+    pub fn conditions(&self, minimum: &dyn Fn() -> usize) -> impl Iterator<Item = Condition> + use<> {
+        let service = match self.in_sync {
+            _ if !self.has_leader => Some(Condition::Offline),
+            in_sync if in_sync >= self.replicas => None,
+            in_sync if in_sync < minimum() => Some(Condition::BelowMinimum),
+            _ => Some(Condition::OutOfSync),
+        };
+        // A single replica is not meant to survive any loss.
+        let racks = match (self.racks.len() > 1).then(|| RackLoss::of(self.racks, minimum())) {
+            Some(RackLoss::Offline) => Some(Condition::InOneRack),
+            Some(RackLoss::BelowMinimum) => Some(Condition::NeedsRack),
+            Some(RackLoss::Survives) | None => None,
+        };
+        [service, racks, self.is_moving.then_some(Condition::Moving)].into_iter().flatten()
+    }
+}
+
+pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
+    let Some(layout) = &facts.layout else {
+        let unknown = Finding::new(Unknown, "partitions unknown", "No broker describes the partitions.");
+        return vec![unknown.remedy("Check the load and the logs of the brokers.")];
+    };
+    let offline = all_with(facts, Condition::Offline, Fault, "offline", "without a leader");
+    let blocked =
+        all_with(facts, Condition::BelowMinimum, Fault, "below minimum", "below min.insync.replicas");
+    let behind = all_with(facts, Condition::OutOfSync, Warning, "out of sync", "with a replica out of sync");
+    let moving = all_with(facts, Condition::Moving, Note, "moving", "moving to other brokers");
+    let throttle = (layout.has_throttle && moving.is_none()).then(|| {
+        Finding::new(Note, "throttle left", "No reassignment runs, but a throttle of the balancer is set.")
+            .remedy("If it stays, balance the cluster. That removes it.")
+            .step(Step::Balance)
+    });
+    let found = [
+        offline.map(|it| it.remedy("Clients cannot use them. Start a broker with an in-sync replica.")),
+        blocked.map(|it| it.remedy("Writes with acks=all fail. Start the brokers of the missing replicas.")),
+        behind.map(|it| it.remedy("Replicas catch up by themselves while their brokers and disks work.")),
+        moving.map(|it| it.remedy("A move ends when its new replicas have caught up.")),
+        throttle,
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// Finds the placements that would not survive the loss of a rack.
+pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
+    let racks: HashSet<_> = facts.brokers.iter().map(|broker| &broker.rack).collect();
+    let lost = all_with(facts, Condition::InOneRack, Warning, "one rack", "would go offline with one rack");
+    // With two racks, no placement of three replicas is better.
+    let severity = if racks.len() > 2 { Warning } else { Note };
+    let state = "would fall below min.insync.replicas with one rack";
+    let weak = all_with(facts, Condition::NeedsRack, severity, "needs a rack", state);
+    let found = [
+        lost.map(|it| {
+            it.remedy("Balance the cluster, with a usable broker in each rack.").step(Step::Balance)
+        }),
+        weak.map(|it| it.remedy("They need more replicas than that minimum, spread over three racks.")),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// Returns a finding that counts and names the partitions with a condition. Those of users come first.
+fn all_with(
+    facts: &Facts,
+    condition: Condition,
+    severity: Severity,
+    kind: &'static str,
+    state: &str,
+) -> Option<Finding> {
+    let hit = facts.layout.as_ref()?.states.iter().filter(|topic| !topic.with(condition).is_empty());
+    let (internal, own): (Vec<_>, Vec<_>) = hit.partition(|topic| is_protected_topic(&topic.name));
+    let first = own.first().or(internal.first())?;
+    let mut names = FirstFew::new(50);
+    for topic in own.iter().chain(&internal) {
+        topic.with(condition).iter().for_each(|index| names.push(format_args!("{}-{index}", topic.name)));
+    }
+    let sums =
+        [&own, &internal].map(|topics| topics.iter().map(|it| it.with(condition).len()).sum::<usize>());
+    let counted = match sums {
+        [own, 0] => count(own, "partition"),
+        [0, internal] => count(internal, "internal partition"),
+        [own, internal] => format!("{} (and {} internal)", count(own, "partition"), number(internal)),
+    };
+    let fact = format!("{counted} {state}: {names}.");
+    Some(Finding::new(severity, kind, fact).step(Step::Topic(first.name.clone())))
+}

@@ -1,0 +1,32 @@
+//! Numbers and durations as texts.
+
+use std::fmt::Display;
+
+/// Returns a whole number with separators, such as `1,234`.
+pub fn number(number: impl Display) -> String {
+    let mut text = number.to_string();
+    let first = usize::from(text.starts_with('-')) + 1;
+    for at in (first..text.len().saturating_sub(2)).rev().step_by(3) {
+        text.insert(at, ',');
+    }
+    text
+}
+
+/// Returns a number with its noun, such as `1 topic` or `2 topics`.
+pub fn count(count: impl Display, noun: &str) -> String {
+    let count = number(count);
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Returns a duration in its largest fitting unit.
+pub fn duration(ms: i64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
+    let (length, unit) = units.into_iter().find(|(length, _)| ms >= 2 * length).unwrap_or((1000, "s"));
+    format!("{} {unit}", number(ms.max(0) / length))
+}
+
+/// Gives the text of an error a capital letter and a full stop.
+pub fn sentence(text: &str) -> String {
+    let mut letters = text.trim_end_matches('.').chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
+}

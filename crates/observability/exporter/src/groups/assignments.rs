@@ -1,0 +1,89 @@
+//! Asks a coordinator for the partitions of a group's members, in one form for all four types.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use ottla_coordinator_manager::groups::{
+    DescribeGroup, GroupType, ListedGroup,
+    consumer::DescribeConsumerGroup,
+    share::{DescribeShareGroup, InitializedPartitions},
+    streams::{DescribeStreamsGroup, DescribedStreamsGroup, Role},
+};
+use ottla_metadata::Image;
+use ottla_types::TopicPartitionId;
+
+use crate::Broker;
+
+/// The partitions that concern a group, by topic. The value is true if a member has the partition.
+#[derive(Default)]
+pub(super) struct Assignment(pub(super) BTreeMap<Arc<str>, HashMap<i32, bool>>);
+
+impl Assignment {
+    /// Notes a member's partition. All others of its topic then concern the group, too.
+    fn assign(&mut self, image: &Image, topic: &str, partition: i32) {
+        let Some(topic) = image.topic(topic) else { return };
+        let all = || topic.iter().map(|(index, _)| (index, false)).collect();
+        self.0.entry(topic.name.clone()).or_insert_with(all).entry(partition).and_modify(|it| *it = true);
+    }
+
+    fn assign_ids<'a>(&mut self, image: &Image, ids: impl Iterator<Item = &'a TopicPartitionId>) {
+        for id in ids {
+            if let Some(topic) = image.topic_by_id(id.topic) {
+                self.assign(image, &topic.name, id.partition);
+            }
+        }
+    }
+
+    fn assign_tasks(&mut self, image: &Image, described: &DescribedStreamsGroup) {
+        let tasks = described.group.members.iter().flat_map(|member| member.current.assigned.keys());
+        for task in tasks.filter(|task| task.role == Role::Active) {
+            let part = described.topology.as_ref().and_then(|it| it.subtopologies.get(&task.subtopology));
+            let Some(part) = part else { continue };
+            let own = part.repartition_source_topics.iter().map(|topic| &topic.name);
+            part.source_topics.iter().chain(own).for_each(|topic| self.assign(image, topic, task.partition));
+        }
+    }
+}
+
+/// True if the members use a protocol without partitions, as the workers of Kafka Connect do.
+pub(super) fn is_opaque(group: &ListedGroup) -> bool {
+    group.group_type == GroupType::Classic && group.members > 0 && &*group.protocol_type != "consumer"
+}
+
+/// Returns `None` if the coordinator cannot tell.
+pub(super) async fn ask(broker: &Broker, image: &Image, group: &ListedGroup) -> Option<Assignment> {
+    let id = &group.group_id;
+    let groups = &broker.groups;
+    let mut found = Assignment::default();
+    match group.group_type {
+        _ if group.members == 0 || is_opaque(group) => {}
+        GroupType::Classic => {
+            let described = groups.submit(id, DescribeGroup(id.clone())).outcome().await.ok()?.ok()?;
+            let assigned = described.members.into_iter().flat_map(|it| ottla_client::assigned(it.assignment));
+            assigned.for_each(|at| found.assign(image, &at.topic, at.partition));
+        }
+        GroupType::Consumer => {
+            let described =
+                groups.submit(id, DescribeConsumerGroup(id.clone())).outcome().await.ok()?.ok()?;
+            found.assign_ids(image, described.group.members.iter().flat_map(|it| it.current.assigned.keys()));
+        }
+        GroupType::Share => {
+            let described = groups.submit(id, DescribeShareGroup(id.clone())).outcome().await.ok()?.ok()?;
+            found.assign_ids(image, described.members.iter().flat_map(|it| it.current.assigned.keys()));
+        }
+        GroupType::Streams => {
+            let described = groups.submit(id, DescribeStreamsGroup(id.clone())).outcome().await.ok()?.ok()?;
+            found.assign_tasks(image, &described);
+        }
+    }
+    if group.group_type == GroupType::Share {
+        let topics = groups.submit(id, InitializedPartitions(id.clone())).outcome().await.ok()?;
+        for topic in topics.into_values() {
+            let unassigned = || topic.partitions.iter().map(|index| (*index, false)).collect();
+            found.0.entry(topic.name.clone()).or_insert_with(unassigned);
+        }
+    }
+    Some(found)
+}

@@ -1,0 +1,93 @@
+//! The places of groups in their partitions, for the diagnosis.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use ottla_diagnosis::Motions;
+use ottla_metadata::Image;
+use ottla_net::blocking::block_in_place_if;
+use ottla_report::{Report, progress::Place};
+use ottla_types::{OFFSETS_TOPIC, TopicPartition};
+use tokio::time::timeout;
+
+use super::{
+    Group, Groups, MANY_OFFSETS, TIMEOUT,
+    assignments::{self, Assignment},
+    offset_count,
+};
+use crate::{Broker, report::is_below_minimum};
+
+impl Groups {
+    /// Completes the groups of a report, which must come from [`lags`](Self::lags).
+    pub(crate) async fn add_places(&self, report: &mut Report, broker: &Broker) {
+        let image = broker.replicas.image();
+        let mut asked = Vec::with_capacity(self.groups.len());
+        for group in &self.groups {
+            asked.push(timeout(TIMEOUT, assignments::ask(broker, &image, &group.listed)));
+        }
+        let answers = join_all(asked).await.into_iter().map(|answer| answer.ok().flatten());
+        block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
+            for ((group, shown), assignment) in self.groups.iter().zip(&mut report.groups).zip(answers) {
+                let home = TopicPartition::new(OFFSETS_TOPIC, broker.groups.partition_of(&shown.id));
+                shown.cannot_commit =
+                    broker.replicas.by_name(&home).is_some_and(|it| is_below_minimum(&image, &it));
+                shown.is_opaque = assignments::is_opaque(&group.listed);
+                shown.lacks_assignment = assignment.is_none();
+                shown.places = places(group, &assignment.unwrap_or_default(), &image);
+            }
+        });
+        let homes = image.topic(OFFSETS_TOPIC);
+        report.lacks_coordinator = homes.is_some_and(|topic| topic.iter().any(|(_, it)| !it.has_leader()));
+    }
+
+    /// True if the end of a partition with an offset was never known.
+    pub(crate) fn has_unknown_lag(&self) -> bool {
+        let mut topics = self.groups.iter().flat_map(|group| &group.topics);
+        block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
+            topics.any(|topic| self.offsets(topic).any(|(.., lag)| lag.is_none()))
+        })
+    }
+
+    /// Notes the offsets of all groups that have members.
+    pub(crate) fn note_motions(&self, motions: &mut Motions, now: Duration) {
+        block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
+            for group in self.groups.iter().filter(|group| group.listed.members > 0) {
+                for topic in &group.topics {
+                    for (partition, offset, lag) in self.offsets(topic) {
+                        motions.note(
+                            (&group.listed.group_id, &topic.name, partition),
+                            offset,
+                            lag > Some(0),
+                            now,
+                        );
+                    }
+                }
+            }
+        });
+    }
+}
+
+/// Joins the offsets and the assignment of a group. Omits partitions that do not exist.
+fn places(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(String, Vec<Place>)> {
+    let mut topics: BTreeMap<&str, BTreeMap<i32, Place>> = BTreeMap::new();
+    for (topic, partitions) in &assignment.0 {
+        let places = topics.entry(topic).or_default();
+        for (&partition, &is_assigned) in partitions {
+            places.insert(partition, Place { offset: -1, is_assigned, ..Place::default() });
+        }
+    }
+    for topic in &group.topics {
+        let places = topics.entry(&topic.name).or_default();
+        for &(partition, offset) in topic.offsets.iter().filter(|(_, offset)| *offset >= 0) {
+            places.entry(partition).or_default().offset = offset;
+        }
+    }
+    let of_topic = |(name, places): (&str, BTreeMap<i32, Place>)| {
+        let topic = image.topic(name)?;
+        let led = |(partition, place)| {
+            Some(Place { partition, leader: topic.partition(partition)?.leader, ..place })
+        };
+        Some((name.to_owned(), places.into_iter().filter_map(led).collect()))
+    };
+    topics.into_iter().filter_map(of_topic).collect()
+}

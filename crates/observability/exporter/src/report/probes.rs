@@ -1,0 +1,66 @@
+//! Answers the probes of the diagnosis: which record waits at an offset, and how old it is.
+
+use std::time::Duration;
+
+use ottla_replica_manager::{DiskState, Replica, ReplicaManager, View, Waiting};
+use ottla_report::progress::{Log, Next, Probe};
+use ottla_types::{Clock, Offset, TopicPartition};
+
+use super::is_below_minimum;
+
+/// Time for the looks into logs of one request. Later probes get only the offsets of their logs.
+const LOOK_TIME: Duration = Duration::from_millis(250);
+/// Number of looks that a request gets however long they take. So a busy machine still judges a few groups.
+const SURE_LOOKS: usize = 64;
+
+/// Returns one answer for each probe: `None` unless this broker leads the partition. May wait for disks.
+pub(super) fn answer(replicas: &ReplicaManager, probes: &[Probe], clock: &dyn Clock) -> Vec<Option<Log>> {
+    let image = replicas.image();
+    let deadline = clock.monotonic() + LOOK_TIME;
+    let mut looks = 0;
+    let answer = |(topic, partition, offset): &Probe| {
+        let replica = replicas.by_name(&TopicPartition::new(topic.as_str(), *partition))?;
+        let view = replica.view();
+        let stalled = if is_below_minimum(&image, &replica) { view.log_end - view.high_watermark } else { 0 };
+        // A new leader does not know the high watermark yet (KIP-207).
+        if !view.is_leader || replica.is_offline() || (view.high_watermark < view.epoch_start && stalled == 0)
+        {
+            return None;
+        }
+        let from = view.log_start.max(*offset);
+        let next = if from >= view.high_watermark {
+            Next::Nothing
+        } else if replica.disk_state() < DiskState::Stalls
+            && (looks < SURE_LOOKS || clock.monotonic() < deadline)
+        {
+            looks += 1;
+            look(&replica, &view, from, clock.wall().0)
+        } else {
+            Next::Unknown
+        };
+        Some(Log {
+            start: view.log_start,
+            stable: view.last_stable_offset,
+            end: view.high_watermark,
+            stalled,
+            next,
+        })
+    };
+    probes.iter().map(answer).collect()
+}
+
+/// Never downloads from the bucket, because a page that renews itself would do so again and again.
+fn look(replica: &Replica, view: &View, from: Offset, now_ms: i64) -> Next {
+    let age = |timestamp: i64| (timestamp >= 0).then(|| now_ms.saturating_sub(timestamp));
+    let is_tiered = from < view.local_start;
+    match replica.waiting(from.max(view.local_start)..view.high_watermark) {
+        Some(Waiting::Record { timestamp, .. }) if is_tiered => Next::Tiered(age(timestamp).unwrap_or(0)),
+        _ if is_tiered => Next::Tiered(0),
+        Some(Waiting::Record { offset, timestamp, producer }) => {
+            let producer = (offset == view.last_stable_offset).then_some(producer);
+            Next::Record { offset, age_ms: age(timestamp), producer }
+        }
+        Some(Waiting::Nothing) => Next::Nothing,
+        None => Next::Unknown,
+    }
+}

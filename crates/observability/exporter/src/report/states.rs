@@ -1,0 +1,64 @@
+//! The states of all topics, from this broker's metadata.
+
+use std::{cell::LazyCell, collections::BTreeMap};
+
+use ottla_balancer_core::{Rates, Throttled};
+use ottla_diagnosis::Placement;
+use ottla_metadata::Image;
+use ottla_replica_manager::{Replica, ReplicaManager};
+use ottla_report::{Report, TopicState};
+
+use crate::running::Running;
+
+pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Running) {
+    let image = replicas.image();
+    let config = replicas.config();
+    let all_racks = || image.brokers.values().map(|broker| &broker.rack);
+    let has_racks = all_racks().min() != all_racks().max();
+    let mut shares = BTreeMap::<i32, (usize, usize)>::new();
+    let mut racks = Vec::new();
+    for topic in image.topics.iter() {
+        let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };
+        let minimum = LazyCell::new(|| config.topic(image.configs.topic(&topic.name)).min_insync_replicas);
+        state.replicas =
+            topic.partition(0).map_or(0, |first| first.replicas.len() - first.removing_replicas.len());
+        for (index, partition) in topic.iter() {
+            racks.clear();
+            if has_racks {
+                let staying =
+                    partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id));
+                racks.extend(staying.map(|id| image.broker(*id)?.rack.as_deref()));
+            }
+            let placement = Placement {
+                has_leader: !running.is_offline(partition),
+                replicas: partition.replicas.len() - partition.newcomers().count(),
+                in_sync: running.in_sync(partition),
+                is_moving: !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty(),
+                racks: &racks,
+            };
+            state.add(index, placement.conditions(&|| *minimum));
+            for id in &partition.replicas {
+                let share = shares.entry(*id).or_default();
+                *share = (share.0 + 1, share.1 + usize::from(*id == partition.leader));
+            }
+        }
+        report.states.push(state);
+    }
+    report.states.sort_by(|one, other| one.name.cmp(&other.name));
+    report.shares.extend(shares.into_iter().map(|(id, (replicas, leaders))| (id, replicas, leaders)));
+    report.has_throttle = has_throttle(&image);
+}
+
+fn has_throttle(image: &Image) -> bool {
+    let mut lists = image.configs.iter().flat_map(|(_, values)| Throttled::KEYS.map(|key| values.get(key)));
+    let running = image.alive_brokers().map(|broker| image.configs.broker(broker.id));
+    let rates = running.flat_map(|values| Rates::KEYS.map(|key| values.get(key)));
+    lists.any(|list| list.is_some_and(|list| Throttled::is_own(list)))
+        || rates.filter_map(|rate| rate?.parse().ok()).any(Rates::is_own)
+}
+
+/// True if the replica's partition has too few in-sync replicas for its high watermark to move.
+pub(crate) fn is_below_minimum(image: &Image, replica: &Replica) -> bool {
+    let known = image.partition(&replica.name().topic, replica.name().partition);
+    known.is_some_and(|it| it.isr.len() < replica.settings().min_insync_replicas.min(it.replicas.len()))
+}

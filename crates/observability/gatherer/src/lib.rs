@@ -1,0 +1,113 @@
+//! Asks a cluster for the facts of its diagnosis, with the permissions of one user (ADR 0067).
+//!
+//! The console and `ottla cluster status` both call [`gather`]. A question without an answer leaves a gap in
+//! the facts, which `ottla-diagnosis` reports.
+
+mod foreign;
+mod logs;
+mod queues;
+
+use std::{collections::BTreeMap, time::Duration};
+
+pub use foreign::add_foreign;
+use futures::future::{LocalBoxFuture, join_all};
+use ottla_balancer_core::{Quorum, Voter};
+use ottla_balancer_manager::CALL_TIMEOUT;
+use ottla_client::{Client, Error, Node, To, text};
+use ottla_codec::messages::OttlaReportRequest;
+use ottla_diagnosis::{Broker, Controllers, Facts};
+use ottla_report::{Report, part};
+use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _};
+use tokio::time::timeout;
+
+/// The parts of reports that the findings on nodes, disks and partitions need.
+pub const CLUSTER: i32 = part::STATES | part::DISKS;
+/// The parts of reports that the findings on groups need.
+pub const GROUPS: i32 = part::GROUPS | part::PLACES;
+
+/// Longest wait for a step that needs a controller or a coordinator. Afterwards, its facts are unknown.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time in milliseconds after which a silent voter counts as down.
+const VOTER_SILENCE_MS: i64 = 5000;
+
+/// Returns the registered brokers, and the facts for these parts of reports. `name` limits them to one topic
+/// or group. The facts lack the [`controllers`].
+///
+/// # Errors
+/// No broker answers.
+pub fn gather<'a>(
+    client: &'a Client,
+    parts: i32,
+    name: Option<&'a str>,
+) -> LocalBoxFuture<'a, Result<(Vec<Node>, Facts), Error>> {
+    Box::pin(async move {
+        let mut nodes = client.cluster_with_fenced().await?.nodes;
+        nodes.shared_sort_by_key(|node| node.id);
+        let wants_layout = parts & part::STATES != 0;
+        let (reports, network) = futures::join!(
+            reports(client, &nodes, parts & !part::STATES, name),
+            client.network(if wants_layout { &nodes[..] } else { &[] }),
+        );
+        let broker =
+            |it: &Node| Broker { id: it.id, rack: it.rack.clone(), is_fenced: it.fenced, is_foreign: false };
+        let mut facts =
+            Facts { brokers: nodes.iter().map(broker).collect(), reports, network, ..Facts::default() };
+        if wants_layout {
+            facts.layout = layout(client, &facts).await;
+        }
+        if parts & part::PLACES != 0 {
+            queues::add_stored(client, &mut facts).await;
+            logs::add(client, &mut facts).await;
+            logs::name_transactions(client, &mut facts).await;
+            queues::count_dead_letters(client, &mut facts).await;
+        }
+        Ok((nodes, facts))
+    })
+}
+
+/// Asks the active controller. Call it last: without one, later requests wait behind this one.
+pub async fn controllers(client: &Client) -> Controllers {
+    let ottla_client::Quorum { state, leader, .. } = match timeout(STEP_TIMEOUT, client.quorum()).await {
+        Ok(Ok(quorum)) => quorum,
+        Ok(Err(error)) if error.code() == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            return Controllers::Denied;
+        }
+        _ => return Controllers::Silent,
+    };
+    let voters = state.current_voters.iter().map(|voter| Voter {
+        id: voter.replica_id.0,
+        lag: leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
+        current: leader.last_caught_up_timestamp.saturating_sub(voter.last_caught_up_timestamp)
+            <= VOTER_SILENCE_MS,
+    });
+    let mut voters: Vec<_> = voters.collect();
+    voters.shared_sort_by_key(|voter| voter.id);
+    Controllers::Known(Quorum { leader: leader.replica_id.0, voters })
+}
+
+async fn reports(
+    client: &Client,
+    nodes: &[Node],
+    parts: i32,
+    name: Option<&str>,
+) -> BTreeMap<NodeId, Report> {
+    let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
+        let request = OttlaReportRequest { parts, name: name.map(text), ..Default::default() };
+        Some((node.id, report(client, To::Node(node.id), request).await?))
+    });
+    join_all(asked).await.into_iter().flatten().collect_tree()
+}
+
+/// Prefers the broker that has listed the nodes, so that both answers come from the same metadata.
+async fn layout(client: &Client, facts: &Facts) -> Option<Report> {
+    let ask = |to| report(client, to, OttlaReportRequest { parts: part::STATES, ..Default::default() });
+    match ask(To::Any).await {
+        None => ask(To::Node(*facts.reports.keys().next()?)).await,
+        found => found,
+    }
+}
+
+async fn report(client: &Client, to: To<'_>, request: OttlaReportRequest) -> Option<Report> {
+    let (_, answer) = client.once("report", to, CALL_TIMEOUT, |_| request).await.ok()?;
+    serde_json::from_slice(&answer.report).ok()
+}

@@ -1,0 +1,72 @@
+//! Asks the leaders what waits at the offsets of groups. Groups at the same offset share one probe.
+
+use std::collections::{HashMap, HashSet};
+
+use futures::future::join_all;
+use ottla_client::{Client, To};
+use ottla_codec::messages::{ListTransactionsRequest, OttlaReportRequest};
+use ottla_diagnosis::{Facts, Groups, PATIENCE_MS};
+use ottla_report::progress::{Log, MAX_PROBES, Next};
+use ottla_types::NodeId;
+
+use crate::{STEP_TIMEOUT, report};
+
+type Probe<'a> = (&'a str, i32, i64);
+
+pub(crate) async fn add(client: &Client, facts: &mut Facts) {
+    let probes = probes(facts);
+    let answers = join_all(probes.iter().map(|(leader, probes)| ask(client, *leader, probes))).await;
+    let mut logs: HashMap<String, HashMap<_, _>> = HashMap::new();
+    for (&(topic, partition, offset), log) in answers.into_iter().flatten() {
+        logs.entry(topic.to_owned()).or_default().insert((partition, offset), log);
+    }
+    facts.logs = logs;
+}
+
+/// Returns the probes for each leader that has answered before.
+fn probes(facts: &Facts) -> HashMap<NodeId, Vec<Probe<'_>>> {
+    let groups = Groups::of(facts);
+    // A leader's time may not suffice for all, so groups with members come first.
+    let (active, idle): (Vec<_>, Vec<_>) = groups.listed().partition(|group| group.members > 0);
+    let mut seen = HashSet::new();
+    let mut probes: HashMap<_, Vec<_>> = HashMap::new();
+    for position in active.into_iter().chain(idle).flat_map(|group| groups.positions(group)) {
+        let probe = (position.topic, position.place.partition, position.place.offset);
+        if facts.reports.contains_key(&position.place.leader) && seen.insert(probe) {
+            probes.entry(position.place.leader).or_default().push(probe);
+        }
+    }
+    probes
+}
+
+async fn ask<'a>(client: &Client, leader: NodeId, probes: &'a [Probe<'a>]) -> Vec<(&'a Probe<'a>, Log)> {
+    let mut found = Vec::with_capacity(probes.len());
+    for part in probes.chunks(MAX_PROBES) {
+        let probes = serde_json::to_vec(part).unwrap_or_default().into();
+        let request = OttlaReportRequest { probes, ..Default::default() };
+        let Some(answer) = report(client, To::Node(leader), request).await else { break };
+        found.extend(part.iter().zip(answer.logs).filter_map(|(probe, log)| Some((probe, log?))));
+    }
+    found
+}
+
+/// Finds the transactional ids of the old transactions at which groups wait.
+pub(crate) async fn name_transactions(client: &Client, facts: &mut Facts) {
+    let producers = facts.logs.values().flat_map(HashMap::values).filter_map(|log| match log.next {
+        Next::Record { producer, age_ms: None | Some(PATIENCE_MS..), .. } => producer,
+        _ => None,
+    });
+    let producers: HashSet<i64> = producers.collect();
+    if producers.is_empty() {
+        return;
+    }
+    let request = |_| {
+        ListTransactionsRequest::default()
+            .with_producer_id_filters(producers.iter().map(|id| (*id).into()).collect())
+    };
+    let asked =
+        facts.reports.keys().map(|id| client.once("listTransactions", To::Node(*id), STEP_TIMEOUT, request));
+    let listed =
+        join_all(asked).await.into_iter().flatten().flat_map(|(_, answer)| answer.transaction_states);
+    facts.transactions = listed.map(|it| (it.producer_id.0, it.transactional_id.to_string())).collect();
+}

@@ -1,0 +1,96 @@
+//! The facts about share groups that the leaders of their partitions lack.
+
+use std::collections::{HashMap, HashSet};
+
+use ottla_client::{Client, Spec};
+use ottla_diagnosis::{Facts, Groups};
+use ottla_report::Queue;
+use ottla_types::{ErrorCode, TopicPartition};
+use tokio::time::timeout;
+
+use crate::STEP_TIMEOUT;
+
+/// Adds the stored progress of share partitions that their leaders have not loaded, such as after a reset.
+pub(crate) async fn add_stored(client: &Client, facts: &mut Facts) {
+    let groups = Groups::of(facts);
+    let unloaded = groups.listed().filter(|group| group.is_queue()).filter(|group| {
+        groups
+            .positions(group)
+            .iter()
+            .any(|it| it.queue.is_none() && facts.reports.contains_key(&it.place.leader))
+    });
+    let mut stored = Vec::new();
+    // A client has one connection for coordinators, so the questions follow each other.
+    let asked = async {
+        for group in unloaded {
+            for (at, progress) in client.share_progress(&group.id).await.unwrap_or_default() {
+                stored.extend(progress.start_offset.zip(progress.lag).map(|(start, lag)| Queue {
+                    group: group.id.clone(),
+                    topic: at.topic.to_string(),
+                    partition: at.partition,
+                    start,
+                    lag,
+                    ..Queue::default()
+                }));
+            }
+        }
+    };
+    _ = timeout(STEP_TIMEOUT, asked).await;
+    facts.stored_queues = stored;
+}
+
+/// Counts the dead letters of each queue. Only topics with records need questions for each group.
+pub(crate) async fn count_dead_letters(client: &Client, facts: &mut Facts) {
+    let queues = facts.reports.values().flat_map(|report| &report.queues);
+    let topics: HashMap<_, _> =
+        queues.filter_map(|it| Some((&it.group, it.dead_letter_topic.as_deref()?))).collect();
+    if topics.is_empty() {
+        return;
+    }
+    let counts = &mut facts.dead_letters;
+    let asked = async {
+        let names: HashSet<&str> = topics.values().copied().collect();
+        let filled = have_records(client, &Vec::from_iter(names)).await;
+        let with =
+            |wanted| Vec::from_iter(topics.iter().filter(|(_, topic)| filled.get(**topic) == Some(&wanted)));
+        counts.extend(with(false).into_iter().map(|(group, _)| ((*group).clone(), 0)));
+        for (group, topic) in with(true) {
+            if let Ok(count) = client.waiting_dead_letters(group, topic).await {
+                counts.insert((*group).clone(), count);
+            }
+        }
+    };
+    _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
+}
+
+/// Tells for each topic whether it has records. Omits topics for which that is unknown.
+async fn have_records(client: &Client, names: &[&str]) -> HashMap<String, bool> {
+    let Ok(topics) = client.named_topics(names).await else { return HashMap::new() };
+    let mut filled = HashMap::new();
+    // Errors lack the names of their topics. A topic that does not exist has no records.
+    if topics
+        .iter()
+        .filter_map(|it| it.as_ref().err())
+        .all(|it| it.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    {
+        filled.extend(names.iter().map(|name| ((*name).to_owned(), false)));
+    }
+    let mut leaders = Vec::new();
+    for topic in topics.into_iter().flatten() {
+        leaders.extend(
+            topic.partitions.iter().map(|it| (TopicPartition::new(&*topic.name, it.index), it.leader)),
+        );
+        filled.insert(topic.name, false);
+    }
+    let (starts, ends) = futures::join!(
+        client.offsets_at(leaders.clone(), Spec::EARLIEST),
+        client.offsets_at(leaders, Spec::LATEST)
+    );
+    for (at, start) in starts {
+        match (start, ends.get(&at), filled.get_mut(&*at.topic)) {
+            (Ok(start), Some(Ok(end)), Some(has_records)) => *has_records |= start < *end,
+            _ => _ = filled.remove(&*at.topic),
+        }
+    }
+    filled
+}

@@ -1,0 +1,77 @@
+//! The findings of the diagnosis as lines and as JSON. All rules are in `ottla-diagnosis`.
+
+use ottla_diagnosis::{Diagnosis, Finding, Group, Step};
+use serde_json::{Value, json};
+
+use super::{Output, count};
+
+/// Number of groups with a problem that the text shows. The JSON has all.
+const SHOWN_GROUPS: usize = 20;
+
+/// Returns one text for each problem, those of groups last.
+pub(super) fn problems(diagnosis: &Diagnosis) -> Vec<String> {
+    let of_cluster = diagnosis.cluster.iter().filter(|it| it.is_problem()).map(|it| line("", it));
+    let of_group = |it: &Group| line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict());
+    of_cluster.chain(diagnosis.troubled().map(of_group)).collect()
+}
+
+pub(super) fn print(cluster: &str, diagnosis: &Diagnosis, output: &mut Output) {
+    let problems = problems(diagnosis);
+    match diagnosis.is_healthy() {
+        true => output.line(format_args!("Cluster {cluster} is healthy.")),
+        false => output.line(format_args!("Cluster {cluster} has {}:", count(problems.len(), "problem"))),
+    }
+    let further = diagnosis.troubled().skip(SHOWN_GROUPS).count();
+    problems[..problems.len() - further]
+        .iter()
+        .for_each(|problem| output.line(format_args!("  - {problem}")));
+    if further > 0 {
+        output.line(format_args!("  - --json shows {} with a problem.", count(further, "more group")));
+    }
+    for note in diagnosis.cluster.iter().filter(|it| !it.is_problem()) {
+        output.line(format_args!("  - {}", line("", note)));
+    }
+}
+
+/// Returns the number of groups with each verdict, such as `1 stuck, 12 finished`.
+pub(super) fn tally(groups: &[Group]) -> String {
+    let mut kinds: Vec<(&str, usize)> = Vec::new();
+    for kind in groups.iter().map(|group| group.verdict().kind) {
+        match kinds.iter_mut().find(|(known, _)| *known == kind) {
+            Some((_, groups)) => *groups += 1,
+            None => kinds.push((kind, 1)),
+        }
+    }
+    Vec::from_iter(kinds.iter().map(|(kind, groups)| format!("{groups} {kind}"))).join(", ")
+}
+
+pub(super) fn objects(findings: &[Finding]) -> Value {
+    Value::from_iter(findings.iter().map(|it| {
+        json!({ "severity": it.severity.name(), "kind": it.kind, "fact": it.fact, "remedy": remedy(it) })
+    }))
+}
+
+pub(super) fn group_object(group: &Group) -> Value {
+    json!({
+        "id": group.id, "type": group.kind, "members": group.members, "verdict": group.verdict().kind,
+        "lag": group.is_lag_whole.then_some(group.lag), "lag_ms": group.age.is_exact.then_some(group.age.ms),
+        "findings": objects(group.findings()),
+    })
+}
+
+/// Clients choose the names in a finding, so control characters must not reach the terminal.
+fn line(subject: &str, finding: &Finding) -> String {
+    let text = format!("{}: {subject}{} {}", finding.severity.name(), finding.fact, remedy(finding));
+    text.replace(char::is_control, "?")
+}
+
+fn remedy(finding: &Finding) -> String {
+    let command = match &finding.step {
+        Some(Step::Drain(id)) => format!("drain {id}"),
+        Some(Step::Unregister(id)) => format!("drain {id} --unregister"),
+        Some(Step::Balance) => "balance".into(),
+        Some(Step::Resend(group)) => format!("resend-dead-letters '{}'", group.replace('\'', r"'\''")),
+        Some(Step::Topic(_) | Step::Record(..) | Step::Transactions) | None => return finding.remedy.clone(),
+    };
+    format!("{} Command: ottla cluster {command}", finding.remedy)
+}

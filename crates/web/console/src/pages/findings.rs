@@ -1,0 +1,66 @@
+//! Shows the findings of the diagnosis. All rules are in `ottla-diagnosis`.
+
+use maud::{Markup, html};
+use ottla_diagnosis::{Finding, Group, Severity, Step};
+
+use crate::{
+    html::{self, Tone},
+    request::Request,
+};
+
+pub(crate) fn tone(severity: Severity) -> Tone {
+    match severity {
+        Severity::Fault => Tone::Bad,
+        Severity::Warning | Severity::Unknown => Tone::Warn,
+        Severity::Note => Tone::Plain,
+        Severity::Good => Tone::Good,
+    }
+}
+
+pub(crate) fn badge(finding: &Finding) -> Markup {
+    html::badge(tone(finding.severity), finding.kind)
+}
+
+/// Returns a box for each finding. `reader` is a group that can skip the records that they name.
+pub(crate) fn all(request: &Request, findings: &[Finding], reader: Option<&str>) -> Markup {
+    html! {
+        @for finding in findings {
+            (html::alert(tone(finding.severity), &html! {
+                strong { (finding.fact) } " " (finding.remedy)
+                @if let Some((text, url)) = finding.step.as_ref().and_then(|step| link(request, step, reader)) {
+                    " " a href=(url) { (text) }
+                }
+            }))
+        }
+    }
+}
+
+/// Returns a box with the verdict on a group, for a page about more than this group.
+pub(crate) fn of_group(group: &Group) -> Markup {
+    let Finding { severity, kind, fact, remedy, .. } = group.verdict();
+    let text =
+        html! { strong { "Group " (html::group_link(&group.id)) ": " (kind) "." } " " (fact) " " (remedy) };
+    html::alert(tone(*severity), &text)
+}
+
+/// Returns the URL of a record's page, which offers to skip the record for `reader`.
+pub(crate) fn record_url(topic: &str, partition: i32, offset: i64, reader: Option<&str>) -> String {
+    let group = reader.map(|id| html::url("", &[("group", id)]).replacen('?', "&", 1));
+    html::record_url(topic, partition, offset) + &group.unwrap_or_default()
+}
+
+fn link(request: &Request, step: &Step, reader: Option<&str>) -> Option<(&'static str, String)> {
+    let change = |text, url| request.may_change().then_some((text, url));
+    match step {
+        Step::Drain(id) => change("Drain it", format!("/brokers/balance?drain={id}")),
+        Step::Unregister(id) => change("Unregister it", format!("/brokers/unregister?broker={id}")),
+        Step::Balance => change("Plan the moves", "/brokers/balance".into()),
+        // The queue's page has a button for this.
+        Step::Resend(_) => None,
+        Step::Topic(name) => Some(("Show the topic", html::url("/topics/show", &[("topic", name)]))),
+        Step::Transactions => Some(("Show the transactions", "/transactions".into())),
+        Step::Record(at, offset) => {
+            Some(("Show the waiting record", record_url(&at.topic, at.partition, *offset, reader)))
+        }
+    }
+}

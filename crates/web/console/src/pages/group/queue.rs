@@ -1,0 +1,55 @@
+//! The part of a group's page that only share groups have.
+
+use maud::{Markup, html};
+use ottla_report::Queue;
+
+use super::Facts;
+use crate::{
+    html::{self, count, number},
+    pages::resend,
+    records::{Source, show::Preview},
+    request::Request,
+};
+
+/// Returns the figures of a queue, its blocking key and its dead letters.
+pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
+    let loaded = facts.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
+    let queues: Vec<&Queue> = loaded.collect();
+    let sum = |of: fn(&Queue) -> i64| {
+        let bound = if facts.judged.is_lag_whole { "" } else { "≥ " };
+        format!("{bound}{}", number(queues.iter().map(|it| of(it)).sum::<i64>()))
+    };
+    html! {
+        (html::tiles(&[
+            ("Open records", sum(|it| it.open)),
+            ("Retries", sum(|it| it.retries)),
+            ("Waiting for their key", sum(|it| it.waiting_for_key)),
+            ("Waiting for a dead letter", sum(|it| it.waiting_for_dead_letter)),
+        ]))
+        @if let Some(key) = blocking_key(request, facts, &queues).await { (key) }
+        @if let Some(topic) = queues.iter().find_map(|it| it.dead_letter_topic.as_deref()) {
+            (resend::summary(request, &facts.listed.id, topic).await)
+            p { a href=(html::url("/topics/records", &[("topic", topic)])) { "Dead letters in " (topic) } }
+        } @else if queues.first().is_some_and(|it| !it.hides_dead_letters) {
+            p.hint { "Rejected records are dropped. Set " code { "errors.deadletterqueue.topic.name" } " to keep them." }
+        }
+    }
+}
+
+/// Names the key for which most records wait. `None` without one, or if the user may not read it.
+async fn blocking_key(request: &Request, facts: &Facts, queues: &[&Queue]) -> Option<Markup> {
+    let blocked = queues.iter().filter_map(|queue| Some((queue, queue.blocking_key?)));
+    let (queue, head) = blocked.max_by_key(|(_, head)| (head.has_failed, head.waiting))?;
+    let position = facts
+        .positions
+        .iter()
+        .find(|it| *it.at.topic == queue.topic && it.at.partition == queue.partition)?;
+    let source = Source { request, topic: &queue.topic, partition: queue.partition, leader: position.leader };
+    let key = source.first(head.offset, |record, _| Preview::of(record.key)).await.ok()??;
+    Some(html! {
+        p {
+            "The key " (key) " holds back " (count(head.waiting, "record")) " behind "
+            a href=(html::record_url(&queue.topic, queue.partition, head.offset)) { "offset " (head.offset) " of " (position.at) } "."
+        }
+    })
+}
