@@ -161,8 +161,9 @@ impl Rules for Streams {
     /// Members of one process share their state on disk, so a process has at most one copy of a task.
     fn must_wait(group: &StreamsGroup, member_id: &str, task: &Task) -> bool {
         let process = |id: &str| group.profiles.get(id).map(|profile| &profile.details.process_id);
-        let is_near =
-            |copy: &Task| group.other_holders(member_id, copy).any(|it| process(it) == process(member_id));
+        // A damaged log may lack the profile of a member, which can then be in any process.
+        let may_share = |other: &Arc<str>| process(other).is_none_or(|it| Some(it) == process(member_id));
+        let is_near = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
         (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())
             || is_near(task)
             || Self::other_copies(task).any(|copy| is_near(&copy))

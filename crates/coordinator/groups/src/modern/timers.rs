@@ -87,12 +87,16 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     /// Ends the sessions of members that contradict the target assignment, or whose partitions another member
-    /// has with a higher epoch. Only a damaged log has such members. Their removal starts a new epoch.
+    /// has with a higher epoch, or whose process has another copy of their standby task. Only a damaged log
+    /// has such members. Their removal starts a new epoch.
     pub(crate) fn expel_inconsistent(&self, turn: &mut Turn<'_, '_>) {
         for (id, current) in &self.currents {
             let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
-            let mut items = current.assigned.keys().filter(|item| K::is_exclusive(item));
-            if items.any(|item| self.other_holders(id, item).any(outranks)) || self.contradicts_target(id) {
+            let is_contested = |item| match K::is_exclusive(item) {
+                true => self.other_holders(id, item).any(outranks),
+                false => K::must_wait(self, id, item),
+            };
+            if current.assigned.keys().any(is_contested) || self.contradicts_target(id) {
                 turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(0));
             }
         }
