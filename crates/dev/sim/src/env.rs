@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_balancer_core::Actions;
-use ottla_replica_core::repair::Copied;
+use ottla_replica_core::{BatchInfo, repair::Copied};
 use ottla_state_machine::Ctx;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
@@ -35,7 +35,7 @@ pub(crate) enum Note {
     /// A controller has received the report about a log without a leader in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
     /// This broker starts to lead in this epoch.
-    Led { tp: TopicPartitionId, epoch: LeaderEpoch },
+    Led { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset },
     /// A replica's high watermark moved.
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
     /// A follower in `epoch` removed these records from its disk.
@@ -57,7 +57,7 @@ pub(crate) enum Note {
     /// A leader answered a DeleteRecords request.
     Deleted { tp: TopicPartitionId, epoch: LeaderEpoch, before: Offset },
     /// A producer received an acknowledgement for its batch.
-    Acked { tp: TopicPartitionId, base_offset: Offset, content: u64, count: Offset, from: Addr },
+    Acked { tp: TopicPartitionId, base_offset: Offset, content: u64, sent: BatchInfo, from: Addr },
     /// A producer got OUT_OF_ORDER_SEQUENCE_NUMBER for the same batch many times.
     SequenceLost { tp: TopicPartitionId, from: Addr, producer: i64, sequence: i32 },
     /// A consumer received batches.

@@ -171,6 +171,12 @@ const WATCHER: i32 = 1250;
 /// Id of the classic group.
 const GROUP: &str = "group";
 
+/// Returns the names of the features and faults that a seed draws.
+#[must_use]
+pub fn drawn_by(seed: u64) -> Vec<&'static str> {
+    Variant::of(seed).names()
+}
+
 /// Runs one seed.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ use std::{
 };
 
 use lexopt::prelude::*;
-use ottla_sim::{Failure, Options, PlantedFault, Report, run};
+use ottla_sim::{Failure, Options, PlantedFault, Report, drawn_by, run};
 
 const USAGE: &str = "\
 Runs simulated clusters, one per seed. Checks at every step that no record is lost, duplicated or out of order.
@@ -20,6 +20,7 @@ Usage: cargo run --profile sim -p ottla-sim -- [OPTIONS]
   --seeds A..B    run these seeds, without B (default: 0..200)
   --for TIME      run fresh seeds for so long, such as 90s, 20m or 1h
   --seed N        run this seed
+  --with A,B      run only the seeds that draw these features and faults, as a failure names them
   --steps N       number of events during which faults happen (default: 6000)
   --threads N     number of seeds to run at a time (default: number of processors)
   --trace [N]     after a failure, print the last N events (default: 200)
@@ -34,9 +35,18 @@ struct Arguments {
     seeds: Range<u64>,
     /// No seed starts after this time.
     duration: Duration,
+    /// Seeds are skipped unless they draw all of these.
+    wanted: Vec<String>,
     options: Options,
     threads: usize,
     keep_going: bool,
+}
+
+impl Arguments {
+    fn wants(&self, seed: u64) -> bool {
+        let drawn = drawn_by(seed);
+        self.wanted.iter().all(|name| drawn.contains(&name.as_str()))
+    }
 }
 
 enum Asked {
@@ -68,6 +78,7 @@ fn parse() -> Result<Asked, lexopt::Error> {
     let mut arguments = Arguments {
         seeds: 0..200,
         duration: Duration::MAX,
+        wanted: Vec::new(),
         options: Options::default(),
         threads,
         keep_going: false,
@@ -82,10 +93,11 @@ fn parse() -> Result<Asked, lexopt::Error> {
             }
             Long("for") => {
                 arguments.duration = duration(&parser.value()?.string()?)?;
-                // A seed takes more than a millisecond, so a later run repeats none of these.
+                // A seed takes more than a microsecond, so a later run repeats none of these.
                 let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                arguments.seeds = now.as_secs() * 1000..u64::MAX;
+                arguments.seeds = now.as_secs() * 1_000_000..u64::MAX;
             }
+            Long("with") => arguments.wanted = parser.value()?.string()?.split(',').map(Into::into).collect(),
             Long("steps") => arguments.options.steps = parser.value()?.parse()?,
             Long("threads") => arguments.threads = parser.value()?.parse::<usize>()?.max(1),
             Long("trace") => {
@@ -110,6 +122,9 @@ fn parse() -> Result<Asked, lexopt::Error> {
             Short('h') | Long("help") => return Ok(Asked::Help),
             other => return Err(other.unexpected()),
         }
+    }
+    if !arguments.seeds.clone().take(1_000_000).any(|seed| arguments.wants(seed)) {
+        return Err("no seed draws all names of --with; src/variant.rs lists the names".into());
     }
     Ok(Asked::Run(arguments))
 }
@@ -171,6 +186,9 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
                         || (!arguments.keep_going && failed.load(Ordering::Relaxed) > 0)
                     {
                         return;
+                    }
+                    if !arguments.wants(seed) {
+                        continue;
                     }
                     match run(seed, &arguments.options) {
                         Ok(report) => sums.add(&report),

@@ -418,13 +418,18 @@ impl Controller {
     fn process(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         let mut messages = Vec::new();
         let mut answers = Vec::new();
-        let mut committed = false;
+        let mut first_new: Option<usize> = None;
+        let log = disk.quorum.disk.clone();
         let mut changed = Vec::new();
         let core = &mut self.core;
         let settled = env.with_ctx(|ctx| {
             core.process(ctx, &mut |output| match output {
                 Output::Send(more) => messages.extend(more),
-                Output::Committed(_) => committed = true,
+                // A snapshot may replace these batches before the call returns.
+                Output::Committed(_) => {
+                    let from = disk.quorum.follow(&log);
+                    first_new = Some(first_new.map_or(from, |first| first.min(from)));
+                }
                 Output::Answer(token, answer) => answers.push((token, answer)),
                 Output::Changed(token, result) => changed.push((token, result)),
                 Output::Addresses(_) | Output::Audited(_) => {}
@@ -441,8 +446,7 @@ impl Controller {
                 env.send(to, Message::Raft(self.directory, Arc::new(message)));
             }
         }
-        if committed {
-            let from = disk.quorum.follow(self.core.log());
+        if let Some(from) = first_new {
             env.note(Note::Facts { from });
             self.publish(env);
         }

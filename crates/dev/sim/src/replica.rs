@@ -126,7 +126,7 @@ impl Replica {
                 let event = Event::Truncated { end: log.end(), producers: Box::default() };
                 self.partition.on(env.now, event, &mut effects);
             }
-            env.note(Note::Led { tp: self.tp, epoch });
+            env.note(Note::Led { tp: self.tp, epoch, high_watermark: self.seen_high_watermark });
         }
         self.publish(env, log, &effects, done);
         effects.propose_isr

@@ -190,8 +190,13 @@ impl Copier {
             }
             (Call::Produce(tp, batch), Message::Produced { result, .. }) => {
                 let base_offset = result?;
-                let count = batch.facts.last_offset + 1;
-                env.note(Note::Acked { tp: *tp, base_offset, content: batch.content, count, from });
+                env.note(Note::Acked {
+                    tp: *tp,
+                    base_offset,
+                    content: batch.content,
+                    sent: batch.facts,
+                    from,
+                });
                 self.written(env);
             }
             (Call::CommitOffset, Message::GroupAnswer { answer, .. }) => {

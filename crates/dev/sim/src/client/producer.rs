@@ -108,8 +108,8 @@ impl Producer {
                 let done = queue.pending.remove(at).expect("the index is valid");
                 queue.gaps = 0;
                 queue.known = true;
-                let count = done.batch.facts.last_offset + 1;
-                env.note(Note::Acked { tp: *tp, base_offset, content: done.batch.content, count, from });
+                let sent = done.batch.facts;
+                env.note(Note::Acked { tp: *tp, base_offset, content: done.batch.content, sent, from });
             }
             Err(code) => {
                 queue.pending[at].asked = None;

@@ -11,7 +11,8 @@ impl History {
     pub(super) fn is_in(&self, log: &Log, offset: Offset) -> bool {
         let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
         let has = || log.entry(offset).unwrap_or(Entry::GAP) == committed || self.may_differ(offset);
-        offset < log.start().min(self.deleted) || (offset < log.end() && has())
+        let is_deleted = || offset < self.deleted || self.deleted_late.contains(&(offset, committed));
+        (offset < log.start() && is_deleted()) || (offset < log.end() && has())
     }
 }
 
@@ -33,6 +34,9 @@ impl Oracle {
         let history = self.partitions.entry(tp).or_default();
         history.log_starts.insert(to);
         if history.unclean.is_past(epoch) {
+            let log = disks.log(node, tp);
+            let records = (history.deleted..to).filter_map(|offset| Some((offset, log?.entry(offset)?)));
+            history.deleted_late.extend(records);
             return Ok(());
         }
         let committed = Offset::try_from(history.len()).expect("few");

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_types::{Millis, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
+use ottla_replica_core::BatchInfo;
+use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
 use super::Oracle;
 use crate::{env::Risk, log::Batch, sharing::JOBS};
@@ -46,6 +47,15 @@ impl Risks {
 }
 
 impl Oracle {
+    /// True if the batch at `base` has the producer, epoch and sequences of `sent`, and the coordinator has
+    /// lost that epoch. It then hands the epoch out again, and no leader can tell the two batches apart.
+    pub(super) fn has_twin(&self, tp: TopicPartitionId, base: Offset, sent: &BatchInfo) -> bool {
+        let identity = |it: &BatchInfo| (it.producer_id, it.epoch, it.first_sequence, it.last_sequence);
+        let mut batches = self.partitions.get(&tp).into_iter().flat_map(|history| &history.batches);
+        self.transactions.may_repeat((sent.producer_id, sent.epoch))
+            && batches.any(|it| it.facts.base_offset == base && identity(&it.facts) == identity(sent))
+    }
+
     /// Notes an allowed loss in a partition. `batches` were committed, and later leaders may have or lack
     /// them.
     pub(super) fn lost(&mut self, tp: TopicPartitionId, batches: &[Batch]) {
@@ -70,7 +80,6 @@ impl Oracle {
 
 #[cfg(test)]
 mod tests {
-    use ottla_replica_core::BatchInfo;
     use ottla_types::TopicId;
 
     use super::*;
@@ -99,7 +108,7 @@ mod tests {
         all.lost(&batch());
         for (transaction, producer, is_excused) in [(1, (1, 5), true), (2, (1, 6), false), (3, (2, 5), false)]
         {
-            all.begins(transaction, producer, 0, &(0..1));
+            all.begins(0, transaction, producer, 0, &(0..1));
             assert!(all.decided(transaction, true).is_ok());
             assert_eq!(all.decided(transaction, false).is_ok(), is_excused, "{producer:?}");
         }

@@ -135,7 +135,7 @@ impl Oracle {
     ) -> Result<(), Violation> {
         self.now = now;
         if self.variant.tiers {
-            self.tiers.on(node, note, disks)?;
+            self.tiers.on(node, note, &self.partitions, disks)?;
         }
         match note {
             Note::Facts { from } => {
@@ -145,11 +145,12 @@ impl Oracle {
                 }
                 Ok(())
             }
-            Note::Led { tp, epoch } => {
+            Note::Led { tp, epoch, high_watermark } => {
                 if self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic) {
                     self.ownership.led(now, node, *epoch);
                 }
-                self.led(node, *tp, *epoch, disks)
+                self.led(node, *tp, *epoch, disks)?;
+                self.inherited(node, *tp, *epoch, *high_watermark, disks)
             }
             Note::HighWatermark { tp, epoch, leads, from, to } => {
                 self.advanced(node, *tp, (*epoch, *leads), (*from, *to), disks)
@@ -169,9 +170,10 @@ impl Oracle {
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
             Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
-            Note::Acked { tp, base_offset, content, count, from } => {
+            Note::Acked { tp, base_offset, sent, .. } if self.has_twin(*tp, *base_offset, sent) => Ok(()),
+            Note::Acked { tp, base_offset, content, sent, from } => {
                 let history = self.partitions.entry(*tp).or_default();
-                history.acked(*from, *tp, (*base_offset, *content, *count))
+                history.acked(*from, *tp, (*base_offset, *content, sent.last_offset + 1))
             }
             Note::SequenceLost { tp, from, producer, sequence } => {
                 self.sequence_lost(*tp, *from, *producer, *sequence)
@@ -199,7 +201,7 @@ impl Oracle {
                 self.groups.fetched(*id, (group, topic, *partition), *offset, leads)
             }
             Note::TransactionBegins { transaction, producer, partition, originals } => {
-                self.transactions.begins(*transaction, *producer, *partition, originals);
+                self.transactions.begins(node, *transaction, *producer, *partition, originals);
                 Ok(())
             }
             Note::TransactionEnded { transaction, commit } => {

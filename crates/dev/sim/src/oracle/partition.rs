@@ -28,6 +28,8 @@ pub(super) struct History {
     /// The log starts after all deletions. Those of replicas that have missed an unclean election count only
     /// once a leader starts exactly there.
     pub(super) log_starts: BTreeSet<Offset>,
+    /// The records that such replicas have deleted. Other records at their offsets must stay.
+    pub(super) deleted_late: Vec<(Offset, Entry)>,
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     /// The offsets at which leaders have continued after the bucket, with the producers that it had there.

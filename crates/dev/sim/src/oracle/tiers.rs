@@ -2,7 +2,7 @@
 //!
 //! - Each remote record of each replica has a finished copy, unless a leader has deleted the record.
 //! - A replica finds that copy, and serves no other record in its place.
-//! - A follower's log start is never above the log starts of all leaders.
+//! - A follower's log start is never above the log starts of all leaders, except by offsets without records.
 //! - An object stays for the grace period after its marker, or after the notice of its deleted topic.
 //! - After healing, the leader can read all records from its log start on, and the bucket has no garbage.
 //!
@@ -14,7 +14,7 @@ use ottla_metadata::Image;
 use ottla_tiered_core::{Record, SegmentId, SegmentState};
 use ottla_types::{Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
-use super::{Disks, Violation, wrong};
+use super::{Disks, Violation, partition::History, wrong};
 use crate::{
     env::Note,
     log::{Batch, Entry, Log},
@@ -95,7 +95,13 @@ impl Tier {
 
 impl Tiers {
     /// Checks a note of `node`.
-    pub(super) fn on(&mut self, node: NodeId, note: &Note, disks: &Disks<'_>) -> Result<(), Violation> {
+    pub(super) fn on(
+        &mut self,
+        node: NodeId,
+        note: &Note,
+        histories: &BTreeMap<TopicPartitionId, History>,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
         let (Note::Led { tp, .. }
         | Note::Deletes { tp, .. }
         | Note::HighWatermark { tp, leads: false, .. }
@@ -105,11 +111,13 @@ impl Tiers {
         };
         let Some(log) = disks.log(node, *tp) else { return Ok(()) };
         let tier = self.partitions.entry(*tp).or_default();
+        let is_empty =
+            |offset| histories.get(tp).is_some_and(|it| it.is_gap(offset) || it.may_differ(offset));
         match note {
             Note::Led { .. } => tier.deleted = tier.deleted.max(log.first_offset()),
             Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
             Note::Tiers { event, .. } => return self.happened(node, *tp, event, log),
-            _ if log.start() > tier.deleted => {
+            _ if !(tier.deleted..log.start()).all(is_empty) => {
                 let start = log.start();
                 let deleted = tier.deleted;
                 let what = format!("{tp:?}: node {node} starts at {start}, and leaders at most at {deleted}");

@@ -16,7 +16,10 @@ use ottla_transactions::Record as StateRecord;
 use ottla_types::{Offset, ProducerEpoch, ProducerId, TopicPartitionId};
 
 use super::{Violation, groups::Key, unless, wrong};
-use crate::log::{Batch, Payload};
+use crate::{
+    env::Addr,
+    log::{Batch, Payload},
+};
 
 /// A transaction, as its client has begun it.
 struct Begun {
@@ -51,6 +54,8 @@ pub(crate) struct Transactions {
     /// The highest position of the reader with `read_committed`.
     read: BTreeMap<TopicPartitionId, Offset>,
     begun: BTreeMap<u64, Begun>,
+    /// The first client that has used each producer epoch.
+    clients: BTreeMap<(ProducerId, ProducerEpoch), Addr>,
     /// The transaction that has written each copy.
     writers: BTreeMap<(TopicPartitionId, Offset), u64>,
     /// Offsets of lost records.
@@ -59,16 +64,25 @@ pub(crate) struct Transactions {
     broken: BTreeSet<(ProducerId, ProducerEpoch)>,
     /// Those that have lost markers or state. No coordinator may end their transactions.
     abandoned: BTreeSet<(ProducerId, ProducerEpoch)>,
+    /// Those that a lost state has named.
+    forgotten: BTreeSet<(ProducerId, ProducerEpoch)>,
 }
 
 impl Transactions {
     pub(super) fn begins(
         &mut self,
+        client: Addr,
         transaction: u64,
         producer: (ProducerId, ProducerEpoch),
         partition: i32,
         originals: &Range<Offset>,
     ) {
+        // Two clients with one epoch both get the next one, because the second EndTxn looks like a retry.
+        let is_shared = *self.clients.entry(producer).or_insert(client) != client;
+        if is_shared && self.may_repeat((producer.0, producer.1 - 1)) {
+            self.forgotten.insert(producer);
+            self.broken.insert(producer);
+        }
         self.begun.insert(transaction, Begun { producer, partition, originals: originals.clone() });
     }
 
@@ -92,6 +106,7 @@ impl Transactions {
                 StateRecord::decode(key, value.as_deref())
             {
                 self.abandon(value.producer_id, value.producer_epoch);
+                self.forgotten.insert((value.producer_id, value.producer_epoch));
             }
         }
     }
@@ -101,6 +116,11 @@ impl Transactions {
         let epochs = [(producer, epoch - 1), (producer, epoch)];
         self.broken.extend(epochs);
         self.abandoned.extend(epochs);
+    }
+
+    /// True if the coordinator may hand out this producer epoch a second time.
+    pub(super) fn may_repeat(&self, producer: (ProducerId, ProducerEpoch)) -> bool {
+        self.forgotten.contains(&producer)
     }
 
     /// True if a loss may have left a transaction of this producer epoch open.

@@ -204,6 +204,30 @@ impl Oracle {
         self.partitions.entry(tp).or_default().led(node, tp, epoch, log)
     }
 
+    /// Commits the records below a new leader's first high watermark, if they were committed before a loss.
+    /// A checkpoint from before that loss can have this high watermark.
+    pub(super) fn inherited(
+        &mut self,
+        node: NodeId,
+        tp: TopicPartitionId,
+        epoch: LeaderEpoch,
+        high_watermark: Offset,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        let (Some(history), Some(log)) = (self.partitions.get(&tp), disks.log(node, tp)) else {
+            return Ok(());
+        };
+        let was_committed = |offset| match log.entry(offset) {
+            Some(entry) => history.unclean.is_lost(offset, entry.content, entry.index),
+            None => offset < history.unclean.damaged_before,
+        };
+        let end = history.end();
+        if end < high_watermark && (end..high_watermark).all(was_committed) {
+            return self.advanced(node, tp, (epoch, true), (end, high_watermark), disks);
+        }
+        Ok(())
+    }
+
     /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
     pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
         for tp in tps {
