@@ -102,6 +102,38 @@ def test_resigns_when_elected_during_its_repair(tmp_path):
         assert state()["LeaderId"] == leader.number
 
 
+def test_repairs_last_replica_before_a_move_drops_the_other(tmp_path):
+    """No client reads the damage. The replica that stays leads one partition, and follows in the other."""
+    with rot.Rotting(tmp_path, "3", ONLY_READS) as machines:
+        node, (originals, partitions) = machines.nodes[1], filled(machines, [[1, 2], [2, 1]])
+        for partition in partitions:
+            spot(node, partition).flip("value")
+        moves = [{"PartitionIndex": index, "Replicas": [1]} for _, index in partitions]
+        body = {"TimeoutMs": 30_000, "Topics": [{"Name": PLAIN, "Partitions": moves}]}
+        originals.client.insist((), "AlterPartitionReassignments", 0, body)
+        machines.until("the moves", lambda: not any(machines.nodes[2].segments(*one) for one in partitions))
+        assert [originals.difference(node, one) for one in partitions] == [None, None]
+
+
+def test_follower_gets_in_sync_when_log_ends_in_a_gap(tmp_path):
+    """The first start accepts a gap. The second one finds no segment after it."""
+    with rot.Rotting(tmp_path, "1+2", ONLY_READS) as machines:
+        leader, follower = machines.brokers
+        originals, [partition] = filled(machines, [[leader.number]])
+        while len(leader.segments(*partition)) < 3:
+            originals.write([partition])
+        for segment in leader.segments(*partition)[-2:]:
+            machines.terminate(leader)
+            segment.unlink()
+            machines.boot()
+            originals.client.list_offset(partition, -1)
+        moves = [{"PartitionIndex": 0, "Replicas": [follower.number]}]
+        body = {"TimeoutMs": 30_000, "Topics": [{"Name": PLAIN, "Partitions": moves}]}
+        originals.client.insist((), "AlterPartitionReassignments", 0, body)
+        machines.until("the move", lambda: originals.leader(partition) == follower.number)
+        assert rot.lines(leader, "ended in a gap")
+
+
 def test_new_follower_gets_whole_log_when_leader_is_damaged(tmp_path):
     """Only the fetches of the new follower touch the damage."""
     fields = ["value", "length", "base offset", "leader epoch"]

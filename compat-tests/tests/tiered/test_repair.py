@@ -128,6 +128,24 @@ def test_keeps_outcomes_when_markers_were_not_copied(start):
     until_metric(broker, "resumed_partitions_total", 1)
 
 
+def test_serves_lost_first_segment_when_log_is_ahead(start):
+    """The aborted transaction begins in the lost segment, and has its marker in the local log."""
+    broker = start()
+    history = tiering.History(broker, tiering.create(broker, "orders", {"local.retention.bytes": "-2"}))
+    history.fill(5)
+    history.write(1)
+    history.fill(5)
+    history.end(1, commit=False)
+    tiering.until_offset(broker, "orders", LAST_TIERED, 9)
+    broker.terminate()
+    (broker.data / "orders-0" / f"{0:020}.log").unlink()
+    for _ in range(2):
+        tiering.until_served(broker.start(), "orders")
+        assert tiering.offset(broker, "orders", EARLIEST) == 0
+        history.check()
+        broker.kill()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("lost", [["orders"], ["orders", METADATA_TOPIC]], ids=["log", "both"])
 @pytest.mark.parametrize("below", [20, 30])

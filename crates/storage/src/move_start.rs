@@ -5,6 +5,7 @@ use ottla_replica_core::RemoteHead;
 use ottla_types::Offset;
 
 use crate::{
+    checkpoint,
     fault::Fault,
     log::Log,
     log_start::{LogStart, Remote},
@@ -95,16 +96,41 @@ impl Log {
         Ok(())
     }
 
+    /// Puts remote records before this log, which must start at the head's local start. The change is synced.
+    /// The owner must read the producers again, because transactions may begin in the head.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn attach_head(&mut self, head: &RemoteHead) -> Result<(), Fault> {
+        let start = start_after(head);
+        let checkpointing = self.reader.shared.checkpointing.lock();
+        let mut state = self.reader.state.write();
+        state.snapshots.latest = None;
+        state.snapshots.synced = None;
+        state.snapshots.quiet = false;
+        state.snapshots.resets = state.snapshots.resets.wrapping_add(1);
+        state.snapshots.advance_start(start.offset, start.producers.clone());
+        state.aborted_end = state.aborted_end.min(start.offset);
+        start.apply_remote(&mut state);
+        drop(state);
+        checkpoint::write_one(&self.reader, true, true)?;
+        drop(checkpointing);
+        self.reader.leave_remote_snapshot()
+    }
+
     /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the
     /// new one.
     ///
     /// # Errors
     /// Same as [`Log::truncate_to`].
     pub fn start_from(&mut self, head: &RemoteHead) -> Result<(), Fault> {
-        let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
-        let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
-        let start = LogStart { offset: head.local_start, remote, producers };
-        self.start_over(&start)?;
+        self.start_over(&start_after(head))?;
         self.reader.leave_remote_snapshot()
     }
+}
+
+fn start_after(head: &RemoteHead) -> LogStart {
+    let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
+    let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
+    LogStart { offset: head.local_start, remote, producers }
 }

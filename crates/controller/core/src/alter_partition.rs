@@ -160,9 +160,12 @@ impl DecisionBuilder<'_, '_> {
 /// True if a request for `isr` is the leader's report of the sync that a reassignment waits for.
 ///
 /// The join of a new replica proves no sync. It may have been in sync before, and not know that it has left.
+/// The end of a recovery proves no scrub.
 fn shows_sync(partition: &Partition, isr: &[NodeId]) -> bool {
     let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|node| partition.is_in_sync(*node));
-    is_unchanged && partition.awaits_sync()
+    is_unchanged
+        && partition.awaits_sync()
+        && partition.leader_recovery_state == LeaderRecoveryState::Recovered
 }
 
 /// Returns the requested in-sync set. From version 3 on, another field has the set, with broker epochs.

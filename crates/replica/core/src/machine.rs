@@ -226,6 +226,11 @@ impl Partition {
                     self.publish_if_advanced(now, out);
                 }
             }
+            Event::Scrubbed { leader_epoch } => {
+                if let State::Leader(leader) = &mut self.state {
+                    out.propose_isr = leader.scrubbed(leader_epoch, self.log_end);
+                }
+            }
             Event::LeaderAnswered { log_start } => self.leader_answered(log_start, out),
             Event::StartOver => self.start_over(out),
             Event::LeaderProgress { high_watermark, log_start } => {

@@ -74,6 +74,9 @@ pub struct LeaderTerm {
     pub newcomers: Vec<NodeId>,
     /// True if a reassignment removes replicas as soon as this leader reports that its log is synced.
     pub awaits_sync: bool,
+    /// True if the leader must scrub its log before that report. No fresh copy replaces a removed replica, so
+    /// that replica may have the last healthy copy of a batch (docs/adr/0062).
+    pub awaits_scrub: bool,
     /// True if the leader was elected uncleanly and has not reported its recovery yet (KIP-704).
     pub recovering: bool,
     /// The registered brokers. [`Event::Brokers`](crate::Event::Brokers) replaces them.
@@ -86,6 +89,8 @@ pub struct LeaderTerm {
 impl LeaderTerm {
     /// Returns the term of a partition's leader. All arguments must come from the same metadata image.
     pub fn of(assigned: &Assigned, brokers: Brokers, rules: Rules) -> Self {
+        let removed = &assigned.removing_replicas;
+        let fresh = assigned.adding_replicas.iter().filter(|node| !removed.contains(node)).count();
         Self {
             leader_epoch: assigned.leader_epoch,
             partition_epoch: assigned.partition_epoch,
@@ -93,6 +98,7 @@ impl LeaderTerm {
             isr: assigned.isr.clone(),
             newcomers: assigned.newcomers().collect(),
             awaits_sync: assigned.awaits_sync(),
+            awaits_scrub: assigned.awaits_sync() && !assigned.is_cancelled() && fresh < removed.len(),
             recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
             brokers,
             rules,
@@ -257,6 +263,14 @@ impl RemoteReplica {
     }
 }
 
+/// The progress of [`LeaderTerm::awaits_scrub`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scrub {
+    Needless,
+    Awaited,
+    Passed,
+}
+
 /// One term of a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
@@ -271,6 +285,7 @@ pub(crate) struct Leader {
     /// The log end from which [`LeaderTerm::awaits_sync`] holds. Later records are acknowledged as if the
     /// leader were alone.
     pub(crate) awaited_sync: Option<Offset>,
+    pub(crate) scrub: Scrub,
     brokers: Brokers,
     next_check: Millis,
 }
@@ -305,7 +320,8 @@ impl Leader {
             remotes,
             term_start,
             pending: None,
-            awaited_sync: term.awaits_sync.then_some(term_start),
+            awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
+            scrub: if term.awaits_scrub { Scrub::Awaited } else { Scrub::Needless },
             brokers: term.brokers,
             next_check: now.plus((lag_max_ms / 2).max(1)),
         }
@@ -322,7 +338,12 @@ impl Leader {
             return;
         }
         self.partition_epoch = term.partition_epoch;
-        self.awaited_sync = term.awaits_sync.then_some(log_end);
+        self.scrub = match self.scrub {
+            _ if !term.awaits_scrub => Scrub::Needless,
+            Scrub::Passed => Scrub::Passed,
+            Scrub::Needless | Scrub::Awaited => Scrub::Awaited,
+        };
+        self.awaited_sync = (term.awaits_sync && self.scrub != Scrub::Awaited).then_some(log_end);
         self.remotes.retain(|remote| term.replicas.contains(&remote.broker));
         for broker in term.replicas {
             if broker != node && !self.remotes.iter().any(|remote| remote.broker == broker) {
@@ -434,6 +455,15 @@ impl Leader {
     /// Proposes the unchanged in-sync set if a reassignment waits for a sync. The driver syncs first.
     pub(crate) fn report_sync(&mut self) -> Option<IsrProposal> {
         (self.awaited_sync.is_some() && self.pending.is_none()).then(|| self.propose(self.isr.clone()))
+    }
+
+    /// Lets a reassignment go on that has waited for a scrub in `epoch`.
+    pub(crate) fn scrubbed(&mut self, epoch: LeaderEpoch, log_end: Offset) -> Option<IsrProposal> {
+        if self.scrub == Scrub::Awaited && self.leader_epoch == epoch {
+            self.scrub = Scrub::Passed;
+            self.awaited_sync = Some(log_end);
+        }
+        self.report_sync()
     }
 
     /// Reports that this leader has recovered from an unclean election (KIP-704).

@@ -40,3 +40,10 @@ pub struct RemoteHead {
     /// Producers before the local log. See [`ProducerTable::at_local_start`].
     pub producers: ProducerTable,
 }
+
+impl RemoteHead {
+    /// True if this head has records, and a log that starts at `log_start` loses none by it.
+    pub fn extends(&self, log_start: Offset) -> bool {
+        self.log_start <= log_start && self.log_start < self.local_start
+    }
+}

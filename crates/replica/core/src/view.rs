@@ -73,6 +73,14 @@ impl View {
         }
     }
 
+    /// True if this leader must append an empty batch, after a follower has found no batch from `from` on.
+    ///
+    /// Lost files or a truncation can leave a log that ends in a gap. No follower can then reach its end and
+    /// get in sync, so no write with acks=all may ever close the gap.
+    pub fn needs_empty_batch(&self, from: Offset) -> bool {
+        self.is_leader && from < self.log_end && self.epoch_start == self.log_end
+    }
+
     /// Checks the leader epoch that a client sent (KIP-320). Negative epochs mean "none" and pass.
     ///
     /// # Errors

@@ -52,6 +52,8 @@ pub(crate) struct Dir {
     pub(crate) unstored: crate::unstored::Unstored,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
+    /// Leaders whose reassignment waits for a scrub.
+    pub(crate) scrub_requests: Mutex<BTreeSet<TopicPartitionId>>,
     health: Arc<Health>,
 }
 
@@ -134,6 +136,7 @@ impl Dir {
             kept: Default::default(),
             unstored: Default::default(),
             suspects: Mutex::default(),
+            scrub_requests: Mutex::default(),
             health,
         })
     }
@@ -166,6 +169,11 @@ impl Dir {
         if self.suspects.lock().insert((id, segment)) {
             self.threads.scrub.alarm.ring();
         }
+    }
+
+    pub(crate) fn request_scrub(&self, id: TopicPartitionId) {
+        self.scrub_requests.lock().insert(id);
+        self.threads.scrub.alarm.ring();
     }
 
     pub(crate) fn take_suspects(&self) -> BTreeSet<(TopicPartitionId, Offset)> {

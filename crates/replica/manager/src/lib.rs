@@ -37,6 +37,7 @@ mod deletion;
 mod describe;
 mod dirs;
 mod disk_space;
+mod empty_batch;
 mod fetcher;
 mod flusher;
 mod follow;

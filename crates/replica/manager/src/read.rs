@@ -133,6 +133,10 @@ impl Replica {
             Ok(slice) => self.fetched(view, request, slice),
             Err(code) => refuse(code),
         };
+        let has_no_batch = request.at_least_one_batch && fetched.bytes == 0 && !fetched.is_final();
+        if has_no_batch && matches!(request.reader, ReadAs::Follower(_)) && view.needs_empty_batch(from) {
+            self.append_empty_batch(&view);
+        }
         // Records that have just left the disk are still readable. Their aborted transactions have left, too.
         let may_be_wrong = fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
         if may_be_wrong && self.is_offloaded(from, &view) { self.read(request) } else { fetched }

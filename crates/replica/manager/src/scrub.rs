@@ -1,5 +1,7 @@
 //! The scrub: verifies all logs of a dir in turn, at a limited rate. The same thread repairs damage.
 
+mod awaited;
+
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
@@ -9,6 +11,7 @@ use std::{
 use ottla_storage::ScrubPosition;
 use ottla_types::{Millis, Offset, TopicPartition, millis};
 
+use self::awaited::AwaitedScrubs;
 use crate::{DiskState, dirs::Dir, parts::Parts, registry::Registry, repair::Repairs};
 
 /// Time in ms after which the position is stored again.
@@ -28,6 +31,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
     let own = Arc::clone(dir);
     let registry = Arc::clone(&parts.registry);
     let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
+    let mut awaited = AwaitedScrubs::new(parts.clone(), Arc::clone(dir));
     dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
         let delay = millis(registry.config().dirs.log_initial_task_delay_ms);
         let mut due = registry.clock.monotonic().saturating_add(delay);
@@ -41,6 +45,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
                 0 => millis(MAX_SLEEP_MS),
                 _ => due.saturating_sub(registry.clock.monotonic()),
             };
+            let next_step = awaited.run().map_or(next_step, |wait| wait.min(next_step));
             let waits = repairs.run().into_iter().chain(own.kept.release(&registry));
             if !own.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
                 break;

@@ -46,6 +46,19 @@ pub fn next_step<'a>(
     }
 }
 
+/// Returns the segment that has the record before the local log, for a log that has lost its first files.
+///
+/// The epochs of these files are lost, too. So the latest leader wins whose records fit before the local
+/// ones.
+pub fn segment_before<'a>(log: &Lineage, whole: &'a [RemoteSegment]) -> Option<&'a RemoteSegment> {
+    let last = log.local_start - 1;
+    let fits = |one: &&RemoteSegment| {
+        one.offsets.contains(&last)
+            && one.epoch_of(last).is_some_and(|epoch| Some(epoch) <= log.epochs.epoch_of(log.local_start))
+    };
+    whole.iter().filter(fits).max_by_key(|one| one.epoch_of(last))
+}
+
 /// Returns the epoch of a segment's last record, and the segment's end.
 fn position(segment: &RemoteSegment) -> (LeaderEpoch, Offset) {
     (segment.epoch_of(segment.offsets.end - 1).unwrap_or(-1), segment.offsets.end)

@@ -126,7 +126,7 @@ pub fn chain(
 }
 
 /// Returns the indexes of a segment, or their damage.
-async fn indexes(
+pub(crate) async fn indexes(
     bucket: &Bucket,
     segment: &RemoteSegment,
 ) -> Result<Result<Indexes, FormatError>, BucketError> {

@@ -163,6 +163,7 @@ mod tests {
             isr: vec![1],
             newcomers: Vec::new(),
             awaits_sync: false,
+            awaits_scrub: false,
             recovering: false,
             brokers: Brokers::new([1, 2].map(|id| (id, BrokerRegistration { epoch: 5, active: true }))),
             rules: Rules::default(),

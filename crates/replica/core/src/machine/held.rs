@@ -6,7 +6,7 @@
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition, Role, State};
-use crate::{LeaderTerm, RemoteHead, recovery::LogReport};
+use crate::{LeaderEpochs, LeaderTerm, ProducerTable, RemoteHead, recovery::LogReport};
 
 /// Reason why an elected replica may lack records that the bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,22 @@ impl Partition {
         self.hole().is_some() || self.has_open_transactions()
     }
 
+    /// True if the first local files are lost. The bucket may have their records.
+    pub fn lacks_first_files(&self) -> bool {
+        self.hole().is_some_and(|hole| hole < self.local_start)
+    }
+
+    /// Notes that this held replica has put the remote records of `head` before its local ones. `producers`
+    /// are those of the whole log.
+    pub fn head_attached(&mut self, head: &RemoteHead, producers: ProducerTable, out: &mut Effects) {
+        assert_eq!(head.local_start, self.local_start, "the head ends where the local log begins");
+        self.log_start = head.log_start;
+        self.epochs.advance_start(self.local_start);
+        self.epochs = LeaderEpochs::new(head.epochs.entries().iter().chain(self.epochs.entries()).copied());
+        self.set_producers(producers);
+        out.moved = true;
+    }
+
     fn has_open_transactions(&self) -> bool {
         self.producers().iter().any(|(_, producer)| producer.transaction_start().is_some())
     }
@@ -87,7 +103,7 @@ mod tests {
     use ottla_types::{ErrorCode, Millis};
 
     use super::*;
-    use crate::{Brokers, Event, FetchPosition, LeaderEpochs, Rules, View, recovery::Loss};
+    use crate::{Brokers, Event, FetchPosition, Rules, View, recovery::Loss};
 
     fn opened(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> Partition {
         let epochs = LeaderEpochs::new(epochs.iter().copied());
@@ -102,6 +118,7 @@ mod tests {
             isr: vec![1],
             newcomers: Vec::new(),
             awaits_sync: false,
+            awaits_scrub: false,
             recovering: false,
             brokers: Brokers::default(),
             rules: Rules::default(),

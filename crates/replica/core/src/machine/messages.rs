@@ -56,6 +56,11 @@ pub enum Event {
     RulesChanged(Rules),
     /// Brokers registered, were fenced or unfenced, or began to shut down.
     Brokers(Brokers),
+    /// The [awaited scrub](crate::Partition::awaited_scrub) has read the whole log, and no damage is left.
+    Scrubbed {
+        /// Epoch in which the scrub began.
+        leader_epoch: LeaderEpoch,
+    },
     /// A follower fetched records.
     FollowerFetched(FollowerFetch),
     /// The controller answered an [`IsrProposal`].

@@ -5,7 +5,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 use super::{Partition, Role, State};
 use crate::{
     IsrProposal, LeaderEpochs, ProducerTable, RemoteReplica, Verifications,
-    replication::{FollowerCheck, Leader},
+    replication::{FollowerCheck, Leader, Scrub},
 };
 
 impl Partition {
@@ -136,6 +136,11 @@ impl Partition {
     /// other brokers delete their copies.
     pub fn awaited_sync(&self) -> Option<Offset> {
         self.leader()?.awaited_sync
+    }
+
+    /// Returns the leader's epoch while a reassignment waits for [`Event::Scrubbed`](crate::Event::Scrubbed).
+    pub fn awaited_scrub(&self) -> Option<LeaderEpoch> {
+        self.leader().filter(|leader| leader.scrub == Scrub::Awaited).map(|leader| leader.leader_epoch)
     }
 
     /// Returns the proposed in-sync set that waits for the controller's answer.

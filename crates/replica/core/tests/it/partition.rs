@@ -158,6 +158,7 @@ impl Runner for Node {
                     replicas: list(args.take_key("replicas").ok_or("replicas")?)?,
                     isr: list(args.take_key("isr").ok_or("isr")?)?,
                     awaits_sync: args.take_key("awaits_sync").is_some(),
+                    awaits_scrub: args.take_key("awaits_scrub").is_some(),
                     newcomers: args.take_key("newcomers").map_or(Ok(Vec::new()), list)?,
                     recovering: args.take_key("recovering").map_or(Ok(false), str::parse)?,
                     brokers: self.brokers.clone(),
@@ -171,6 +172,10 @@ impl Runner for Node {
                     leader,
                     leader_epoch: args.take_key("epoch").ok_or("epoch")?.parse()?,
                 });
+            }
+            "scrubbed" => {
+                let leader_epoch = args.take_key("epoch").ok_or("epoch")?.parse()?;
+                out = self.on(Event::Scrubbed { leader_epoch });
             }
             "rules" => {
                 let rules = self.rules(args.take_key("min_isr"))?;

@@ -50,8 +50,12 @@ impl Hosting {
     }
 
     fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
+        let awaits_scrub = term.awaits_scrub;
         if replica.on(Event::Lead(term)) {
             self.changes.proposing.push(replica.id());
+        }
+        if awaits_scrub {
+            replica.place().dir.request_scrub(replica.id());
         }
         if assigned.replicas.len() > 1 {
             let has_left =

@@ -28,6 +28,8 @@ pub struct HeldLog {
     pub lineage: Lineage,
     /// See [`Partition::is_incomplete`](ottla_replica_core::Partition::is_incomplete).
     pub is_incomplete: bool,
+    /// True if the first local files are lost.
+    pub lacks_first_files: bool,
 }
 
 /// The held replicas that tiered storage has not taken yet, at most one for each partition.
@@ -69,6 +71,7 @@ impl Held {
         self.replica.with_unless(DiskState::Stalls, |owned| HeldLog {
             lineage: owned.partition.lineage(),
             is_incomplete: owned.partition.is_incomplete(),
+            lacks_first_files: owned.partition.lacks_first_files(),
         })
     }
 
@@ -84,6 +87,19 @@ impl Held {
             if is_replaced { self.abort_open_transactions(owned, effects) } else { None }
         });
         changed.is_some() && self.replica.sync_log_start()
+    }
+
+    /// Puts the remote records of `head` before the local log. Waits for the disk. `None` if the hold is
+    /// over, the local start has moved, or the disk fails.
+    #[must_use]
+    pub fn attach_head(&self, head: &RemoteHead) -> Option<()> {
+        self.change(|owned, effects| {
+            let log = owned.log.as_mut().filter(|_| owned.partition.local_start() == head.local_start)?;
+            self.replica.on_disk(|| log.attach_head(head))?;
+            let producers = self.replica.replay(log, &mut owned.lacks_producers);
+            owned.partition.head_attached(head, producers, effects);
+            Some(())
+        })
     }
 
     /// Changes the log, and publishes the result. `None` if the hold is over, or the change fails.

@@ -52,6 +52,17 @@ fn mends_incomplete_log_only_when_bucket_has_all_of_it() {
 }
 
 #[test]
+fn finds_head_when_the_first_files_are_lost() {
+    let whole = [segment(0..10, 1), segment(10..30, 1), segment(10..20, 3), segment(10..20, 5)];
+    let lost = log(&[(4, 15)], 15..40);
+    assert_eq!(segment_before(&lost, &whole), Some(&whole[2]));
+    let head = crate::scan::Chain::head_of(&lost, &whole, &whole[2], &[(1, 0)], Default::default());
+    assert_eq!((head.log_start, head.local_start), (0, 15));
+    assert_eq!(head.epochs.entries(), [(1, 0), (3, 10)]);
+    assert_eq!(segment_before(&log(&[(4, 31)], 31..40), &whole), None, "offset 30 was never copied");
+}
+
+#[test]
 fn skips_epochs_when_log_or_bucket_has_used_them() {
     assert_eq!(next_step(&log(&[], 0..0), false, 3, &[segment(0..10, 3)]), Step::SkipEpochs(3));
     assert_eq!(next_step(&log(&[(7, 0)], 0..1), false, 3, &[]), Step::SkipEpochs(7));

@@ -83,6 +83,22 @@ impl Chain {
         chain
     }
 
+    /// Returns the remote part of `log`, which may end within the segment `last`. `epochs` and `producers`
+    /// are from that segment's indexes.
+    pub fn head_of(
+        log: &Lineage,
+        whole: &[RemoteSegment],
+        last: &RemoteSegment,
+        epochs: &[(LeaderEpoch, Offset)],
+        producers: ProducerTable,
+    ) -> RemoteHead {
+        let mut cut = last.clone();
+        cut.offsets.end = log.local_start;
+        cut.epochs.retain(|(_, first)| *first < log.local_start);
+        let segments = whole.iter().filter(|one| one.id != last.id).cloned().chain([cut]).collect();
+        Self::new(segments, epochs, producers, log.log_start..log.local_start).head
+    }
+
     /// Moves the log start back, as far as the segments reach without a gap.
     #[must_use]
     pub fn with_deleted_records(self) -> Self {

@@ -12,7 +12,8 @@ use ottla_replica_core::{Lineage, NO_BROKER_EPOCH, RemoteHead, recovery::USED_EP
 use ottla_replica_manager::{ControllerLink as _, Held, HeldLog};
 use ottla_tiered_core::{
     RemoteSegment, Segments,
-    repair::{Step, gap_with_local_records, is_behind, next_step},
+    repair::{Step, gap_with_local_records, is_behind, next_step, segment_before},
+    scan::Chain,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use tracing::warn;
@@ -35,7 +36,8 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
     shared.metadata.want_topic();
     let known = shared.metadata.with(held.replica.id(), Segments::clone).unwrap_or_default();
     let survey = Survey::take(shared, &held.replica, &known).await?;
-    let HeldLog { lineage: log, is_incomplete } = block_in_place(|| held.log()).ok_or(NO_DISK)?;
+    let HeldLog { lineage: log, is_incomplete, lacks_first_files } =
+        block_in_place(|| held.log()).ok_or(NO_DISK)?;
     if known.finished().any(|segment| survey.lacks(&segment) && is_behind(&log, &segment)) {
         // The objects may have expired, or this broker may see the wrong store.
         shared.owner.confirm().await?;
@@ -54,6 +56,9 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
         Step::Lead if log.log_start == log.log_end && log.log_end < deleted_end => {
             RemoteHead { log_start: deleted_end, local_start: deleted_end, ..RemoteHead::default() }
         }
+        Step::Lead if lacks_first_files => {
+            return attach_head(shared, held, &log, &whole).await.map(|()| true);
+        }
         Step::Lead => return Ok(true),
     };
     let end = head.local_start;
@@ -68,6 +73,30 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
         log.log_end
     );
     Ok(true)
+}
+
+/// Lets the bucket stand in for the lost first files of a log. The leader would delete their copies
+/// otherwise.
+async fn attach_head(
+    shared: &JobContext,
+    held: &Held,
+    log: &Lineage,
+    whole: &[RemoteSegment],
+) -> Result<(), String> {
+    let Some(last) = segment_before(log, whole) else { return Ok(()) };
+    let read = scan::indexes(&shared.bucket, last).await.map_err(|error| error.to_string())?;
+    let indexes = read.map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
+    let head = Chain::head_of(log, whole, last, &indexes.epochs, indexes.producers_before(log.local_start));
+    if head.extends(held.replica.view().log_start) {
+        block_in_place(|| held.attach_head(&head)).ok_or(NO_DISK)?;
+        warn!(
+            "{} has lost its first files. It serves the offsets {} to {} from the bucket",
+            held.replica.name(),
+            head.log_start,
+            head.local_start - 1
+        );
+    }
+    Ok(())
 }
 
 /// Returns the undeleted segments whose objects exist.

@@ -1,0 +1,32 @@
+//! Lets followers reach the end of a log that ends in a gap (docs/adr/0062).
+
+use ottla_records::{Batch, BatchBuilder};
+use ottla_replica_core::{BatchInfo, Effects, Origin, Role, View};
+
+use crate::{DiskState, Replica};
+
+impl Replica {
+    /// Appends a batch without records, as compaction leaves them, unless the log has changed since `seen`.
+    /// After a failure, the follower's next fetch repeats this.
+    pub(crate) fn append_empty_batch(&self, seen: &View) -> Option<()> {
+        let View { log_end, leader_epoch, .. } = *seen;
+        let bytes = BatchBuilder::new(0).last_offset(0).build();
+        let batch = Batch::parse(&bytes, 0).ok()?.stamp(log_end, leader_epoch);
+        let facts = BatchInfo::from(&batch.header);
+        let wakeup = self.with_unless(DiskState::Stalls, |owned| {
+            if owned.partition.role() != Role::Leader(leader_epoch) || owned.partition.log_end() != log_end {
+                return None;
+            }
+            let log = owned.log.as_mut()?;
+            self.on_disk(|| log.append(&[batch]))?;
+            owned.count_appended(bytes.len());
+            let mut effects = Effects::default();
+            let time = (self.clock.ticks(), self.clock.wall());
+            owned.partition.appended(time, &facts, Origin::Coordinator, None, &mut effects);
+            Some(self.publish(owned, &effects))
+        })??;
+        self.wake(wakeup);
+        tracing::info!("{}: its log ended in a gap, so offset {log_end} gets an empty batch", self.name);
+        Some(())
+    }
+}
