@@ -63,6 +63,11 @@ impl Batch {
         if let Payload::End(end) = &*self.payload { Some(*end) } else { None }
     }
 
+    /// True if the batch has an offset, but no record.
+    pub(crate) fn is_empty(&self) -> bool {
+        *self.payload == Payload::Values(Vec::new())
+    }
+
     /// Returns the record at `offset`, if this batch has it.
     pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
         let leader_epoch = self.leader_epoch;

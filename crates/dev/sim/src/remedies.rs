@@ -37,7 +37,7 @@ fn abort_hanging_transactions(world: &mut World) {
     }
 }
 
-/// Restores damaged batches whose healthy copies are deleted, destroyed or moved away, as from a backup.
+/// Restores damaged batches whose healthy copies are deleted or destroyed, as from a backup.
 fn restore_last_copies(world: &mut World) {
     let mut restored = Vec::new();
     for (id, node) in &world.nodes {
@@ -48,12 +48,20 @@ fn restore_last_copies(world: &mut World) {
                 let serves =
                     |other: &Log| other.loss.and_then(|loss| loss.hole).is_none_or(|hole| last < hole);
                 logs.any(|other| {
-                    other.damage.is_empty() && serves(other) && other.entry(last) == log.entry(last)
+                    // A replica starts over only from a log without any damage.
+                    let is_healthy =
+                        other.damage.keys().all(|at| *at != last && log.damage[&last].is_copyable);
+                    is_healthy && serves(other) && other.entry(last) == log.entry(last)
                 })
             };
             let is_hopeless = |last: &i64| {
                 let has_lost_copy = world.oracle.is_destroyed_beside(*id, *tp, *last)
-                    || world.oracle.removals(*tp) > log.damage[last].removals;
+                    || world
+                        .oracle
+                        .removals(*tp)
+                        .iter()
+                        .skip(log.damage[last].removals)
+                        .any(|from| from <= last);
                 *last < world.oracle.deleted_before(*tp) || (has_lost_copy && !has_source(*last))
             };
             restored.extend(log.damage.keys().copied().filter(is_hopeless).map(|last| (*id, *tp, last)));

@@ -4,8 +4,8 @@
 //! appends, fetches and acknowledgements.
 
 use ottla_replica_core::{
-    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition,
-    ProducerTable, RemoteHead, ReplicaLog, Role, Rules, View, WaitingAcks, recovery::Epochs,
+    Admitted, BatchInfo, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin,
+    Partition, ProducerTable, RemoteHead, ReplicaLog, Role, Rules, View, WaitingAcks, recovery::Epochs,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
@@ -13,7 +13,7 @@ use crate::{
     PlantedFault,
     broker::ShardId,
     env::{Addr, Env, Note},
-    log::{Batch, Log},
+    log::{Batch, Log, Payload, unplaced},
     message::{FetchPartition, FetchedPartition, Reader},
 };
 
@@ -388,6 +388,11 @@ impl Replica {
                 let offset = if early { self.partition.log_end() } else { asked.position.from };
                 let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
                 proposal = self.on(env, log, Event::FollowerFetched(fetch), done);
+                if View::of(&self.partition).needs_empty_batch(offset)
+                    && log.read(offset, log.end(), 1).is_empty()
+                {
+                    self.append_empty_batch(env, log, done);
+                }
                 self.partition.log_end()
             }
         };
@@ -400,6 +405,19 @@ impl Replica {
             found.aborted = self.partition.producers().aborted(asked.position.from, bound).collect();
         }
         (found, proposal)
+    }
+
+    fn append_empty_batch(&mut self, env: &mut Env<'_>, log: &mut Log, done: &mut Vec<Done>) {
+        let facts = BatchInfo {
+            base_offset: log.end(),
+            last_offset: log.end(),
+            ..unplaced((-1, -1, -1), 1, env.wall)
+        };
+        let payload = Payload::Values(Vec::new()).into();
+        log.append(Batch { facts, tp: self.tp, leader_epoch: self.epoch(), content: env.id(), payload });
+        let mut effects = Effects::default();
+        self.partition.appended((env.now, env.wall), &facts, Origin::Coordinator, None, &mut effects);
+        self.publish(env, log, &effects, done);
     }
 
     fn check(&self, env: &Env<'_>, mut position: FetchPosition) -> Result<Option<EpochEnd>, ErrorCode> {

@@ -179,7 +179,7 @@ pub(crate) enum TierEvent {
     StartedFromBucket(Offset),
     /// It was elected with a log behind the bucket, and continues after the last copy. That copy has the
     /// state of these producers.
-    Resumed(Offset, Vec<i64>),
+    Resumed(std::ops::Range<Offset>, Vec<i64>),
     /// It has read these batches from the bucket for a consumer.
     Served(Vec<Batch>),
     /// It has found no remote segment for this offset.

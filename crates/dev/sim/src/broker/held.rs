@@ -9,7 +9,7 @@ use ottla_replica_core::{Brokers, Effects, Event, LeaderTerm, Partition, RemoteH
 use ottla_state_machine::Marker;
 use ottla_tiered_core::{
     Segments,
-    repair::{Step, next_step},
+    repair::{Step, next_step, segment_before},
     scan::Chain,
 };
 use ottla_types::{ErrorCode, TopicPartitionId};
@@ -39,12 +39,20 @@ impl Broker {
             topic.partition(tp.partition).filter(|it| Some(it.leader_epoch) == partition.held_in())?;
         let term = LeaderTerm::of(assigned, Brokers::of(&self.image), rules(&self.image, &topic.name));
         let newer = newer_log(env, self.tiers.segments(tp)?, partition).ok()?;
+        let older = lost_head(env, self.tiers.segments(tp)?, partition).ok()?;
         self.with_replica(env, disk, tp, |replica, env, log, done| {
             if let Some((head, last)) = newer {
                 replica.continue_after(env, log, head, last.whole_log.clone());
                 abort_open_transactions(env, replica, log);
                 let producers = last.producers.iter().map(|(id, _)| id).collect();
-                env.note(Note::Tiers { tp, event: TierEvent::Resumed(log.local_start(), producers) });
+                env.note(Note::Tiers {
+                    tp,
+                    event: TierEvent::Resumed(log.start()..log.local_start(), producers),
+                });
+            } else if let Some((head, last)) = older {
+                log.attach_head(&head, &last.whole_log);
+                replica.partition.head_attached(&head, log.producers(), &mut Effects::default());
+                env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(head.local_start) });
             }
             replica.on(env, log, Event::Lead(term), done)
         });
@@ -91,4 +99,21 @@ fn newer_log(
     let producers = object.producers.at_local_start(object.segment.offsets.end, &object.aborted);
     let chain = Chain::new(whole, object.epochs.entries(), producers, log.log_start..log.local_start);
     Ok(Some((chain.head, object)))
+}
+
+/// Returns the head that replaces lost first files, with its last segment for the oracle.
+fn lost_head(
+    env: &mut Env<'_>,
+    segments: &Segments,
+    partition: &Partition,
+) -> Result<Option<(RemoteHead, Arc<Object>)>, ErrorCode> {
+    let log = partition.lineage();
+    let whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
+    let Some(last) = segment_before(&log, &whole).filter(|_| partition.lacks_first_files()) else {
+        return Ok(None);
+    };
+    let object = env.remote.get(env.rng, last.id)?;
+    let producers = object.producers.at_local_start(log.local_start, &object.aborted);
+    let head = Chain::head_of(&log, &whole, last, object.epochs.entries(), producers);
+    Ok(head.extends(partition.log_start()).then_some((head, object)))
 }

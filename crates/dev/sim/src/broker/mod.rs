@@ -329,6 +329,7 @@ impl Broker {
         }
         self.send_proposals(env, disk);
         if !env.hangs {
+            self.run_scrubs(env, disk);
             self.run_repairs(env, disk);
             self.run_fetchers(env, disk);
         }

@@ -259,8 +259,11 @@ fn acquire(
                 .filter(|(at, _)| offsets.contains(at) && !env.has(PlantedFault::DropKeys));
             BatchKeys { hashes: found.filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
         });
-        sent +=
-            usize::from(core.offer(&mut fetch, wanted, &OfferedBatch { offsets, is_hidden: false, keys }));
+        sent += usize::from(core.offer(
+            &mut fetch,
+            wanted,
+            &OfferedBatch { offsets, is_hidden: batch.is_empty(), keys },
+        ));
     }
     fetch.finish().into_iter().flat_map(|acquired| acquired.offsets).collect()
 }

@@ -102,6 +102,22 @@ impl Case {
 }
 
 impl Broker {
+    /// Ends some of the scrubs that reassignments wait for, like `scrub/awaited.rs` of
+    /// `ottla-replica-manager`.
+    pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        let awaited = self.replicas.values().filter_map(|it| Some((it.tp, it.partition.awaited_scrub()?)));
+        for (tp, leader_epoch) in awaited.filter(|_| env.rng.permille(100)).collect::<Vec<_>>() {
+            self.with_replica(env, disk, tp, |replica, env, log, done| {
+                log.damage.values_mut().for_each(|damage| damage.is_found = true);
+                if log.damage.is_empty() {
+                    replica.on(env, log, Event::Scrubbed { leader_epoch }, done)
+                } else {
+                    None
+                }
+            });
+        }
+    }
+
     /// Opens a case for each replica with known damage, and advances all cases.
     pub(super) fn run_repairs(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         for (tp, _) in disk.logs.iter().filter(|(_, log)| log.found_damage().next().is_some()) {
@@ -130,7 +146,10 @@ impl Broker {
         let partition = topic.partition(tp.partition)?;
         let replica = self.replicas.get(&tp)?;
         case.resume(env, replica, log);
-        if case.job.is_some() {
+        // The oracle reads the disk after the event, so the log must still have the records of this note.
+        let has_advanced =
+            |note: &Note| matches!(note, Note::HighWatermark { tp: moved, .. } if *moved == tp);
+        if case.job.is_some() || env.notes.iter().any(has_advanced) {
             return Some(());
         }
         let pretends = env.has(PlantedFault::StartOverInSync) && case.repair.withdraws();

@@ -177,7 +177,7 @@ fn offload(
         log.roll();
     }
     if expired.log_start > lineage.local_start {
-        log.offload(expired.log_start);
+        log.offload(lineage.log_start, expired.log_start);
         replica.on(env, log, Event::Offloaded { to: expired.log_start }, done);
         env.note(Note::Tiers { tp: replica.tp, event: TierEvent::Offloaded });
     }

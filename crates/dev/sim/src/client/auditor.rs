@@ -59,7 +59,7 @@ impl Auditor {
         let mut starts = starts.into_iter().peekable();
         let mut aborted = BTreeSet::new();
         let mut records = Vec::new();
-        for batch in &found.batches {
+        for batch in found.batches.iter().filter(|batch| !batch.is_empty()) {
             let facts = &batch.facts;
             while let Some(one) = starts.next_if(|one| one.first_offset <= facts.last_offset) {
                 aborted.insert(one.producer_id);

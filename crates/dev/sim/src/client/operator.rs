@@ -229,7 +229,9 @@ impl Operator {
             _ => {
                 let mut replicas = known.brokers.clone();
                 let mut chosen = Vec::new();
-                for _ in 0..self.factor {
+                // The checks of the balancer expect a constant replication factor.
+                let shrinks = self.factor > 1 && !self.variant.balances && env.rng.permille(200);
+                for _ in 0..self.factor - i16::from(shrinks) {
                     if !replicas.is_empty() {
                         chosen.push(BrokerId(replicas.swap_remove(env.rng.index(replicas.len()))));
                     }

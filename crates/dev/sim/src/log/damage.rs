@@ -13,7 +13,7 @@ pub(crate) struct Damage {
     pub(crate) is_copyable: bool,
     /// True if the running process knows the damage.
     pub(crate) is_found: bool,
-    /// Number of moves and elections that had removed copies of committed records before the damage.
+    /// Number of allowed removals of copies before the damage.
     pub(crate) removals: usize,
 }
 

@@ -3,7 +3,7 @@
 //! The log remembers its remote batches, so that the oracle knows which records the replica stands for. The
 //! broker reads them only from the bucket. `oracle/tiers.rs` checks that the bucket has them.
 
-use ottla_replica_core::{RemoteHead, retention::StoredSegment};
+use ottla_replica_core::{LeaderEpochs, RemoteHead, retention::StoredSegment};
 use ottla_types::{Millis, Offset};
 
 use super::{Batch, File, Log};
@@ -40,8 +40,8 @@ impl Log {
     }
 
     /// Deletes the files before `offset`. The log start and the epochs stay. The change is synced.
-    pub(crate) fn offload(&mut self, offset: Offset) {
-        self.remote_start = Some(self.first_offset());
+    pub(crate) fn offload(&mut self, log_start: Offset, offset: Offset) {
+        self.remote_start = Some(log_start);
         self.start = offset;
         self.files.retain(|file| file.end > offset);
         self.damage.retain(|last, _| *last >= offset);
@@ -54,6 +54,19 @@ impl Log {
         self.remote_start = Some(head.log_start);
         self.epochs = head.epochs.clone();
         self.head = Some((head.local_start, head.producers.clone()));
+    }
+
+    /// Puts the remote records of `head` before the local ones. `remote` has their batches, and may have
+    /// more.
+    pub(crate) fn attach_head(&mut self, head: &RemoteHead, remote: &[Batch]) {
+        self.advance_start(head.local_start);
+        self.files.iter_mut().for_each(|file| file.base = file.base.max(head.local_start));
+        self.remote_start = Some(head.log_start);
+        self.epochs = LeaderEpochs::new(head.epochs.entries().iter().chain(self.epochs.entries()).copied());
+        self.head = Some((head.local_start, head.producers.clone()));
+        let is_remote = |batch: &Batch| batch.facts.last_offset < head.local_start;
+        let local = self.batches.partition_point(is_remote);
+        self.batches.splice(..local, remote.iter().filter(|it| is_remote(it)).cloned());
     }
 
     /// Notes the leader's batches before the local log, right after [`start_from`](Self::start_from).

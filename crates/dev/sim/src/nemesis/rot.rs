@@ -55,8 +55,11 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
             stays && is_open && log.entry(last) == entry && log.durable_end() > last
         })
     })?;
-    let damage =
-        Damage { is_copyable: world.rng.permille(750), is_found: false, removals: world.oracle.removals(tp) };
+    let damage = Damage {
+        is_copyable: world.rng.permille(750),
+        is_found: false,
+        removals: world.oracle.removals(tp).len(),
+    };
     world.nodes.get_mut(&victim)?.disk.logs.get_mut(&tp)?.damage.insert(last, damage);
     world.trace_line(victim, &format!("{}@{last} rots: {damage:?}", short(tp)));
     Some(())

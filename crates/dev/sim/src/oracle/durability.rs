@@ -31,8 +31,9 @@ pub(super) struct Durability {
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
     hits: Vec<Hit>,
-    /// Number of moves and elections that have removed copies of committed records.
-    pub(super) removals: usize,
+    /// The first offset of each allowed removal of copies: by an election that has lost records, or by a move
+    /// whose fresh copy was damaged before the move ended.
+    pub(super) removals: Vec<Offset>,
 }
 
 impl Durability {
@@ -101,7 +102,8 @@ impl Oracle {
         let durability = &mut history.durability;
         durability.acknowledged = durability.acknowledged.max(end);
         // The replica may have started over since it committed the batch.
-        let committed = || history.batches.iter().rfind(|batch| batch.facts.last_offset == end - 1);
+        let committed =
+            || history.batches.iter().rfind(|it| it.facts.last_offset == end - 1 && it.leader_epoch <= epoch);
         let last = log
             .batch_at(end - 1)
             .or_else(committed)
@@ -188,9 +190,9 @@ impl Oracle {
         waiting.min()
     }
 
-    /// Returns the number of moves and elections that have removed copies of committed records.
-    pub(crate) fn removals(&self, tp: TopicPartitionId) -> usize {
-        self.partitions.get(&tp).map_or(0, |history| history.durability.removals)
+    /// Returns the first offset of each allowed removal of copies, oldest first.
+    pub(crate) fn removals(&self, tp: TopicPartitionId) -> &[Offset] {
+        self.partitions.get(&tp).map_or(&[], |history| &history.durability.removals)
     }
 
     /// True if another node than `node` has lost the record at `offset` with its files or its life.

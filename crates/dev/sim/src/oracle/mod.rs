@@ -239,8 +239,8 @@ impl Oracle {
             }
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
-            Note::Tiers { tp, event: TierEvent::Resumed(offset, producers) } => {
-                self.partitions.entry(*tp).or_default().resumed.push((*offset, producers.clone()));
+            Note::Tiers { tp, event: TierEvent::Resumed(remote, producers) } => {
+                self.partitions.entry(*tp).or_default().resumed.push((remote.end, producers.clone()));
                 Ok(())
             }
             Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) } => {

@@ -297,7 +297,11 @@ impl Oracle {
                 );
             }
             at = batch.facts.last_offset + 1;
-            self.partitions.entry(tp).or_default().commit(tp, epoch, &batch)?;
+            let history = self.partitions.entry(tp).or_default();
+            history.commit(tp, epoch, &batch)?;
+            if history.unclean.survivors.remove(&(batch.facts.base_offset, batch.content)) {
+                continue;
+            }
             let topic = self.image.topic_by_id(tp.topic);
             if batch.facts.transactional {
                 let is_broken = self.transactions.has_broken(tp, batch.facts.producer_id);
@@ -417,10 +421,13 @@ impl Oracle {
                         leader.entry(*offset) != log.entry(*offset)
                             && !committed.is_some_and(|it| it.may_differ(*offset))
                     });
-                    if log.end() != leader.end()
-                        || log.first_offset() < leader.first_offset()
-                        || differs.is_some()
-                    {
+                    // The leader's log may begin with a gap.
+                    let keeps_deleted = (log.first_offset()..leader.first_offset()).any(|offset| {
+                        offset < leader.start()
+                            || (log.entry(offset).is_some()
+                                && !committed.is_some_and(|it| it.may_differ(offset)))
+                    });
+                    if log.end() != leader.end() || keeps_deleted || differs.is_some() {
                         let ranges = [leader, log].map(|log| log.start()..log.end());
                         let what = format!("have {ranges:?}, differ at {differs:?}");
                         return Some(format!("{name} on {} and {replica}: {what}", partition.leader));

@@ -46,6 +46,8 @@ struct Lock {
 struct Queue {
     /// The key of each committed record.
     keys: BTreeMap<Offset, Option<u64>>,
+    /// The highest end of a committed batch.
+    end: Offset,
     /// Records before this offset may be deleted.
     deleted: Offset,
     /// Offsets of lost records.
@@ -88,7 +90,11 @@ impl Shares {
             self.counts.dead_letters += new.count();
         } else if topic == JOBS {
             let queue = self.queues.entry(batch.tp).or_default();
+            if batch.is_empty() {
+                queue.keys.remove(&batch.facts.base_offset);
+            }
             queue.keys.extend(keys(batch));
+            queue.end = queue.end.max(batch.facts.last_offset + 1);
             let unreached = batch.facts.base_offset.max(queue.reached)..=batch.facts.last_offset;
             queue.reused.extend(unreached.filter(|offset| queue.lost.remove(offset)));
         }
@@ -245,7 +251,7 @@ impl Queue {
 
     /// True if no consumer needs to accept a record at this offset.
     fn is_over(&self, offset: Offset) -> bool {
-        let is_gap = !self.keys.contains_key(&offset) && self.keys.range(offset..).next().is_some();
+        let is_gap = !self.keys.contains_key(&offset) && offset < self.end;
         offset < self.deleted || is_gap || self.lost.contains(&offset) || self.dead_letters.contains(&offset)
     }
 

@@ -145,12 +145,12 @@ impl Tiers {
                 self.counts.starts += 1;
                 tier.check_copies(node, tp, log)
             }
-            TierEvent::Resumed(..) => {
+            TierEvent::Resumed(remote, _) => {
                 self.counts.resumes += 1;
-                if log.start() > tier.deleted {
+                if remote.start > tier.deleted {
                     return wrong(
                         "resumed-keeps-log-start",
-                        format!("{tp:?}: node {node} starts at {}", log.start()),
+                        format!("{tp:?}: node {node} starts at {}", remote.start),
                     );
                 }
                 tier.check_copies(node, tp, log)

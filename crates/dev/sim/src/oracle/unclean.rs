@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
-use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
     broker::UNCLEAN_ELECTION,
     env::Risk,
-    log::{Entry, Log},
+    log::{Batch, Entry, Log},
 };
 
 /// The election of a leader that was neither in sync nor eligible.
@@ -45,6 +45,9 @@ pub(super) struct Unclean {
     skipped_logs: bool,
     /// Offsets in the gaps of elected logs, each with the epoch of the last such election.
     gaps: BTreeMap<Offset, LeaderEpoch>,
+    /// Committed batches behind a gap of the elected log, by base offset and content, until they are
+    /// committed again. No check excuses them.
+    pub(super) survivors: BTreeSet<(Offset, u64)>,
     /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
 }
@@ -98,6 +101,22 @@ impl History {
         self.unclean.skipped_logs && (self.is_gap(offset) || was_in_gap)
     }
 
+    /// Returns the lost batches from `fork` on. The committed ones that `log` still has become survivors.
+    fn sort_out(&mut self, fork: Offset, log: Option<&Log>) -> Vec<Batch> {
+        let key = |batch: &Batch| (batch.facts.base_offset, batch.content);
+        let survives = |batch: &Batch| {
+            let base = batch.facts.base_offset;
+            let committed = usize::try_from(base).ok().and_then(|at| self.committed.get(at));
+            let counts =
+                committed.map(|it| it.0) == batch.entry(base) || self.unclean.survivors.contains(&key(batch));
+            counts && log.is_some_and(|log| log.entry(base) == batch.entry(base))
+        };
+        let later = self.batches.iter().filter(|batch| batch.facts.last_offset >= fork);
+        let (survivors, lost): (Vec<_>, _) = later.cloned().partition(survives);
+        self.unclean.survivors = survivors.iter().map(key).collect();
+        lost
+    }
+
     /// Lets the log of the leader that was `elected` in this epoch define what is committed.
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
         self.unclean.epoch = Some(elected);
@@ -145,6 +164,7 @@ impl History {
             if !self.unclean.lost.remove(&(offset, entry.content, entry.index, entry.leader_epoch)) {
                 break;
             }
+            self.unclean.survivors.remove(&(offset, entry.content));
             self.committed.push((entry, elected));
         }
     }
@@ -182,7 +202,7 @@ impl Oracle {
             }
             let fork = history.lacks(Some(log), 0, Offset::MAX);
             let loses = fork.is_some();
-            history.durability.removals += usize::from(loses);
+            history.durability.removals.extend(fork);
             // An old leader that stays away may still commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
             // The leader was away during an earlier election, and still has the records that were lost then.
@@ -191,13 +211,15 @@ impl Oracle {
             };
             let revives = log.entry(history.end()).is_some_and(is_lost);
             let fork = fork.unwrap_or(history.end());
+            let is_affected = loses || has_gap || revives || !history.unclean.survivors.is_empty();
+            // The checks of groups forget all offsets after a loss, and need the later ones again.
+            let is_offsets = self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic);
+            let lost = is_affected.then(|| history.sort_out(fork, (!is_offsets).then_some(log)));
             if election.allowed || loses || has_gap || revives || election.skips_replicas {
                 history.adopt(election.epoch, log);
                 history.durability.lost_from(history.end(), log.end());
             }
-            if loses || has_gap || revives {
-                let later = history.batches.iter().filter(|batch| batch.facts.last_offset >= fork);
-                let lost: Vec<_> = later.cloned().collect();
+            if let Some(lost) = lost {
                 self.lost(tp, &lost);
             }
         }
@@ -229,7 +251,7 @@ impl Oracle {
     }
 
     /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
-    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
+    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId], disks: &Disks<'_>) {
         for tp in tps {
             let (Some(old), Some(after)) = (
                 before.partition_by_id(tp.topic, tp.partition),
@@ -237,8 +259,11 @@ impl Oracle {
             ) else {
                 continue;
             };
-            let removed = old.replicas.iter().filter(|node| !after.is_replica(**node));
-            self.partitions.entry(*tp).or_default().durability.removals += removed.count();
+            let mut fresh = old.adding_replicas.iter().filter(|node| after.is_replica(**node));
+            let is_damaged = |node: &NodeId| disks.log(*node, *tp).is_some_and(|log| !log.damage.is_empty());
+            if after.replicas.len() < old.replicas.len() && fresh.any(is_damaged) {
+                self.partitions.entry(*tp).or_default().durability.removals.push(0);
+            }
             let new_leader = after.has_leader() && after.leader_epoch != old.leader_epoch;
             let new_member = after.isr.iter().any(|member| !old.is_in_sync(*member));
             if !(new_leader || new_member) || is_clean(old, after) {
