@@ -10,7 +10,7 @@ use ottla_metadata::{LeaderRecoveryState, Partition, Topic, directory::WITHDRAWN
 use ottla_replica_core::recovery::USED_EPOCH_TAG;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
-use crate::DecisionBuilder;
+use crate::{DecisionBuilder, partitions::dir_online};
 
 /// Number of leader epochs that are skipped after a used one. Clients and followers may have seen later ones.
 const SKIPPED_EPOCHS: LeaderEpoch = 1000;
@@ -148,9 +148,11 @@ impl DecisionBuilder<'_, '_> {
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
         });
         let absent = |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
-        let is_withdrawn =
-            |node: &NodeId| !partition.is_in_sync(*node) && partition.directory_of(*node) == Some(WITHDRAWN);
-        if stale || isr.iter().any(absent) || isr.iter().any(is_withdrawn) {
+        let is_offline = |node: &NodeId| {
+            let is_withdrawn = partition.directory_of(*node) == Some(WITHDRAWN);
+            !partition.is_in_sync(*node) && (is_withdrawn || !dir_online(self.image(), partition, *node))
+        };
+        if stale || isr.iter().any(absent) || isr.iter().any(is_offline) {
             return Err(ErrorCode::INELIGIBLE_REPLICA);
         }
         Ok(())

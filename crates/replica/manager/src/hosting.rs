@@ -347,7 +347,10 @@ impl Hosting {
             let history = history.and_then(|read| replica.place().dir.check(read));
             self.changes.leaderless.push((replica.id(), history.unwrap_or_default()));
         }
-        if (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch) {
+        let has_new_role =
+            (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch);
+        // The fetcher of an idle partition does not notice a failed dir, and would ask to be in sync again.
+        if has_new_role || replica.place().dir.is_offline() {
             let leader = if leads { NO_LEADER } else { assigned.leader };
             self.changes.following.push((Arc::clone(replica), Following { leader, leader_epoch }));
         }
