@@ -87,7 +87,9 @@ impl MemoryBudget {
         let mut parts = MemoryPart::ALL.map(|part| {
             let size = part.size(dirs);
             let share = if total.bytes >= AMPLE { size.cap } else { None };
-            let share = share.unwrap_or(total.bytes / part::SHARES * size.shares);
+            // Queues also work without their part, and the smallest budget has nothing to spare.
+            let spared = if part == MemoryPart::Queues { SMALLEST } else { 0 };
+            let share = share.unwrap_or(total.bytes.saturating_sub(spared) / part::SHARES * size.shares);
             let chosen = share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor);
             set_part(layers, part).unwrap_or(chosen)
         });

@@ -140,6 +140,25 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[Header<'_>],
     ) {
+        self.write(offset, timestamp, key, value, headers.iter().copied());
+    }
+
+    /// Appends a record of another batch, with its offset and timestamp.
+    ///
+    /// # Panics
+    /// As [`BatchBuilder::append_at`].
+    pub fn append_copy(&mut self, record: &crate::RecordView<'_>) {
+        self.write(record.offset, record.timestamp, record.key, record.value, record.headers);
+    }
+
+    fn write<'h>(
+        &mut self,
+        offset: i64,
+        timestamp: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl ExactSizeIterator<Item = Header<'h>> + Clone,
+    ) {
         assert!(offset >= self.next_offset, "offsets of a batch increase");
         let delta =
             i32::try_from(offset - self.header.base_offset).expect("a batch spans 2^31 offsets at most");
@@ -147,8 +166,7 @@ impl BatchBuilder {
             self.header.base_timestamp = timestamp;
         }
         let timestamp_delta = timestamp.wrapping_sub(self.header.base_timestamp);
-        RecordFields { timestamp_delta, offset_delta: delta, key, value }
-            .write(headers.iter().copied(), &mut self.bytes);
+        RecordFields { timestamp_delta, offset_delta: delta, key, value }.write(headers, &mut self.bytes);
         self.header.records_count += 1;
         self.header.last_offset_delta = delta;
         self.header.max_timestamp = self.header.max_timestamp.max(timestamp);

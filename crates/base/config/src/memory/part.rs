@@ -28,6 +28,8 @@ pub enum MemoryPart {
     FetchSessions,
     /// Share sessions.
     ShareSessions,
+    /// Share groups: records that wait for a retry or for their key, and their unpacked batches.
+    Queues,
     /// The key maps of compaction.
     Compaction,
     /// The state of idempotent producers in all partitions.
@@ -38,7 +40,7 @@ pub enum MemoryPart {
     Transactions,
     /// Memtables and block caches of RocksDB.
     RocksDb,
-    /// Records that the console reads.
+    /// Records that the console reads, and its pages until they are sent.
     Console,
     /// Tiered storage: uploads, and the cache of remote records.
     RemoteCache,
@@ -56,7 +58,7 @@ pub(super) struct Size {
 
 impl MemoryPart {
     /// All parts, in the order of their declaration.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Requests,
         Self::Responses,
         Self::BufferPools,
@@ -67,6 +69,7 @@ impl MemoryPart {
         Self::Followers,
         Self::FetchSessions,
         Self::ShareSessions,
+        Self::Queues,
         Self::Compaction,
         Self::Producers,
         Self::Groups,
@@ -90,6 +93,7 @@ impl MemoryPart {
             Self::Followers => "followers",
             Self::FetchSessions => "fetch_sessions",
             Self::ShareSessions => "share_sessions",
+            Self::Queues => "queues",
             Self::Compaction => "compaction",
             Self::Producers => "producers",
             Self::Groups => "groups",
@@ -126,12 +130,13 @@ impl MemoryPart {
             Self::Followers => (4, 2, Some(256)),
             Self::FetchSessions => (3, 1, Some(256)),
             Self::ShareSessions => (1, 0, Some(64)),
+            Self::Queues => (6, 0, Some(512)),
             Self::Compaction => (6, 2, Some(128)),
             Self::Producers => (10, 4, None),
             Self::Groups => (8, 4, None),
             Self::Transactions => (3, 1, None),
             Self::RocksDb => (0, 5 * dirs, Some(5 * dirs)),
-            Self::Console => (3, 2, Some(256)),
+            Self::Console => (3, 2, Some(64)),
             Self::RemoteCache => (10, 8, Some(256)),
             Self::RemoteIndexes => (2, 1, Some(1024)),
         };

@@ -19,7 +19,7 @@ keys! { GROUP: Group;
     done "errors.deadletterqueue.topic.name": String = "", Any, Medium, Dynamic;
         "Topic for the records that the share group rejects, or that reach its delivery count limit."
     done "ottla.share.count.open.records.enable": Boolean = "false", Any, Medium, Dynamic, internal;
-        "Makes share.partition.max.record.locks count open records, so that one slow record does not stop the others."
+        "Makes share.partition.max.record.locks count open records, not a span of offsets. Back-off and order per key imply it."
     done "ottla.share.key.order.enable": Boolean = "false", Any, Medium, Dynamic, internal;
         "Delivers a record only when no earlier record of its key is open. Records without a key have no order."
     done "ottla.share.record.lock.max.ms": Int = "0", Between(0, 43_200_000), Medium, Dynamic, internal;
