@@ -118,6 +118,11 @@ groups:
         for: 10m
         annotations:
           summary: "Share group {{ $labels.group }} has not finished a record of {{ $labels.topic }} that is {{ $value | humanizeDuration }} old"
+      - alert: SharePartitionStalls
+        expr: sum by (job, group, topic) (ottla_share_stalled_partitions) > 0
+        for: 10m
+        annotations:
+          summary: "Share group {{ $labels.group }} gets no new records from {{ $value }} partitions of {{ $labels.topic }}. `ottla cluster status` names the cause"
       - alert: RemoteCopyLags
         expr: ottla_remote_copy_behind_seconds{topic=""} > 900
         annotations:

@@ -4,6 +4,7 @@ import pytest
 
 from harness import tiering
 from harness.checks.prometheus import Prometheus
+from harness.clients.rdkafka import produce
 from harness.disks.rot import Rotting
 from harness.wire import dead_letters
 from harness.wire.groups import Client, Group
@@ -85,6 +86,22 @@ def test_fires_when_an_old_record_is_not_acknowledged(node, prometheus):
         assert session.take() == delivered(1, 1)
         [summary] = prometheus.until_firing("ShareRecordStaysOpen")
         assert group.name in summary and topic in summary
+
+
+def test_fires_when_too_many_records_wait_for_keys(node, prometheus):
+    config = {"ottla.share.key.order.enable": "true", "ottla.share.record.lock.max.ms": "600000"}
+    config[dead_letters.TOPIC] = "dlq.ordered"
+    group = ShareGroup(Client(node), "ordered", config)
+    topic = group.client.create("two-keys", 1)
+    produce(node.bootstrap, topic, [{"key": "a"}, {"key": "b"}] * 25_000)
+    with group.consumer(topic) as session:
+        assert (session.take(2), session.poll(MaxWaitMs=1000), session.poll()) == (delivered(0, 1), {}, {})
+        prometheus.until_silent("SharePartitionStalls")
+        assert session.acknowledge(ack(0, 1, REJECT)) == 0
+        [summary] = prometheus.until_firing("SharePartitionStalls")
+        assert group.name in summary and topic in summary
+        dead_letters.create(group, "dlq.ordered")
+        prometheus.until_silent("SharePartitionStalls")
 
 
 def test_fires_when_a_group_without_details_lags(tmp_path):

@@ -2,8 +2,10 @@
 
 import pytest
 
+from harness.checks import metrics
 from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named, rearrange, start_joined, version
 from harness.nodes.view import TOPIC_CONFIGS, configure
+from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import dead_letters, requests, share
 from harness.wire.connection import Connection
@@ -115,6 +117,34 @@ def test_keeps_state_when_leaders_and_coordinators_move(new_cluster):
     queue.client.connect(queue.nodes[3])
     queue.member.beat()
     assert (queue.member.epoch, queue.group.progress(JOBS)[1]) == (epoch, 0)
+
+
+@pytest.mark.only("ottla", reason="Kafka has no such metrics")
+@pytest.mark.parametrize("loses_coordinator", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_shows_lag_without_workers_when_leader_moves(new_cluster, loses_coordinator):
+    cluster = new_cluster("3", overrides=PLACED)
+    for node in cluster.nodes.values():
+        node.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
+        node.configure()
+    queue = Queue(cluster.start())
+
+    def shown(name: str) -> list[float | None]:
+        wanted = metrics.sample(f"ottla_share_{name}", group="group", topic=JOBS)
+        return [metrics.of(queue.nodes[number]).get(wanted) for number in (1, 2)]
+
+    with queue.session() as session:
+        queue.leave_some_open(session)
+    queue.member.leave()
+    if loses_coordinator:
+        rearrange(cluster, STATE_TOPIC, {0: [3]})
+        queue.nodes[3].kill()
+    rearrange(cluster, JOBS, {0: [2, 1]})
+    if loses_coordinator:
+        until("the unknown state", lambda: shown("stalled_partitions") == [None, 1])
+        assert shown("lag") == [None, None]
+        queue.nodes[3].start()
+    until("the lag at the new leader", lambda: shown("lag") == [None, 2])
+    assert shown("stalled_partitions") == [None, 0]
 
 
 def test_sees_progress_of_other_leader_when_it_leads_again(new_cluster):

@@ -176,3 +176,22 @@ def test_keeps_order_of_keys_when_workers_retry(broker, new_queue):
     for key in "abcd":
         expected = [value for value in sent if value[0] == key for _ in range(1 + ("release" in value))]
         assert arrived(key) == ["a hold"] * (key == "a") + expected
+
+
+@extra
+@each_client
+def test_reads_excerpts_when_transactions_are_compressed(broker, unique, new_queue, client):
+    """Each key has its own batch, so each response joins records from several transactions."""
+    queue = new_queue({"ottla.share.key.order.enable": "true", "share.isolation.level": "read_committed"})
+    writer = producer(broker.bootstrap, transactional_id=unique("txn"), compression_type="zstd", linger_ms=5000)
+    writer.init_transactions(settings.PATIENCE)
+    sent = {key: [f"{key}{number}{'x' * 30}" for number in range(12)] for key in "abc"}
+    for key, values in sent.items():
+        writer.begin_transaction()
+        for value in values:
+            writer.produce(queue.topic, value, key, headers={"job": value[:3]})
+        writer.flush(settings.PATIENCE)
+        (writer.abort_transaction if key == "b" else writer.commit_transaction)(settings.PATIENCE)
+    queue.join(client)
+    queue.finish()
+    assert sorted((one.value for one in queue.deliveries()), key=lambda value: value[0]) == sent["a"] + sent["c"]

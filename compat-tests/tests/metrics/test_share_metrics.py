@@ -82,7 +82,7 @@ def test_shows_backlog_until_dead_letter_is_written(monitored):
 
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka has no such metrics")
-def test_drops_metrics_when_state_is_reset_or_deleted(monitored):
+def test_follows_state_when_it_is_reset_or_deleted(monitored):
     """The leader compares its state with the stored one once a minute."""
     client = Client(monitored.broker)
     topic = client.create("dropped", 1)
@@ -99,6 +99,7 @@ def test_drops_metrics_when_state_is_reset_or_deleted(monitored):
         return [group for group in groups if ("group", group.name) in labels]
 
     assert reported() == groups
-    assert (reset.alter_offsets(topic, {0: 1}), cleared.delete_offsets(topic), deleted.delete()) == (0, 0, 0)
-    until("the end of the metrics", lambda: reported() == [kept], 60 + settings.PATIENCE)
-    assert monitored.samples()[sample("ottla_share_lag", group=kept.name, topic=topic)] == 2
+    assert (reset.alter_offsets(topic, {0: 2}), cleared.delete_offsets(topic), deleted.delete()) == (0, 0, 0)
+    until("the end of the metrics", lambda: reported() == [kept, reset], 60 + settings.PATIENCE)
+    lag = lambda group: monitored.samples().get(sample("ottla_share_lag", group=group.name, topic=topic))
+    until("the lag after the reset", lambda: (lag(kept), lag(reset)) == (2, 1))

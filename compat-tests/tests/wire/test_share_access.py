@@ -1,5 +1,7 @@
 """The limits of share consumers: ACLs of topics, and quotas."""
 
+import pytest
+
 from harness.nodes.acls import ADMINISTRATOR, PROPERTIES, acl, granted, stranger
 from harness.waiting import until
 from harness.wire import quotas, requests
@@ -64,6 +66,25 @@ def test_hides_topic_when_cluster_has_no_acl(new_broker):
             group.client.catch_up()
             assert codes(client) == [TOPIC_AUTHORIZATION_FAILED] * 3
         assert group.progress(topic) == (3, 2)
+
+
+@pytest.mark.only("ottla", reason="Kafka's brokers do not look for share groups")
+def test_shows_share_groups_when_a_broker_asks(strict, strict_shares, unique):
+    group = strict_shares
+    group.prepare(group.client.create(unique("jobs"), 1))
+
+    def sees(client: Connection) -> list[bool]:
+        lists = [client.ask("ListGroups", 5, {"TypesFilter": types})["Groups"] for types in ([], ["share"])]
+        asked = {"Groups": [{"GroupId": group.name, "Topics": None}]}
+        [offsets] = client.ask("DescribeShareGroupOffsets", 0, asked)["Groups"]
+        return [*(any(one["GroupId"] == group.name for one in found) for found in lists), bool(offsets["Topics"])]
+
+    needs = [acl("cluster-action", "cluster", "kafka-cluster")]
+    with granted(group.client.connection, needs) as grant, stranger(strict) as client:
+        assert sees(client) == [False] * 3
+        grant()
+        group.client.catch_up()
+        assert sees(client) == [False, True, True]
 
 
 def test_keeps_offsets_when_topic_is_forbidden(strict, strict_shares, unique):

@@ -193,6 +193,7 @@ impl BrokerRole {
             &coordinators.deliveries,
             Deliveries::session_bytes,
         );
+        metrics.memory.add(MemoryPart::Queues.name(), &coordinators.deliveries, Deliveries::queue_bytes);
         exporter.show_broker(Broker {
             replicas: replicas.clone(),
             groups: coordinators.all.groups.clone(),

@@ -30,13 +30,14 @@ impl BrokerCoordinators {
     ) -> Self {
         let all =
             AllCoordinators::start(config, replicas, clock, settings::groups(config), peers.clone(), random);
-        let dead_letters = Arc::new(DeadLetters::new(replicas.clone(), peers, clock.clone()));
+        let dead_letters = Arc::new(DeadLetters::new(replicas.clone(), peers.clone(), clock.clone()));
         let deliveries = Deliveries::new(DeliveryParts {
             replicas: replicas.clone(),
             state_store: all.state_store.clone(),
             groups: all.groups.clone(),
             dead_letters: dead_letters.clone(),
             clock: clock.clone(),
+            peers,
             rng: random().into(),
             runtime: tokio::runtime::Handle::current(),
         });

@@ -69,6 +69,8 @@ impl Handler for DescribeShareGroupOffsets {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
+        // Leaders ask which of their partitions have queues.
+        let ctx = &super::share_group_describe::rights(ctx);
         let image = self.groups.image.get();
         // Repeated requests for all partitions of a group could cause a huge response.
         let mut seen = HashSet::new();

@@ -29,8 +29,11 @@ impl Handler for ListGroups {
     type Response = ListGroupsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
-    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        if ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
+        // Leaders look for share groups without workers.
+        let is_survey =
+            matches!(&request.types_filter[..], [only] if only.as_str() == "share") && ctx.is_broker();
+        if is_survey || ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
             return Authorization::Pass;
         }
         let ctx = ctx.clone();

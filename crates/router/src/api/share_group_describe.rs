@@ -49,7 +49,7 @@ impl Handler for ShareGroupDescribe {
 }
 
 /// Returns the context for the checks of groups and topics. Brokers pass all of these checks.
-fn rights(ctx: &RequestContext) -> RequestContext {
+pub(super) fn rights(ctx: &RequestContext) -> RequestContext {
     let authorizer = if ctx.is_broker() { None } else { ctx.authorizer.clone() };
     RequestContext { authorizer, ..ctx.clone() }
 }

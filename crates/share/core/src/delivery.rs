@@ -17,10 +17,12 @@
 
 mod acknowledge;
 mod acquire;
+mod entry;
 mod fencing;
 mod keys;
 mod locks;
 mod records;
+mod window;
 mod writes;
 
 use std::{ops::Range, sync::Arc};
@@ -29,15 +31,17 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 pub use acknowledge::{Acknowledgement, Outcome, WireBatch};
 pub use acquire::{AcquireMode, Acquired, Acquisition, BatchKeys, OfferedBatch, Wanted};
+use entry::{Entry, State, Storage};
 pub use fencing::Confirmed;
 use keys::Keys;
 pub use locks::Expired;
-use records::{Entry, Records, State, Storage};
+use records::{ALL, Records};
+pub use window::{BlockingKey, Limit, Obstacles};
 pub use writes::{Cause, DeadLetter};
 
 use crate::{DeliverySettings, RecordState, StoredState, UNKNOWN_START};
 
-/// Maximum number of open records, whatever the size of a batch. So the stored state fits into one record.
+/// Maximum number of records that a batch can bring into work. The rest of a larger batch follows later.
 pub const MAX_OPEN: i64 = 20_000;
 
 /// One partition as one group sees it.
@@ -68,10 +72,12 @@ pub struct SharePartition {
     deadline: Option<Millis>,
     /// The latest records that came near the delivery limit together. Fetches get a share of them.
     suspected: Range<Offset>,
+    /// False while the broker has no memory for more waiting records.
+    has_memory: bool,
 }
 
 /// Numbers about a share partition, for metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Numbers {
     /// The first record that is not finished.
     pub start: Offset,
@@ -79,6 +85,12 @@ pub struct Numbers {
     pub end: Offset,
     /// Records between these two that are not finished.
     pub open: i64,
+    /// Open records that were delivered at least once.
+    pub delivered: i64,
+    /// Open records that wait for the end of their back-off.
+    pub waiting: i64,
+    /// Open records that wait only for an earlier record of their key.
+    pub blocked: i64,
     /// Records that wait for their dead letter.
     pub archiving: i64,
     /// Ranges of records with the same state.
@@ -127,6 +139,7 @@ impl SharePartition {
             writing: None,
             deadline: None,
             suspected: 0..0,
+            has_memory: true,
         }
     }
 
@@ -140,7 +153,7 @@ impl SharePartition {
     pub fn configure(&mut self, settings: Arc<DeliverySettings>) {
         if settings.orders_keys != self.keys.is_some() {
             self.keys = settings.orders_keys.then(Keys::default);
-            self.records.update_all(|entry| entry.is_blocked.then(|| entry.blocked(false)));
+            self.records.update(ALL, |entry| entry.is_blocked.then(|| entry.blocked(false)));
         }
         self.settings = settings;
     }
@@ -165,19 +178,14 @@ impl SharePartition {
         let is_at_rest = |entry: &Entry| matches!(entry.state, State::Available | State::Finished(_));
         !self.needs_write()
             && self.writing.is_none()
-            && self.records.iter().all(|(_, entry)| is_at_rest(entry))
+            && self.numbers().waiting == 0
+            && self.records.active().all(|(_, entry)| is_at_rest(entry))
     }
 
     /// Returns numbers for metrics.
     #[must_use]
     pub fn numbers(&self) -> Numbers {
         self.records.numbers()
-    }
-
-    /// Counts the open records whose first delivery has failed. The cost grows with the ranges.
-    #[must_use]
-    pub fn retries(&self) -> i64 {
-        self.records.retries()
     }
 
     /// Finishes the unheld records in a range that has nothing to deliver. This needs no write, because the

@@ -93,6 +93,17 @@ impl DeliverySettings {
             max_lock_ms: own.number("ottla.share.record.lock.max.ms").unwrap_or(0),
         }
     }
+
+    /// True if records can wait for a retry or for their key. Kafka has neither.
+    #[must_use]
+    pub fn lets_records_wait(&self) -> bool {
+        self.orders_keys || self.backoff != ReleaseDelay::Off
+    }
+
+    /// True if any number of records may finish behind an open one.
+    pub(crate) fn passes_open_records(&self) -> bool {
+        self.counts_open_records || self.lets_records_wait()
+    }
 }
 
 /// The configs that are set on one group.

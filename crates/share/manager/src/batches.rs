@@ -7,6 +7,7 @@ use std::{
 };
 
 use ottla_net::blocking::{Computations, block_in_place_if};
+use ottla_records::{Batch, Codec};
 use ottla_replica_manager::{LogBatch, ReadAs, Replica};
 use ottla_share_core::{DeliverySettings, delivery::BatchKeys};
 use ottla_types::{ErrorCode, Offset};
@@ -20,7 +21,7 @@ const LONG_READ: usize = 4 << 20;
 /// Size in bytes of the largest uncompressed batch whose keys a worker reads itself.
 const LONG_BATCH: usize = 64 << 10;
 
-/// Batches that are being decompressed, for their keys or for dead letters.
+/// Batches that are being decompressed, for their keys, for excerpts or for dead letters.
 pub(crate) static DECOMPRESSIONS: Computations = Computations::new();
 
 /// Returns the kind of reader for a group.
@@ -34,13 +35,22 @@ pub(crate) struct Batches<'a> {
     piece: vec::IntoIter<LogBatch>,
     next_piece_bytes: usize,
     read_bytes: usize,
+    /// The offsets of the last piece.
+    covered: Option<Range<Offset>>,
 }
 
 impl<'a> Batches<'a> {
     pub(crate) fn new(replica: &'a Replica, reader: ReadAs, records: i64) -> Self {
         let guess = usize::try_from(records).unwrap_or(0).saturating_mul(RECORD_BYTES);
         let next_piece_bytes = guess.clamp(PIECES.start, PIECES.end / 8);
-        Self { replica, reader, piece: Vec::new().into_iter(), next_piece_bytes, read_bytes: 0 }
+        Self {
+            replica,
+            reader,
+            piece: Vec::new().into_iter(),
+            next_piece_bytes,
+            read_bytes: 0,
+            covered: None,
+        }
     }
 
     /// Returns the first batch that ends after `from`. Each call must ask for a later batch.
@@ -48,7 +58,9 @@ impl<'a> Batches<'a> {
         if let Some(batch) = self.piece.find(|batch| batch.header.next_offset() > from) {
             return Ok(Some(batch));
         }
-        let bytes = self.next_piece_bytes;
+        // Retries can lie far apart. Growing pieces would read all batches between them.
+        let is_far = self.covered.as_ref().is_some_and(|last| from - last.end > last.end - last.start);
+        let bytes = if is_far { PIECES.start } else { self.next_piece_bytes };
         let read = || self.replica.read_batches(from.max(self.replica.view().log_start), bytes, self.reader);
         self.piece = match block_in_place_if(self.read_bytes > LONG_READ, read) {
             // An administrator may set a start offset beyond the log's end.
@@ -56,7 +68,9 @@ impl<'a> Batches<'a> {
             read => read?,
         }
         .into_iter();
-        self.read_bytes += bytes;
+        let piece = self.piece.as_slice();
+        self.covered = piece.last().map(|last| piece[0].header.base_offset..last.header.next_offset());
+        self.read_bytes += piece.first().map_or(0, |first| first.header.size_in_bytes()).max(bytes);
         self.next_piece_bytes = (bytes * 2).min(PIECES.end);
         Ok(self.piece.next())
     }
@@ -68,11 +82,7 @@ impl<'a> Batches<'a> {
         if batch.header.is_control() {
             return Ok(keys);
         }
-        let is_plain = batch.header.compression().is_ok_and(|codec| codec == ottla_records::Codec::None);
-        let is_long = !is_plain || batch.header.size_in_bytes() > LONG_BATCH;
-        let batch =
-            block_in_place_if(batch.header.size_in_bytes() > LONG_BATCH, || self.replica.load_batch(batch))?;
-        let mut read = || {
+        with_records(self.replica, batch, |batch| {
             let Ok(mut records) = batch.records() else { return };
             while let Ok(Some(record)) = records.try_next()
                 && record.offset < keys.offsets.end
@@ -85,12 +95,19 @@ impl<'a> Batches<'a> {
                     keys.hashes.push((record.offset, hasher.finish()));
                 }
             }
-        };
-        if is_long {
-            DECOMPRESSIONS.run(read)
-        } else {
-            read()
-        }
+        })?;
         Ok(keys)
     }
+}
+
+/// Reads a batch into memory, and calls `read`. Leaves the async worker if that may take long.
+pub(crate) fn with_records<T>(
+    replica: &Replica,
+    batch: &LogBatch,
+    read: impl FnOnce(&Batch) -> T,
+) -> Result<T, ErrorCode> {
+    let is_plain = batch.header.compression().is_ok_and(|codec| codec == Codec::None);
+    let is_large = batch.header.size_in_bytes() > LONG_BATCH;
+    let batch = block_in_place_if(is_large, || replica.load_batch(batch))?;
+    Ok(if is_large || !is_plain { DECOMPRESSIONS.run(|| read(&batch)) } else { read(&batch) })
 }

@@ -1,28 +1,38 @@
 //! All share sessions and share partitions of this broker.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
 
 use ottla_config::MemoryPart;
 use ottla_coordinator_manager::{Coordinators, StateStore};
-use ottla_net::blocking::{TimeSlice, block_in_place_if, lock};
+use ottla_net::{
+    blocking::{TimeSlice, block_in_place_if, lock},
+    peer::PeerOptions,
+};
 use ottla_replica_manager::{Replica, ReplicaManager};
 use ottla_share_core::{
-    DeliverySettings,
+    DeliverySettings, ShareKey,
     delivery::Acknowledgement,
     sessions::{Member, PARTITION_BYTES, Selection, SessionCounts, SessionFetch, Sessions},
 };
 use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, Clock, ErrorCode, TopicPartitionId, WarnEachMinute};
 use parking_lot::{Mutex, RwLock};
-use tokio::{
-    runtime::Handle,
-    sync::{Notify, Semaphore},
+use tokio::runtime::Handle;
+
+use crate::{
+    DeadLetters, DeliveryCounts, Stored,
+    excerpts::Cache,
+    load::{Slot, Turns},
+    queue::Queue,
+    survey::Survey,
+    timer::Timer,
 };
-
-use crate::{DeadLetters, DeliveryCounts, QueueStatus, Stored, load::Slot, queue::Queue, timer::Timer};
-
-/// Maximum number of share partitions that load at the same time. More tasks would delay other clients.
-const LOADS: usize = 64;
 
 /// The parts of the broker that deliveries need.
 pub struct DeliveryParts {
@@ -34,6 +44,8 @@ pub struct DeliveryParts {
     pub groups: Arc<Coordinators>,
     /// The writer of dead letters.
     pub dead_letters: Arc<DeadLetters>,
+    /// The settings for connections to other brokers.
+    pub peers: PeerOptions,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Random numbers, which vary the waits before retries.
@@ -51,9 +63,15 @@ pub struct Deliveries {
     pub(crate) sessions: Mutex<Sessions>,
     /// Never locked while a queue is.
     pub(crate) slots: RwLock<Slots>,
-    pub(crate) loads: Arc<Semaphore>,
-    /// Signals the end of each load.
-    pub(crate) loaded: Notify,
+    pub(crate) turns: Arc<Turns>,
+    pub(crate) survey: Survey,
+    /// The limit in bytes for `unpacked`, and the one for `waiting_bytes`.
+    pub(crate) half_of_memory: usize,
+    pub(crate) unpacked: Mutex<Cache>,
+    /// The memory of the queues whose records can wait for a retry or for their key.
+    pub(crate) waiting_bytes: AtomicUsize,
+    /// The numbers of written dead letters. They outlast a queue that is loaded again.
+    pub(crate) letters: Mutex<HashMap<ShareKey, i64>>,
     pub(crate) timer: Timer,
     /// Limits the warnings about groups that fetch without a state.
     pub(crate) warned: WarnEachMinute,
@@ -65,11 +83,15 @@ impl Deliveries {
     #[must_use]
     pub fn new(parts: DeliveryParts) -> Arc<Self> {
         Arc::new(Self {
+            half_of_memory: parts.replicas.config().memory.of(MemoryPart::Queues) / 2,
             parts,
             sessions: Mutex::default(),
             slots: RwLock::default(),
-            loads: Arc::new(Semaphore::new(LOADS)),
-            loaded: Notify::new(),
+            turns: Turns::new(),
+            survey: Survey::default(),
+            unpacked: Mutex::default(),
+            waiting_bytes: AtomicUsize::new(0),
+            letters: Mutex::default(),
             timer: Timer::default(),
             warned: WarnEachMinute::default(),
             counts: DeliveryCounts::default(),
@@ -137,7 +159,8 @@ impl Deliveries {
     }
 
     /// Follows leaders and group configs. Call this after the replicas have applied a new image.
-    pub fn follow_metadata(&self) {
+    pub fn follow_metadata(self: &Arc<Self>) {
+        self.wake_survey();
         let groups: Vec<Arc<str>> = self.slots.read().keys().cloned().collect();
         for group in groups {
             let settings = Arc::new(self.settings(&group));
@@ -147,7 +170,8 @@ impl Deliveries {
 
     /// Drops all share partitions, and fails the acknowledgements that wait.
     pub fn close(&self) {
-        self.loads.close();
+        self.turns.close();
+        self.survey.stop();
         self.all_queues().iter().for_each(|queue| queue.close(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
 
@@ -169,10 +193,10 @@ impl Deliveries {
         lock(&self.sessions).counts()
     }
 
-    /// Returns the state of each loaded share partition. May read from disks.
+    /// Returns the estimated memory of waiting records and unpacked batches in bytes.
     #[must_use]
-    pub fn statuses(&self) -> Vec<QueueStatus> {
-        self.all_queues().iter().filter_map(|queue| queue.status()).collect()
+    pub fn queue_bytes(&self) -> usize {
+        self.waiting_bytes.load(Ordering::Relaxed) + lock(&self.unpacked).bytes()
     }
 
     pub(crate) fn release_all(&self, member: &Member) {
@@ -200,7 +224,7 @@ impl Deliveries {
         self.slots.read().get(group).into_iter().flat_map(HashMap::values).filter_map(Slot::queue).collect()
     }
 
-    fn all_queues(&self) -> Vec<Arc<Queue>> {
+    pub(crate) fn all_queues(&self) -> Vec<Arc<Queue>> {
         self.slots.read().values().flat_map(HashMap::values).filter_map(Slot::queue).collect()
     }
 }

@@ -6,7 +6,8 @@ use ottla_net::{
     Part,
     blocking::{block_in_place_if, lock},
 };
-use ottla_replica_manager::{LongPoll, ReadAs};
+use ottla_records::Batch;
+use ottla_replica_manager::{LogBatch, LongPoll, ReadAs};
 use ottla_share_core::{
     delivery::{AcquireMode, Acquired, Acquisition, OfferedBatch, SharePartition},
     sessions::Member,
@@ -19,12 +20,17 @@ use crate::{
     batches::{Batches, reader},
     load::Slot,
     queue::Queue,
+    sending::Outgoing,
 };
 
 /// Maximum number of batches that one attempt looks at.
 const BATCHES: usize = 4096;
 /// Bytes of batches that count like one more batch if they are read but not sent.
 const UNSENT_BYTES: usize = 2 << 10;
+/// Bytes of excerpts that count like one more batch. So a response ends after 1 MiB of copies.
+const COPIED_BYTES: usize = 256;
+/// Number of keys that count like one more batch.
+const KEYS: usize = 8;
 /// Maximum number of partitions that a worker looks at itself.
 const FEW_PARTITIONS: usize = 512;
 
@@ -54,7 +60,7 @@ pub struct Fetch {
 pub struct Delivered {
     /// [`ErrorCode::NONE`] if there are records.
     pub error: ErrorCode,
-    /// The whole batches that contain the acquired records.
+    /// Batches that contain the acquired records.
     pub records: Vec<Part>,
     /// The records that the member now holds.
     pub acquired: Vec<Acquired>,
@@ -67,6 +73,27 @@ struct Attempt {
     batches: usize,
     has_records: bool,
     found: Vec<(TopicPartitionId, Delivered)>,
+}
+
+impl Attempt {
+    /// Counts work that is worth this number of batches.
+    fn spend(&mut self, batches: usize) {
+        self.batches = self.batches.saturating_sub(batches);
+    }
+
+    /// Adds a batch to the response, or its excerpt if there is one.
+    fn send(&mut self, outgoing: &mut Outgoing, batch: LogBatch, excerpt: Option<Batch>) {
+        let bytes = excerpt.as_ref().map_or(batch.header, |excerpt| excerpt.header).size_in_bytes();
+        self.has_records = true;
+        self.bytes = self.bytes.saturating_sub(bytes);
+        match excerpt {
+            Some(excerpt) => {
+                self.spend(bytes / COPIED_BYTES);
+                outgoing.add_excerpt(excerpt);
+            }
+            None => outgoing.add_stored(batch),
+        }
+    }
 }
 
 impl Deliveries {
@@ -86,7 +113,7 @@ impl Deliveries {
         loop {
             let poll = LongPoll::new(1);
             let changed = Arc::new(Notify::new());
-            let mut loaded = pin!(self.loaded.notified());
+            let mut loaded = pin!(self.turns.changed.notified());
             let is_last = Instant::now() >= fetch.deadline;
             let (is_loading, attempt) = block_in_place_if(is_long, || {
                 let is_loading = first_errors.is_some() && {
@@ -171,9 +198,14 @@ impl Deliveries {
 
     fn acquire(&self, queue: &Arc<Queue>, fetch: &Fetch, attempt: &mut Attempt) -> Delivered {
         let now = self.parts.clock.ticks();
-        let mut acquisition = Acquisition::new(fetch.member.id.clone(), attempt.records, fetch.mode, now);
-        let mut records = Vec::new();
-        let result = offer_batches(queue, &mut acquisition, attempt, &mut records);
+        let mut acquisition = Acquisition::new(fetch.member.id.clone(), attempt.records, fetch.mode, now)
+            .following(attempt.has_records);
+        let mut outgoing = Outgoing::default();
+        let result = self.offer_batches(queue, &mut acquisition, attempt, &mut outgoing);
+        let records = outgoing.finish();
+        if acquisition.is_last_attempt() {
+            attempt.records = 0;
+        }
         let acquired = acquisition.finish();
         let count: i64 = acquired.iter().map(|acquired| acquired.offsets.end - acquired.offsets.start).sum();
         attempt.records -= count;
@@ -186,61 +218,55 @@ impl Deliveries {
         };
         Delivered { error, records, acquired }
     }
-}
 
-/// Offers batches to the core as long as it wants them, and collects those with acquired records.
-fn offer_batches(
-    queue: &Arc<Queue>,
-    acquisition: &mut Acquisition,
-    attempt: &mut Attempt,
-    records: &mut Vec<Part>,
-) -> Result<(), ErrorCode> {
-    let begin = |core: &mut SharePartition| {
-        core.follow_log_start(queue.replica.view().log_start);
-        (reader(core.settings()), core.wanted(acquisition))
-    };
-    let Some((reader, mut next)) = queue.deliver(begin) else { return Ok(()) };
-    let mut batches = Batches::new(&queue.replica, reader, attempt.records);
-    while let Some(wanted) = next
-        && attempt.batches > 0
-        && let Some(batch) = batches.next_from(wanted.from)?
-    {
-        let offsets = batch.header.base_offset..batch.header.next_offset();
-        let bytes = batch.header.size_in_bytes();
-        if attempt.has_records && bytes > attempt.bytes {
-            attempt.batches = 0;
-            break;
+    /// Offers batches to the core as long as it wants them, and collects those with acquired records.
+    fn offer_batches(
+        &self,
+        queue: &Arc<Queue>,
+        acquisition: &mut Acquisition,
+        attempt: &mut Attempt,
+        outgoing: &mut Outgoing,
+    ) -> Result<(), ErrorCode> {
+        let begin = |core: &mut SharePartition| {
+            core.follow_log_start(queue.replica.view().log_start);
+            (reader(core.settings()), core.settings().lets_records_wait(), core.wanted(acquisition))
+        };
+        let Some((reader, sends_excerpts, mut next)) = queue.deliver(begin) else { return Ok(()) };
+        let mut batches = Batches::new(&queue.replica, reader, attempt.records);
+        while let Some(wanted) = next
+            && attempt.batches > 0
+            && let Some(batch) = batches.next_from(wanted.from)?
+        {
+            let offsets = batch.header.base_offset..batch.header.next_offset();
+            let bytes = batch.header.size_in_bytes();
+            if attempt.has_records && bytes > attempt.bytes {
+                attempt.batches = 0;
+                break;
+            }
+            // librdkafka never acknowledges a marker without records. It would stay open until its limit.
+            let is_hidden =
+                batch.is_aborted || (batch.header.is_control() && (sends_excerpts || outgoing.is_empty()));
+            let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
+            let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
+            let offered = OfferedBatch { offsets, is_hidden, keys };
+            let step =
+                queue.deliver(|core| (core.offer(acquisition, wanted, &offered), core.wanted(acquisition)));
+            let is_needed;
+            (is_needed, next) = step.unwrap_or_default();
+            let mut unsent = if is_needed { 0 } else { bytes };
+            if is_needed {
+                let acquired = sends_excerpts.then(|| acquisition.acquired_from(offered.offsets.start));
+                let excerpt = acquired.and_then(|it| self.excerpt(&queue.replica, &batch, &it, &mut unsent));
+                attempt.send(outgoing, batch, excerpt);
+            }
+            attempt.spend(1 + unsent / UNSENT_BYTES);
+            if let Some(keys) = offered.keys {
+                // The next attempt reads the other keys of a huge batch, without a wait.
+                let has_more = keys.offsets.end < offered.offsets.end;
+                attempt.spend(if has_more { BATCHES } else { keys.hashes.len() / KEYS });
+            }
         }
-        // librdkafka never acknowledges a marker without records. The marker would stay open until its limit.
-        let is_hidden = batch.is_aborted || (batch.header.is_control() && records.is_empty());
-        let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
-        let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
-        let offered = OfferedBatch { offsets, is_hidden, keys };
-        let step =
-            queue.deliver(|core| (core.offer(acquisition, wanted, &offered), core.wanted(acquisition)));
-        let is_needed;
-        (is_needed, next) = step.unwrap_or_default();
-        attempt.batches =
-            attempt.batches.saturating_sub(1 + if is_needed { 0 } else { bytes / UNSENT_BYTES });
-        if is_needed {
-            attempt.has_records = true;
-            attempt.bytes = attempt.bytes.saturating_sub(bytes);
-            batch.parts.into_iter().for_each(|part| push(records, part));
-        }
-    }
-    Ok(())
-}
-
-/// Adds a part. Adjacent ranges of a file become one, so that one `sendfile` call sends them.
-fn push(parts: &mut Vec<Part>, part: Part) {
-    if let (Some(Part::File { file, offset, len }), Part::File { file: next, offset: at, len: more }) =
-        (parts.last_mut(), &part)
-        && Arc::ptr_eq(file, next)
-        && *offset + *len as u64 == *at
-    {
-        *len += more;
-    } else {
-        parts.push(part);
+        Ok(())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Loads a share partition from its share coordinator.
 
+mod turns;
+
 use std::{sync::Arc, time::Duration};
 
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica, View};
@@ -14,6 +16,8 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
 
 use crate::{Deliveries, queue::Queue};
+use turns::Place;
+pub(crate) use turns::Turns;
 
 /// Time after a failed load in which no other one begins.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -44,16 +48,11 @@ impl Deliveries {
             Ok(replica) => replica,
             Err(code) => return Slot::Failed(code),
         };
-        let Ok(permit) = self.loads.clone().try_acquire_owned() else { return Slot::Loading };
+        let Some(place) = self.turns.enter(group) else { return Slot::Loading };
         let mut slots = self.slots.write();
         let slot = slots.entry(group.clone()).or_default().entry(partition).or_insert_with(|| {
-            let deliveries = self.clone();
             let key = ShareKey { group: group.clone(), partition };
-            spawn_job_on(&self.parts.runtime, async move {
-                deliveries.fill_slot(key, replica).await;
-                drop(permit);
-                deliveries.loaded.notify_waiters();
-            });
+            spawn_job_on(&self.parts.runtime, self.clone().fill_slot(key, replica, place));
             Slot::Loading
         });
         slot.clone()
@@ -73,18 +72,15 @@ impl Deliveries {
         self.slots.write().entry(key.group.clone()).or_default().insert(key.partition, slot);
     }
 
-    async fn fill_slot(self: &Arc<Self>, key: ShareKey, replica: Arc<Replica>) {
+    async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, place: Place) {
         let began = Instant::now();
-        let View { is_leader, leader_epoch: epoch, .. } = replica.view();
-        match if is_leader {
-            self.load(&key, &replica, epoch).await
-        } else {
-            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
-        } {
+        let Some((loaded, _place)) = place.run(self.load(&key, &replica)).await else { return };
+        match loaded {
             Ok(core) => {
                 self.counts.load_times.add(began.elapsed());
                 let queue = Queue::new(self.clone(), key.clone(), replica, core);
                 self.set_slot(&key, Slot::Loaded(queue.clone()));
+                self.survey.forget(&key);
                 // An image may have come during the load.
                 queue.follow_metadata(|| Arc::new(self.settings(&key.group)));
             }
@@ -93,18 +89,22 @@ impl Deliveries {
                 // Java's consumer stops at the errors of coordinators in a fetch. So the fetch only waits.
                 if !is_retriable(code) {
                     self.set_slot(&key, Slot::Failed(error_for_client(code)));
-                    self.loaded.notify_waiters();
+                    self.turns.changed.notify_waiters();
                 }
                 sleep(PAUSE).await;
                 self.clear_slot(&key);
             }
         }
+        self.turns.changed.notify_waiters();
     }
 
     /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.
     fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
         tracing::debug!("Cannot load the share partition {key}: {code}");
-        if is_missing(code) && self.warned.warns(self.parts.clock.ticks()) {
+        self.counts.failed_loads.add(1);
+        if !is_missing(code) {
+            self.survey.note_failure(key, code);
+        } else if self.warned.warns(self.parts.clock.ticks()) {
             let group = &key.group;
             let partition = replica.name();
             tracing::warn!(
@@ -137,12 +137,11 @@ impl Deliveries {
         store.read(key, epoch).await.map_err(|error| error.code)
     }
 
-    async fn load(
-        &self,
-        key: &ShareKey,
-        replica: &Replica,
-        epoch: LeaderEpoch,
-    ) -> Result<SharePartition, ErrorCode> {
+    async fn load(&self, key: &ShareKey, replica: &Replica) -> Result<SharePartition, ErrorCode> {
+        let View { is_leader, leader_epoch: epoch, .. } = replica.view();
+        if !is_leader {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         let stored = self.read_state(key, replica, epoch).await?;
         let settings = self.settings(&key.group);
         let reset =

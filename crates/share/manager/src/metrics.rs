@@ -1,9 +1,6 @@
-//! Counters and states of deliveries, which the exporter shows.
-
-use std::sync::Arc;
+//! Counters of deliveries, which the exporter shows.
 
 use ottla_metrics::{Counter, RecentTimes};
-use ottla_share_core::ShareKey;
 
 /// Counters of all share partitions that this broker has led.
 #[derive(Debug, Default)]
@@ -28,29 +25,10 @@ pub struct DeliveryCounts {
     pub dead_letters: Counter,
     /// Failed attempts to write dead letters.
     pub failed_dead_letters: Counter,
+    /// Failed loads of share partitions.
+    pub failed_loads: Counter,
+    /// Batches that were read and unpacked, to send only some of their records.
+    pub unpacked_batches: Counter,
     /// Times to load a share partition from its coordinator.
     pub load_times: RecentTimes,
-}
-
-/// The state of one loaded share partition.
-#[derive(Clone, Debug)]
-pub struct QueueStatus {
-    /// The group and the partition.
-    pub key: ShareKey,
-    /// Name of the topic.
-    pub topic: Arc<str>,
-    /// Offsets from the start offset to the end of the delivered records.
-    pub in_flight: i64,
-    /// Ranges in which the leader tracks these offsets.
-    pub in_flight_batches: usize,
-    /// Records that were delivered and are not finished.
-    pub open: i64,
-    /// Open records whose first delivery has failed.
-    pub retries: i64,
-    /// Records that wait until their dead letter is written.
-    pub waiting_for_dead_letter: i64,
-    /// Records that are not finished, including those that were never delivered.
-    pub lag: i64,
-    /// Age of the oldest record that is not finished, in milliseconds. 0 if there is none.
-    pub oldest_open_ms: i64,
 }

@@ -2,10 +2,10 @@
 
 mod tasks;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, atomic::Ordering::Relaxed};
 
 use ottla_net::blocking::lock;
-use ottla_replica_manager::{ReadAs, Replica};
+use ottla_replica_manager::Replica;
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
     DeliverySettings, ShareKey,
@@ -15,7 +15,7 @@ use ottla_types::{ApiError, ErrorCode, Millis, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::{Deliveries, QueueStatus, batches::reader};
+use crate::{Backlog, Deliveries, Progress};
 
 /// Time in milliseconds between two checks whether the stored state was replaced or deleted.
 const CHECK_INTERVAL_MS: i64 = 60_000;
@@ -39,7 +39,7 @@ type Confirmation = oneshot::Sender<Result<(), ErrorCode>>;
 
 pub(crate) struct Queue {
     deliveries: Arc<Deliveries>,
-    key: ShareKey,
+    pub(crate) key: ShareKey,
     pub(crate) replica: Arc<Replica>,
     /// `None` after the queue was closed.
     state: Mutex<Option<State>>,
@@ -62,6 +62,11 @@ struct State {
     is_writing_letters: bool,
     /// The start offset and the timestamp of its record.
     oldest: Option<(Offset, i64)>,
+    /// The errors of the last attempts to write.
+    dead_letter_error: Option<String>,
+    write_error: Option<ErrorCode>,
+    /// This queue's part of [`Deliveries::waiting_bytes`].
+    bytes: usize,
 }
 
 impl State {
@@ -89,6 +94,9 @@ impl Queue {
             is_writing_state: false,
             is_writing_letters: false,
             oldest: None,
+            dead_letter_error: None,
+            write_error: None,
+            bytes: 0,
         };
         Arc::new(Self { deliveries, key, replica, state: Mutex::new(Some(state)) })
     }
@@ -98,6 +106,7 @@ impl Queue {
         let mut guard = lock(&self.state);
         let state = guard.as_mut()?;
         let result = change(state);
+        self.count_memory(state);
         self.start_tasks(state);
         let deadline = state.core.deadline().map_or(state.next_check, |at| at.min(state.next_check));
         if state.timer.is_none_or(|timer| deadline < timer) {
@@ -219,40 +228,35 @@ impl Queue {
 
     fn forget(&self, state: Option<State>, error: ErrorCode) {
         let Some(state) = state else { return };
+        self.deliveries.waiting_bytes.fetch_sub(state.bytes, Relaxed);
+        self.deliveries.survey.take_over(&self.key);
         self.deliveries.clear_slot(&self.key);
         confirm(state.unwritten, Err(error));
         wake(state.fetches);
     }
 
-    pub(crate) fn status(&self) -> Option<QueueStatus> {
-        let (numbers, retries, known, reader) = {
-            let state = lock(&self.state);
-            let state = state.as_ref()?;
-            (state.core.numbers(), state.core.retries(), state.oldest, reader(state.core.settings()))
-        };
-        let view = self.replica.view();
-        let start = numbers.start.max(view.log_start);
-        let oldest = known.filter(|(offset, _)| *offset == start).or_else(|| self.timestamp(start, reader));
-        lock(&self.state).as_mut()?.oldest = oldest;
-        let now = self.deliveries.parts.clock.wall().0;
-        Some(QueueStatus {
-            key: self.key.clone(),
-            topic: self.replica.name().topic.clone(),
-            in_flight: numbers.end - numbers.start,
-            in_flight_batches: numbers.ranges,
-            open: numbers.open,
-            retries,
-            waiting_for_dead_letter: numbers.archiving,
-            lag: numbers.open + (view.high_watermark - numbers.end.max(start)).max(0),
-            oldest_open_ms: oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),
-        })
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
+        let progress = lock(&self.state).as_ref().map(|state| Progress {
+            dead_letter_error: state.dead_letter_error.clone(),
+            write_error: state.write_error,
+            oldest: state.oldest,
+            ..Progress::of(&state.core)
+        })?;
+        let backlog = self.deliveries.backlog(&self.replica, progress);
+        lock(&self.state).as_mut()?.oldest = backlog.progress.oldest;
+        Some(backlog)
     }
 
-    /// Returns the offset with the newest timestamp of its batch.
-    fn timestamp(&self, offset: Offset, reader: ReadAs) -> Option<(Offset, i64)> {
-        let batches = self.replica.read_batches(offset, 1, reader).ok()?;
-        let header = batches.first()?.header;
-        (header.max_timestamp >= 0).then_some((offset, header.max_timestamp))
+    /// Counts the memory of waiting records. A queue may grow while it has less than the free memory. So the
+    /// first queues always leave some for later ones.
+    fn count_memory(&self, state: &mut State) {
+        let bytes = if state.core.settings().lets_records_wait() { state.core.memory() } else { 0 };
+        let before = std::mem::replace(&mut state.bytes, bytes);
+        if bytes > 0 || before > 0 {
+            let growth = bytes.wrapping_sub(before);
+            let all = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
+            state.core.set_has_memory(bytes == 0 || all + bytes < self.deliveries.half_of_memory);
+        }
     }
 }
 

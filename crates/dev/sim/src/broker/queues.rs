@@ -58,7 +58,6 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
             ReleaseDelay::Off
         },
         orders_keys: env.variant.orders_keys,
-        counts_open_records: backs_off,
         ..DeliverySettings::default()
     }
 }

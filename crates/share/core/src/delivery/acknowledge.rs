@@ -7,8 +7,9 @@ use ottla_types::{ApiError, ErrorCode, Offset};
 
 use super::{
     Cause, SharePartition,
+    entry::{Lock, State},
     locks::{give_up, retry},
-    records::{Lock, State},
+    records::length,
 };
 use crate::RecordState;
 
@@ -137,14 +138,18 @@ impl SharePartition {
                 format!("Batch record not found. The {which} offset in request is past acquired records.");
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
         }
-        for (_, entry) in self.records.within(offsets.clone()) {
+        let mut unheld = offsets.end - offsets.start.max(self.records.start());
+        for (range, entry) in self.records.active_within(offsets.clone()) {
             match entry.lock() {
                 None => return refuse(NOT_HELD),
                 Some(lock) if *lock.member != *member => {
                     return refuse("Member is not the owner of batch record");
                 }
-                Some(_) => {}
+                Some(_) => unheld -= length(&range),
             }
+        }
+        if unheld > 0 {
+            return refuse(NOT_HELD);
         }
         if *outcome == Outcome::Renew && !self.settings.allows_renewal {
             return refuse("Renewing acquisition locks is not enabled for the group.");

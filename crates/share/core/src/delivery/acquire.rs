@@ -10,7 +10,8 @@ use ottla_types::{Millis, Offset};
 
 use super::{
     MAX_OPEN, SharePartition,
-    records::{Entry, Lock, State, length},
+    entry::{Entry, Lock, State},
+    records::length,
 };
 use crate::UNKNOWN_START;
 
@@ -47,6 +48,9 @@ pub struct Acquisition {
     cursor: Offset,
     /// Set if the records are near the delivery limit. Only records with this many deliveries may follow.
     suspects: Option<i16>,
+    /// True if the response has records of other partitions.
+    follows_records: bool,
+    is_last_attempt: bool,
     acquired: Vec<Acquired>,
 }
 
@@ -54,7 +58,37 @@ impl Acquisition {
     /// Begins a fetch of `max_records` at the monotonic time `now`.
     #[must_use]
     pub fn new(member: Arc<str>, max_records: i64, mode: AcquireMode, now: Millis) -> Self {
-        Self { member, mode, now, remaining: max_records, cursor: 0, suspects: None, acquired: Vec::new() }
+        Self {
+            member,
+            mode,
+            now,
+            remaining: max_records,
+            cursor: 0,
+            suspects: None,
+            follows_records: false,
+            is_last_attempt: false,
+            acquired: Vec::new(),
+        }
+    }
+
+    /// Tells whether the response has records of other partitions. A last attempt then waits for another one.
+    #[must_use]
+    pub fn following(self, follows_records: bool) -> Self {
+        Self { follows_records, ..self }
+    }
+
+    /// True if the fetch has acquired a record for its last attempt. The response must get no other record,
+    /// because that record could make the attempt fail.
+    #[must_use]
+    pub fn is_last_attempt(&self) -> bool {
+        self.is_last_attempt
+    }
+
+    /// Returns the offsets that were acquired from `from` on, in order.
+    #[must_use]
+    pub fn acquired_from(&self, from: Offset) -> Vec<Range<Offset>> {
+        let first = self.acquired.partition_point(|one| one.offsets.end <= from);
+        self.acquired[first..].iter().map(|one| one.offsets.start.max(from)..one.offsets.end).collect()
     }
 
     /// Returns the acquired records, in order.
@@ -121,13 +155,17 @@ impl SharePartition {
     /// Returns the offset at which a new fetch would begin. `None` if the group must finish records first.
     #[must_use]
     pub fn next_offset(&self) -> Option<Offset> {
-        self.next_from(0)
+        self.next_from(0, false)
     }
 
     /// Returns the next batch for a fetch. `None` ends the fetch.
     #[must_use]
     pub fn wanted(&self, fetch: &Acquisition) -> Option<Wanted> {
-        let from = if fetch.remaining > 0 { self.next_from(fetch.cursor)? } else { return None };
+        let from = if fetch.remaining > 0 {
+            self.next_from(fetch.cursor, fetch.follows_records)?
+        } else {
+            return None;
+        };
         let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
         Some(Wanted { from, keys_from: known_end.filter(|end| *end < self.records.end() || self.room() > 0) })
     }
@@ -144,22 +182,30 @@ impl SharePartition {
             self.learn_keys(wanted.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
             return false;
         }
+        // A loaded state can end within the batch. Its blocked records make room for the rest.
+        if let Some(keys) = batch.keys.as_ref().filter(|keys| keys.offsets.start < self.records.end()) {
+            self.learn_keys(wanted.from, keys);
+        }
         self.admit(fetch, &batch.offsets);
         if let Some(keys) = &batch.keys {
             self.learn_keys(wanted.from, keys);
         }
         let end = self.keys.as_ref().map_or(Offset::MAX, |keys| keys.known_end).min(batch.offsets.end);
-        let found = self.records.within(batch.offsets.start.max(wanted.from)..end);
+        let found = self.records.active_within(batch.offsets.start.max(wanted.from)..end);
         let deliverable = found.filter(|(_, entry)| entry.is_deliverable());
         let ranges: Vec<_> = deliverable.map(|(offsets, entry)| (offsets, entry.count)).collect();
         let mut is_needed = false;
         for (offsets, count) in ranges {
+            let most = self.acquirable(offsets.start, count, fetch.follows_records).min(length(&offsets));
+            if most == 0 {
+                continue;
+            }
             if !self.narrow(fetch, offsets.start, count, length(&batch.offsets)) {
                 fetch.remaining = 0;
                 break;
             }
             let is_exact = fetch.mode == AcquireMode::Records || fetch.suspects.is_some();
-            let taken = if is_exact { fetch.remaining } else { MAX_OPEN }.min(length(&offsets));
+            let taken = if is_exact { fetch.remaining.min(most) } else { most };
             if taken <= 0 {
                 break;
             }
@@ -169,28 +215,38 @@ impl SharePartition {
         is_needed
     }
 
-    fn next_from(&self, cursor: Offset) -> Option<Offset> {
+    fn next_from(&self, cursor: Offset, follows_records: bool) -> Option<Offset> {
         if self.stored_start == UNKNOWN_START {
             return None;
         }
         let end = self.records.end();
         let known_end = self.keys.as_ref().map(|keys| keys.known_end);
         let known_end = known_end.unwrap_or(end).max(cursor);
-        let deliverable = self.records.within(cursor..known_end).find(|(_, entry)| entry.is_deliverable());
+        let deliverable = self.records.active_within(cursor..known_end).find(|(offsets, entry)| {
+            entry.is_deliverable() && self.acquirable(offsets.start, entry.count, follows_records) > 0
+        });
         let found = deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
         found.or_else(|| (cursor <= end && self.room() > 0).then_some(end))
     }
 
-    fn first_open(&self, from: Offset) -> Option<Offset> {
-        let open = self.records.within(from..self.records.end()).find(|(_, entry)| entry.is_open());
-        open.map(|(offsets, _)| offsets.start)
+    /// Returns how many deliverable records from `offset` on a fetch may take, after `count` deliveries.
+    fn acquirable(&self, offset: Offset, count: i16, follows_records: bool) -> i64 {
+        if follows_records && self.must_be_alone(count) { 0 } else { self.storable(offset, count) }
     }
 
-    /// Returns the number of further records that `share.partition.max.record.locks` allows.
-    fn room(&self) -> i64 {
-        let numbers = self.records.numbers();
-        let used = if self.settings.counts_open_records { numbers.open } else { numbers.end - numbers.start };
-        self.settings.max_locks.min(MAX_OPEN) - used
+    /// Returns the number of failed deliveries from which fetches shrink.
+    fn threshold(&self) -> i16 {
+        let limit = self.settings.delivery_limit;
+        // Kafka never narrows a second delivery, even if that is the last one. Its own tests rely on that.
+        (limit - limit / 2).max(if self.settings.lets_records_wait() { 1 } else { 2 })
+    }
+
+    fn must_be_alone(&self, count: i16) -> bool {
+        count >= self.threshold().max(self.settings.delivery_limit - 1)
+    }
+
+    fn first_open(&self, from: Offset) -> Option<Offset> {
+        self.records.first(from, Entry::is_open)
     }
 
     /// Opens the new records of a batch. As in Kafka, one free place admits the whole batch.
@@ -203,7 +259,7 @@ impl SharePartition {
         if fetch.mode == AcquireMode::Records && self.keys.is_none() {
             fetch.remaining = fetch.remaining.min(room + (numbers.end - batch.start.max(numbers.start)));
         }
-        self.records.extend_to(batch.end.min(numbers.end.saturating_add(MAX_OPEN - numbers.open)));
+        self.records.extend_to(batch.end.min(numbers.end.saturating_add(self.room_for_batch())));
     }
 
     /// Blocks the records that have an earlier open record of their key. The log has no batch between `from`
@@ -217,28 +273,32 @@ impl SharePartition {
         let Some(keys) = &mut self.keys else { return };
         let new = known_end..batch.offsets.end.min(self.records.end());
         keys.known_end = known_end.max(new.end);
+        let mut blocked = Vec::new();
         for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
             if self.records.at(offset).is_some_and(|(_, entry)| entry.is_open()) && keys.add(offset, hash) {
-                self.records.update(offset..offset + 1, |entry| Some(entry.blocked(true)));
+                blocked.push(offset);
             }
+        }
+        for run in blocked.chunk_by(|one, next| one + 1 == *next) {
+            self.records.update(run[0]..run[0] + run.len() as i64, |entry| Some(entry.blocked(true)));
         }
     }
 
     /// Shrinks a fetch whose records are near the delivery limit, as Kafka does. So one bad record does not
     /// take its neighbours with it. Returns false if the records at `offset` must wait for another fetch.
     fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
-        let limit = self.settings.delivery_limit;
-        let threshold = (limit - limit / 2).max(2);
+        let threshold = self.threshold();
         let suspects = (count >= threshold).then_some(count);
         if !fetch.acquired.is_empty() || suspects.is_none() {
             return fetch.suspects == suspects;
         }
+        let is_last = self.must_be_alone(count);
+        fetch.is_last_attempt = is_last;
         if !self.suspected.contains(&offset) {
             self.suspected = self.records.at(offset).map_or(0..0, |(offsets, _)| offsets.clone());
         }
         let neighbours = length(&self.suspected).max(batch_length);
-        let most =
-            if count >= limit - 1 { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
+        let most = if is_last { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
         fetch.suspects = suspects;
         fetch.remaining = fetch.remaining.min(most);
         true

@@ -1,43 +1,99 @@
 //! The keys of open records, for groups that keep the order of each key.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     ops::Range,
 };
 
 use ottla_types::Offset;
+
+/// Neighbouring records with one key. A long run costs no more than one record.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    end: Offset,
+    hash: u64,
+}
 
 /// The hashes of the keys of open records. Two keys with one hash only wait for each other.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     /// The keys of all open records before this offset are known.
     pub(super) known_end: Offset,
-    by_offset: BTreeMap<Offset, u64>,
-    by_key: BTreeSet<(u64, Offset)>,
+    by_start: BTreeMap<Offset, Run>,
+    /// The starts of the runs of each key.
+    by_key: BTreeMap<u64, Starts>,
+}
+
+/// The runs of one key. Most keys have only one, which needs no allocation.
+#[derive(Clone, Debug)]
+struct Starts {
+    first: Offset,
+    later: BTreeSet<Offset>,
+    /// Number of records in all runs.
+    records: i64,
 }
 
 impl Keys {
+    pub(super) fn runs(&self) -> usize {
+        self.by_start.len()
+    }
+
     /// Adds a record after all known ones. Returns true if it must wait for an earlier one.
     pub(super) fn add(&mut self, offset: Offset, hash: u64) -> bool {
+        let last = self.by_start.values_mut().next_back();
         // A batch may repeat an offset, if another broker has written it without checks.
-        if self.by_offset.contains_key(&offset) {
+        if last.as_ref().is_some_and(|last| offset < last.end) {
             return false;
         }
-        self.by_offset.insert(offset, hash);
-        self.by_key.insert((hash, offset));
-        self.first(hash) != Some(offset)
-    }
-
-    /// Removes finished records. Returns the records that are now the first of their keys.
-    pub(super) fn remove(&mut self, offsets: Range<Offset>) -> Vec<Offset> {
-        let removed: Vec<(Offset, u64)> = self.by_offset.extract_if(offsets, |_, _| true).collect();
-        for &(offset, hash) in &removed {
-            self.by_key.remove(&(hash, offset));
+        let new = Starts { first: offset, later: BTreeSet::new(), records: 0 };
+        let starts = self.by_key.entry(hash).or_insert(new);
+        starts.records += 1;
+        let must_wait = starts.first != offset;
+        match last {
+            Some(last) if last.end == offset && last.hash == hash => last.end += 1,
+            _ => {
+                self.by_start.insert(offset, Run { end: offset + 1, hash });
+                starts.later.extend(must_wait.then_some(offset));
+            }
         }
-        removed.into_iter().filter_map(|(_, hash)| self.first(hash)).collect()
+        must_wait
     }
 
-    fn first(&self, hash: u64) -> Option<Offset> {
-        self.by_key.range((hash, Offset::MIN)..=(hash, Offset::MAX)).next().map(|(_, offset)| *offset)
+    /// Removes finished records. Returns the records that have become the first of their keys.
+    pub(super) fn remove(&mut self, offsets: Range<Offset>) -> Vec<Offset> {
+        self.split_at(offsets.start);
+        self.split_at(offsets.end);
+        let mut freed = Vec::new();
+        for (start, run) in self.by_start.extract_if(offsets, |_, _| true) {
+            let Entry::Occupied(mut key) = self.by_key.entry(run.hash) else { continue };
+            let starts = key.get_mut();
+            starts.records -= run.end - start;
+            if starts.first != start {
+                starts.later.remove(&start);
+            } else if let Some(next) = starts.later.pop_first() {
+                starts.first = next;
+                freed.push(next);
+            } else {
+                key.remove();
+            }
+        }
+        freed
+    }
+
+    /// Returns the first record of each key for which other records wait, with their number.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = (Offset, i64)> {
+        self.by_key.values().filter(|key| key.records > 1).map(|key| (key.first, key.records - 1))
+    }
+
+    /// Makes sure that no run has records on both sides of an offset.
+    fn split_at(&mut self, offset: Offset) {
+        let before = self.by_start.range_mut(..offset).next_back();
+        let Some((_, run)) = before.filter(|(_, run)| run.end > offset) else { return };
+        let rest = *run;
+        run.end = offset;
+        self.by_start.insert(offset, rest);
+        if let Some(starts) = self.by_key.get_mut(&rest.hash) {
+            starts.later.insert(offset);
+        }
     }
 }

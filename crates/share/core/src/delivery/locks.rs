@@ -7,7 +7,8 @@ use ottla_types::{Millis, Offset};
 
 use super::{
     Cause, SharePartition,
-    records::{Entry, Lock, State, Storage, length},
+    entry::{Entry, Lock, State, Storage},
+    records::{ALL, length},
 };
 use crate::{DeliverySettings, RecordState, ReleaseDelay};
 
@@ -34,8 +35,8 @@ impl SharePartition {
         let now = ctx.now;
         let random = (ctx.rng)();
         let mut extended = BTreeSet::new();
-        self.records.update_all(|entry| match &entry.state {
-            State::Waiting(until) if *until <= now => Some(entry.with(State::Available)),
+        self.records.end_waits(now);
+        self.records.update_active(ALL, |entry| match &entry.state {
             State::Held(lock) if lock.until <= now => {
                 let until =
                     lock.since.plus(settings.max_lock_ms.into()).min(now.plus(settings.lock_ms.into()));
@@ -47,7 +48,8 @@ impl SharePartition {
             _ => None,
         });
         let records = self.take_back(now, random, |lock| lock.until <= now);
-        self.deadline = self.records.iter().filter_map(|(_, entry)| end_of(entry)).min();
+        let ends = self.records.active().filter_map(|(_, entry)| end_of(entry));
+        self.deadline = ends.chain(self.records.first_wait()).min();
         Expired { records, extended }
     }
 
@@ -58,16 +60,16 @@ impl SharePartition {
 
     fn take_back(&mut self, now: Millis, random: u64, is_over: impl Fn(&Lock) -> bool) -> i64 {
         let settings = self.settings.clone();
-        self.change(self.records.start()..self.records.end(), |entry| {
+        self.change(ALL, |entry| {
             entry.lock().is_some_and(&is_over).then(|| retry(entry, &settings, now, random))
         })
     }
 
-    /// Replaces entries, and notes the writes and deadlines that they need. Returns the number of records.
+    /// Replaces entries in work, and notes their writes and deadlines. Returns the number of records.
     pub(super) fn change(&mut self, offsets: Range<Offset>, change: impl Fn(&Entry) -> Option<Entry>) -> i64 {
         let has_changes = &mut self.has_changes;
         let deadline = &mut self.deadline;
-        let changed = self.records.update(offsets, |entry| {
+        let changed = self.records.update_active(offsets, |entry| {
             let new = change(entry)?;
             *has_changes |= new.storage == Storage::Changed;
             *deadline = deadline.iter().copied().chain(end_of(&new)).min();

@@ -1,103 +1,69 @@
 //! The state of each record from the start offset on, as ranges. No cost depends on a range's length.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range};
 
 use ottla_types::{Millis, Offset};
 use rangemap::RangeMap;
 
-use super::{Cause, Numbers};
-use crate::RecordState;
+use super::{
+    Numbers,
+    entry::{Entry, State, Storage},
+};
 
 /// Maximum number of ranges with which debug builds count the records again.
 const MAX_CHECKED: usize = 16;
 
-/// The state of a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum State {
-    Available,
-    /// The record becomes available at this time.
-    Waiting(Millis),
-    Held(Lock),
-    Archiving(Cause),
-    Finished(RecordState),
+/// All offsets.
+pub(super) const ALL: Range<Offset> = Offset::MIN..Offset::MAX;
+
+/// Numbers of records. [`Numbers`] explains them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Counts {
+    open: i64,
+    delivered: i64,
+    archiving: i64,
+    waiting: i64,
+    blocked: i64,
 }
 
-/// The lock of a member on a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Lock {
-    pub(super) member: Arc<str>,
-    pub(super) since: Millis,
-    pub(super) until: Millis,
-}
-
-/// The progress of a record's last change to the share coordinator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Storage {
-    Changed,
-    Writing,
-    Stored,
-}
-
-/// Everything that is known about a record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) state: State,
-    /// Number of deliveries.
-    pub(super) count: i16,
-    pub(super) storage: Storage,
-    /// True while an earlier record of the same key is open.
-    pub(super) is_blocked: bool,
-}
-
-impl Entry {
-    /// A record that is finished for good. All such records are equal, so that their ranges merge.
-    pub(super) const FINISHED: Self = Self::stored(State::Finished(RecordState::Archived), 0);
-
-    pub(super) const fn stored(state: State, count: i16) -> Self {
-        Self { state, count, storage: Storage::Stored, is_blocked: false }
-    }
-
-    /// Returns the entry in a new state that must be stored.
-    pub(super) fn changed(&self, state: State) -> Self {
-        Self { state, count: self.count, storage: Storage::Changed, is_blocked: self.is_blocked }
-    }
-
-    /// Returns the entry in a new state that only this leader knows.
-    pub(super) fn with(&self, state: State) -> Self {
-        Self { state, count: self.count, storage: self.storage, is_blocked: self.is_blocked }
-    }
-
-    pub(super) fn blocked(&self, is_blocked: bool) -> Self {
-        Self { is_blocked, ..self.clone() }
-    }
-
-    /// True until the record is finished, and that is stored.
-    pub(super) fn is_open(&self) -> bool {
-        *self != Self::FINISHED
-    }
-
-    pub(super) fn is_deliverable(&self) -> bool {
-        self.state == State::Available && self.storage == Storage::Stored && !self.is_blocked
-    }
-
-    pub(super) fn lock(&self) -> Option<&Lock> {
-        if let State::Held(lock) = &self.state { Some(lock) } else { None }
+impl Counts {
+    /// Counts `records` more with this entry. The number may be negative.
+    fn add(&mut self, entry: &Entry, records: i64) {
+        if !entry.is_open() {
+            return;
+        }
+        self.open += records;
+        self.delivered += if entry.count > 0 { records } else { 0 };
+        match entry.state {
+            State::Archiving(_) => self.archiving += records,
+            State::Waiting(_) if entry.is_resting() => self.waiting += records,
+            State::Available if entry.is_resting() => self.blocked += records,
+            _ => {}
+        }
     }
 }
 
-/// One entry for each offset in `start..end`.
-#[derive(Clone, Debug)]
+type Entries = RangeMap<Offset, Entry>;
+
+/// One entry for each offset in `start..end`, in one of two maps.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Records {
-    map: RangeMap<Offset, Entry>,
+    /// Records in work. Each fetch may look at all of them.
+    active: Entries,
+    /// Records that are finished, or that wait for a retry or for their key. They can be many more.
+    resting: Entries,
+    /// The end of each wait in `resting`, with the start and the end of its offsets.
+    waits: BTreeSet<(Millis, Offset, Offset)>,
+    /// No other offset has a change that is not stored. Many retries can be due, and writes skip them.
+    unstored: Range<Offset>,
     start: Offset,
     end: Offset,
-    open: i64,
-    archiving: i64,
+    counts: Counts,
 }
 
 impl Records {
     pub(super) fn new(start: Offset) -> Self {
-        Self { map: RangeMap::new(), start, end: start, open: 0, archiving: 0 }
+        Self { start, end: start, ..Self::default() }
     }
 
     pub(super) fn start(&self) -> Offset {
@@ -108,91 +74,165 @@ impl Records {
         self.end
     }
 
-    /// Counts the open records whose first delivery has failed.
-    pub(super) fn retries(&self) -> i64 {
-        let has_failed = |entry: &Entry| match entry.state {
-            State::Available | State::Waiting(_) => entry.count > 0,
-            State::Held(_) => entry.count > 1,
-            State::Archiving(_) | State::Finished(_) => false,
-        };
-        self.iter().filter(|(_, entry)| has_failed(entry)).map(|(offsets, _)| length(offsets)).sum()
-    }
-
     pub(super) fn numbers(&self) -> Numbers {
-        let Self { start, end, open, archiving, .. } = *self;
-        Numbers { start, end, open, archiving, ranges: self.map.len() }
+        let Counts { open, delivered, archiving, waiting, blocked } = self.counts;
+        let ranges = self.active.len() + self.resting.len();
+        Numbers { start: self.start, end: self.end, open, delivered, archiving, waiting, blocked, ranges }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Range<Offset>, &Entry)> {
-        self.map.iter()
+    /// Returns the entries in work, in order.
+    pub(super) fn active(&self) -> impl Iterator<Item = (&Range<Offset>, &Entry)> {
+        self.active.iter()
     }
 
-    /// Returns the entries of these offsets, with their ranges cut to fit.
-    pub(super) fn within(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
-        let Range { start, end } = offsets;
-        let found = (start < end).then(|| self.map.overlapping(start..end)).into_iter().flatten();
-        found.map(move |(range, entry)| (range.start.max(start)..range.end.min(end), entry))
+    /// Returns the entries in work of these offsets in order, with their ranges cut to fit.
+    pub(super) fn active_within(
+        &self,
+        offsets: Range<Offset>,
+    ) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
+        within(&self.active, offsets)
+    }
+
+    /// Returns the first offset from `from` on whose entry passes a test.
+    pub(super) fn first(&self, from: Offset, test: fn(&Entry) -> bool) -> Option<Offset> {
+        let first = |map| within(map, from..self.end).find(|(_, entry)| test(entry));
+        [&self.active, &self.resting].into_iter().filter_map(first).map(|(offsets, _)| offsets.start).min()
     }
 
     /// Returns the entry of an offset, with its whole range.
     pub(super) fn at(&self, offset: Offset) -> Option<(&Range<Offset>, &Entry)> {
-        self.map.get_key_value(&offset)
+        self.active.get_key_value(&offset).or_else(|| self.resting.get_key_value(&offset))
+    }
+
+    /// Returns the records around this offset that are finished for good.
+    pub(super) fn finished_at(&self, offset: Offset) -> Option<&Range<Offset>> {
+        self.resting.get_key_value(&offset).filter(|(_, entry)| !entry.is_open()).map(|(offsets, _)| offsets)
     }
 
     /// Adds records that were never delivered.
     pub(super) fn extend_to(&mut self, end: Offset) {
         if end > self.end {
-            self.map.insert(self.end..end, Entry::stored(State::Available, 0));
-            self.open += end - self.end;
+            self.active.insert(self.end..end, Entry::stored(State::Available, 0));
+            self.counts.open += end - self.end;
             self.end = end;
         }
     }
 
-    /// Replaces the entries for which `change` returns a new one. Returns their ranges.
+    /// Replaces the entries for which `change` returns a new one. Returns their ranges, in any order.
     pub(super) fn update(
         &mut self,
         offsets: Range<Offset>,
+        change: impl FnMut(&Entry) -> Option<Entry>,
+    ) -> Vec<Range<Offset>> {
+        self.replace(offsets.clone(), offsets, change)
+    }
+
+    /// Does the same as [`update`](Self::update), but only for the entries in work.
+    pub(super) fn update_active(
+        &mut self,
+        offsets: Range<Offset>,
+        change: impl FnMut(&Entry) -> Option<Entry>,
+    ) -> Vec<Range<Offset>> {
+        self.replace(offsets, 0..0, change)
+    }
+
+    fn replace(
+        &mut self,
+        active: Range<Offset>,
+        resting: Range<Offset>,
         mut change: impl FnMut(&Entry) -> Option<Entry>,
     ) -> Vec<Range<Offset>> {
-        let is_archiving = |entry: &Entry| i64::from(matches!(entry.state, State::Archiving(_)));
-        let mut open = self.open;
-        let mut archiving = self.archiving;
         let mut changes = Vec::new();
-        for (range, old) in self.within(offsets) {
+        for (range, old) in within(&self.active, active).chain(within(&self.resting, resting)) {
             let Some(new) = change(old) else { continue };
-            open += length(&range) * (i64::from(new.is_open()) - i64::from(old.is_open()));
-            archiving += length(&range) * (is_archiving(&new) - is_archiving(old));
-            changes.push((range, new));
+            self.counts.add(old, -length(&range));
+            self.counts.add(&new, length(&range));
+            changes.push((range, old.is_resting(), new));
         }
-        self.open = open;
-        self.archiving = archiving;
-        let ranges = changes.iter().map(|(range, _)| range.clone()).collect();
-        self.map.extend(changes);
+        let ranges = changes.iter().map(|(range, ..)| range.clone()).collect();
+        for (range, was_resting, new) in changes {
+            let is_resting = new.is_resting();
+            if is_resting != was_resting {
+                self.map(was_resting).remove(range.clone());
+            }
+            if is_resting && let State::Waiting(until) = new.state {
+                self.waits.insert((until, range.start, range.end));
+            }
+            if new.storage != Storage::Stored {
+                self.unstored = hull(self.unstored(), range.clone());
+            }
+            self.map(is_resting).insert(range, new);
+        }
         ranges
     }
 
-    pub(super) fn update_all(&mut self, change: impl FnMut(&Entry) -> Option<Entry>) -> Vec<Range<Offset>> {
-        self.update(self.start..self.end, change)
+    fn map(&mut self, is_resting: bool) -> &mut Entries {
+        if is_resting { &mut self.resting } else { &mut self.active }
+    }
+
+    /// Returns a range with all changes that are not stored.
+    pub(super) fn unstored(&self) -> Range<Offset> {
+        self.unstored.clone()
+    }
+
+    /// Moves changes from one step of their write to another.
+    pub(super) fn set_storage(&mut self, from: Storage, storage: Storage) {
+        self.update_active(self.unstored(), |it| {
+            (it.storage == from).then(|| Entry { storage, ..it.clone() })
+        });
+        let left = self.active_within(self.unstored()).filter(|(_, entry)| entry.storage != Storage::Stored);
+        self.unstored = left.map(|(offsets, _)| offsets).fold(0..0, hull);
+    }
+
+    /// Returns the end of the first wait of a resting record.
+    pub(super) fn first_wait(&self) -> Option<Millis> {
+        self.waits.first().map(|(until, ..)| *until)
+    }
+
+    /// Ends the waits whose time has come.
+    pub(super) fn end_waits(&mut self, now: Millis) {
+        let wake = |entry: &Entry| {
+            matches!(entry.state, State::Waiting(until) if until <= now).then(|| entry.with(State::Available))
+        };
+        self.update_active(ALL, wake);
+        while self.first_wait().is_some_and(|until| until <= now)
+            && let Some((_, start, end)) = self.waits.pop_first()
+        {
+            self.update(start..end, wake);
+        }
     }
 
     /// Moves the start to the first open record.
     pub(super) fn drop_finished(&mut self) {
-        if let Some((first, _)) = self.map.first_range_value().filter(|(_, entry)| !entry.is_open()) {
+        if let Some(first) = self.finished_at(self.start).cloned() {
             self.start = first.end;
-            self.map.remove(first.clone());
+            self.resting.remove(first);
         }
-        debug_assert!(self.map.len() > MAX_CHECKED || self.is_counted(), "the counts are wrong: {self:?}");
+        debug_assert!(self.numbers().ranges > MAX_CHECKED || self.is_counted(), "wrong counts: {self:?}");
     }
 
-    /// True if each offset has an entry, and the counts agree with the entries.
+    /// True if each offset has one entry, and the counts agree with the entries.
     fn is_counted(&self) -> bool {
-        let count = |counts: fn(&Entry) -> bool| -> i64 {
-            self.iter().filter(|(_, entry)| counts(entry)).map(|(offsets, _)| length(offsets)).sum()
-        };
-        count(|_| true) == self.end - self.start
-            && count(Entry::is_open) == self.open
-            && count(|entry| matches!(entry.state, State::Archiving(_))) == self.archiving
+        let mut counts = Counts::default();
+        let mut all = 0;
+        for (offsets, entry) in self.active.iter().chain(self.resting.iter()) {
+            counts.add(entry, length(offsets));
+            all += length(offsets);
+        }
+        all == self.end - self.start && counts == self.counts
     }
+}
+
+/// Returns the entries of these offsets, with their ranges cut to fit.
+fn within(map: &Entries, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
+    let Range { start, end } = offsets;
+    let found = (start < end).then(|| map.overlapping(start..end)).into_iter().flatten();
+    found.map(move |(range, entry)| (range.start.max(start)..range.end.min(end), entry))
+}
+
+/// Returns the smallest range that has the offsets of both. Only the first may be empty.
+fn hull(one: Range<Offset>, other: Range<Offset>) -> Range<Offset> {
+    if one.is_empty() { other } else { one.start.min(other.start)..one.end.max(other.end) }
 }
 
 /// Returns the number of offsets in a range.

@@ -5,8 +5,9 @@ use std::ops::Range;
 use ottla_types::Offset;
 
 use super::{
-    SharePartition,
-    records::{Entry, State, Storage, length},
+    MAX_OPEN, Numbers, SharePartition,
+    entry::{Entry, State, Storage},
+    records::length,
 };
 use crate::{RecordState, StateBatch, StateWrite};
 
@@ -46,18 +47,19 @@ impl SharePartition {
         if self.writing.is_some() || !self.needs_write() {
             return None;
         }
-        let is_finished = |entry: &Entry| matches!(entry.state, State::Finished(_));
-        let unfinished = self.records.iter().find(|(_, entry)| !is_finished(entry));
-        let start = unfinished.map_or(self.records.end(), |(offsets, _)| offsets.start);
+        let Numbers { end, open, .. } = self.numbers();
+        let is_unfinished = |entry: &Entry| !matches!(entry.state, State::Finished(_));
+        let start = self.records.first(self.records.start(), is_unfinished).unwrap_or(end);
         let mut batches = Vec::new();
-        let mut finished = 0;
-        for (offsets, entry) in self.records.within(start..self.records.end()) {
-            finished += if is_finished(entry) { length(&offsets) } else { 0 };
-            if entry.storage == Storage::Changed {
+        // Finished records count as open until this write has stored them.
+        let mut finished = end - start - open;
+        for (offsets, entry) in self.records.active_within(self.records.unstored()) {
+            finished += if is_unfinished(entry) { 0 } else { length(&offsets) };
+            if entry.storage == Storage::Changed && offsets.start >= start {
                 push(&mut batches, self.batch_of(offsets, entry));
             }
         }
-        self.set_storage(Storage::Changed, Storage::Writing);
+        self.records.set_storage(Storage::Changed, Storage::Writing);
         self.has_changes = false;
         self.writing = Some(start);
         debug_assert!(start >= self.sent_start, "a finished record never opens again");
@@ -77,17 +79,17 @@ impl SharePartition {
     pub fn written(&mut self, is_stored: bool) {
         let Some(start) = self.writing.take() else { return };
         if !is_stored {
-            self.set_storage(Storage::Writing, Storage::Changed);
+            self.records.set_storage(Storage::Writing, Storage::Changed);
             self.has_changes = true;
             return;
         }
         self.stored_start = start;
         self.has_stored_finished = self.has_sent_finished;
-        let finished = self.records.update_all(|entry| {
+        let finished = self.records.update_active(self.records.unstored(), |entry| {
             (entry.storage == Storage::Writing && matches!(entry.state, State::Finished(_)))
                 .then_some(Entry::FINISHED)
         });
-        self.set_storage(Storage::Writing, Storage::Stored);
+        self.records.set_storage(Storage::Writing, Storage::Stored);
         self.after_finishing(&finished);
     }
 
@@ -97,7 +99,7 @@ impl SharePartition {
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         let mut letters = Vec::new();
         let mut room = LETTERS.min(self.records.numbers().archiving);
-        for (offsets, entry) in self.records.iter() {
+        for (offsets, entry) in self.records.active() {
             if room == 0 {
                 break;
             }
@@ -122,13 +124,12 @@ impl SharePartition {
             .sum()
     }
 
-    fn set_storage(&mut self, from: Storage, storage: Storage) {
-        self.records.update_all(|entry| (entry.storage == from).then(|| Entry { storage, ..entry.clone() }));
-    }
-
     fn batch_of(&self, offsets: Range<Offset>, entry: &Entry) -> StateBatch {
+        // A long state outlasts the settings that have allowed it.
+        let may_be_long =
+            self.settings.passes_open_records() || self.records.end() - self.records.start() > MAX_OPEN;
         let state = match entry.state {
-            State::Finished(_) if self.settings.counts_open_records => return self.finished_batch(offsets),
+            State::Finished(_) if may_be_long => return self.finished_batch(offsets),
             State::Finished(state) => state,
             State::Archiving(_) => RecordState::Archiving,
             State::Available | State::Waiting(_) | State::Held(_) => RecordState::Available,
@@ -140,9 +141,9 @@ impl SharePartition {
     /// records may finish behind a slow one. Their different outcomes would let the stored state grow without
     /// a limit.
     fn finished_batch(&self, offsets: Range<Offset>) -> StateBatch {
-        let finished_at = |offset| self.records.at(offset).filter(|(_, entry)| !entry.is_open());
-        let start = finished_at(offsets.start - 1).map_or(offsets.start, |(before, _)| before.start);
-        let end = finished_at(offsets.end).map_or(offsets.end, |(after, _)| after.end);
+        let finished_at = |offset| self.records.finished_at(offset);
+        let start = finished_at(offsets.start - 1).map_or(offsets.start, |before| before.start);
+        let end = finished_at(offsets.end).map_or(offsets.end, |after| after.end);
         StateBatch { offsets: start..end, state: RecordState::Archived, delivery_count: i16::MAX }
     }
 }

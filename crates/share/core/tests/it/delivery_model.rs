@@ -106,8 +106,16 @@ impl Model {
 
     /// True if the window reaches this offset.
     pub(crate) fn has_room_for(&self, offset: Offset) -> bool {
-        let open = self.records[..offset as usize].iter().filter(|record| record.is_open()).count() as i64;
-        let used = if self.settings.counts_open_records { open } else { offset - self.start() };
+        let DeliverySettings { counts_open_records, orders_keys, backoff, .. } = self.settings;
+        let mut open_keys = BTreeSet::new();
+        let mut in_work = 0;
+        for record in self.records[..offset as usize].iter().filter(|record| record.is_open()) {
+            let is_blocked = record.key.is_some_and(|key| !open_keys.insert(key)) && orders_keys;
+            let waits = matches!(record.phase, Phase::Free(from) if is_blocked || from > self.now);
+            in_work += i64::from(!waits || record.progress != Progress::Stored);
+        }
+        let is_span = !counts_open_records && !orders_keys && backoff == ReleaseDelay::Off;
+        let used = if is_span { offset - self.start() } else { in_work };
         used < self.settings.max_locks
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_net::blocking::lock;
 use ottla_service::{spawn_job_on, yield_now};
 use ottla_share_core::{
     StateWrite,
@@ -44,7 +45,11 @@ impl Queue {
         let mut backoff = BACKOFF;
         while let Some((write, confirmations)) = self.change(next).flatten() {
             let result = self.store(write).await;
-            if self.change(|state| state.core.written(result.is_ok())).is_none() {
+            let end = |state: &mut State| {
+                state.write_error = result.as_ref().err().map(|error| error.code);
+                state.core.written(result.is_ok());
+            };
+            if self.change(end).is_none() {
                 // A new queue may have read the state before this write.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
@@ -91,7 +96,7 @@ impl Queue {
         while let Some((letters, settings)) = self.change(next).flatten() {
             let Some(settings) = settings else {
                 let all = DeadLetter { offsets: 0..Offset::MAX, ..letters[0].clone() };
-                self.change(|state| state.core.archive(&[all], Offset::MAX));
+                self.archive(&[all], Offset::MAX);
                 continue;
             };
             match self
@@ -102,8 +107,9 @@ impl Queue {
                 .await
             {
                 Ok(end) => {
-                    let written = self.change(|state| state.core.archive(&letters, end));
-                    counts.dead_letters.add(written.unwrap_or(0).unsigned_abs());
+                    let written = self.archive(&letters, end);
+                    *lock(&self.deliveries.letters).entry(self.key.clone()).or_default() += written;
+                    counts.dead_letters.add(written.unsigned_abs());
                     yield_now().await;
                     backoff.reset();
                     warnings.ends();
@@ -111,10 +117,20 @@ impl Queue {
                 Err(problem) => {
                     counts.failed_dead_letters.add(1);
                     warn_once!(warnings, "{problem}. The records stay open until then");
+                    self.change(|state| state.dead_letter_error = Some(problem));
                     sleep(backoff.next_wait()).await;
                 }
             }
         }
+    }
+
+    /// Finishes the records of `letters` before `end`. Returns their number.
+    fn archive(self: &Arc<Self>, letters: &[DeadLetter], end: Offset) -> i64 {
+        let archive = |state: &mut State| {
+            state.dead_letter_error = None;
+            state.core.archive(letters, end)
+        };
+        self.change(archive).unwrap_or(0)
     }
 
     /// Closes the queue if the stored state was replaced or deleted.

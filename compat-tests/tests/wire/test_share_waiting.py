@@ -1,0 +1,162 @@
+"""Records that wait for a retry or for their key: the bytes that they cost, and the good records beside them."""
+
+import random
+
+import pytest
+
+from harness.checks import metrics
+from harness.clients.rdkafka import produce
+from harness.nodes.broker import Broker
+from harness.waiting import until
+from harness.wire import dead_letters
+from harness.wire.groups import Client
+from harness.wire.raw import batches
+from harness.wire.share import ACCEPT, REJECT, RELEASE, ShareGroup, ack, acquired, delivered, results
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="Kafka lacks these configs and metrics, and lets last attempts share a response"),
+    pytest.mark.xdist_group("share-waiting"),
+]
+
+ORDER = {"ottla.share.key.order.enable": "true"}
+LONG_WAIT = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "60000"}
+#: The key of each job, by its number.
+SPREADS = {
+    "one key": lambda at: 0,
+    "hot key": lambda at: at if at % 3 else 0,
+    "mixed": lambda at: at % 4,
+    "sorted": lambda at: at // 10,
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    broker = Broker(tmp_path_factory.mktemp("share-waiting"), {"offsets.topic.num.partitions": "1"})
+    try:
+        yield metrics.Monitored(broker, None).broker
+    finally:
+        broker.kill()
+
+
+@pytest.fixture
+def group(node, unique):
+    return ShareGroup(Client(node), unique("workers"))
+
+
+@pytest.fixture
+def jobs(group, unique):
+    return group.client.create(unique("jobs"), 1)
+
+
+def add(node, topic: str, records: list[dict], batch: int, codec: str = "none") -> None:
+    produce(node.bootstrap, topic, records, linger_ms=5000, batch_num_messages=batch, compression_type=codec)
+
+
+def shown(node, group, topic: str, *names: str) -> list[float | None]:
+    found = metrics.of(node)
+    return [found.get(metrics.sample(f"ottla_share_{name}", group=group.name, topic=topic)) for name in names]
+
+
+def work(session, good: int, fails=lambda offset: False) -> list[bytes]:
+    """Works until this number of jobs is accepted. Returns the batches of each response."""
+    sent = []
+    while good > 0:
+        response = session.next()
+        sent.append(results(response)[0]["Records"])
+        offsets = acquired(response)
+        assert session.acknowledge(*(ack(at, at, RELEASE if fails(at) else ACCEPT) for at in offsets)) == 0
+        good -= sum(not fails(at) for at in offsets)
+    return sent
+
+
+@pytest.mark.parametrize("spread", SPREADS)
+@pytest.mark.parametrize("batch, codec", [(60, "none"), (10, "zstd")])
+def test_sends_at_most_three_times_the_bytes(node, group, jobs, spread, batch, codec):
+    group.configure(ORDER)
+    noise, unpacked = random.Random(1), metrics.sample("ottla_share_unpacked_batches_total")
+    add(
+        node,
+        jobs,
+        [{"key": f"{SPREADS[spread](at):04}", "value": noise.randbytes(36)} for at in range(60)],
+        batch,
+        codec,
+    )
+    before = metrics.of(node)[unpacked]
+    with group.consumer(jobs) as session:
+        sent = b"".join(work(session, 60))
+    assert len(sent) <= 3 * 60 * 40
+    assert all(one.crc_holds for one in batches(sent))
+    assert 0 < metrics.of(node)[unpacked] - before <= 60 // batch + 1, "each batch is unpacked once"
+
+
+def test_sends_one_header_when_tiny_jobs_lie_far_apart(group, jobs):
+    group.configure(ORDER)
+    for key in range(10):
+        group.write(jobs, 3, key=b"%d" % key)
+    with group.consumer(jobs) as session:
+        assert [[one.count for one in batches(sent)] for sent in work(session, 30)] == [[10]] * 3
+
+
+def test_goes_on_when_failed_jobs_wait_for_retries(node, group, jobs):
+    group.configure(LONG_WAIT)
+    for _ in range(6):
+        group.write(jobs, 500)
+    with group.consumer(jobs) as session:
+        work(session, 2997, fails=lambda offset: offset % 1000 == 0)
+    assert shown(node, group, jobs, "lag", "waiting_retries") == [3, 3]
+
+
+def test_goes_on_when_a_frequent_key_is_blocked(node, group, jobs):
+    group.configure(ORDER | LONG_WAIT)
+    add(node, jobs, [{"key": "hot" if at % 5 else str(at), "value": "x"} for at in range(4000)], 100)
+    with group.consumer(jobs) as session:
+        work(session, 800, fails=lambda offset: offset % 5)
+    assert shown(node, group, jobs, "open_records", "blocked_records", "stalled_partitions") == [1, 3199, 0]
+    assert metrics.of(node)[metrics.sample("ottla_memory_used_bytes", part="queues")] > 100_000
+
+
+def test_finds_other_key_when_it_ends_a_huge_batch(node, group, jobs):
+    group.configure(ORDER)
+    add(node, jobs, [{"key": "a"}] * 45_000 + [{"key": "b"}], 45_001)
+    with group.consumer(jobs) as session:
+        assert session.take(2, MaxWaitMs=3_600_000) == {0: 1, 45_000: 1}
+
+
+def test_sends_last_attempt_alone_in_its_response(group, unique):
+    topic, indexes, done = group.client.create(unique("jobs"), 6), range(6), set()
+    for index in indexes:
+        group.write(topic, 2, index)
+    with group.consumer(topic, indexes=indexes) as session:
+        while len(done) < 12:
+            response = session.next()
+            got = {(index, at): count for index in indexes for at, count in acquired(response, index).items()}
+            assert 5 not in got.values() or len(got) == 1
+            acks = {index: [] for index, _ in got}
+            for (index, at), count in got.items():
+                acks[index].append(ack(at, at, RELEASE if count < 5 else ACCEPT))
+            assert session.acknowledge(Topics=session.topics(acks)) == 0
+            done |= {place for place, count in got.items() if count == 5}
+
+
+def test_shows_queue_without_workers_after_restart(node, group, jobs, unique):
+    """The dead letter needs no worker either. A group that has never fetched must not get a start."""
+    dead = unique("dlq.late")
+    rejecting = ShareGroup(group.client, unique("rejecting"), {dead_letters.TOPIC: dead})
+    new = ShareGroup(group.client, unique("new"))
+    group.write(new.prepare(jobs), 5)
+    for one, outcome in ((group, RELEASE), (rejecting, REJECT)):
+        with one.consumer(jobs) as session:
+            assert session.take(5) == delivered(0, 4)
+            assert session.acknowledge(ack(0, 0, outcome), ack(1, 4)) == 0
+    node.kill()
+    group.client.connect(node.start())
+    until("the backlog", lambda: shown(node, group, jobs, "lag", "open_records") == [1, 1])
+    group.write(jobs, 2)
+    assert shown(node, group, jobs, "lag") == [3]
+    letters = lambda: shown(node, rejecting, jobs, "waiting_dead_letters", "dead_letters_total")
+    until("the waiting dead letter", lambda: letters() == [1, 0])
+    dead_letters.create(group, dead)
+    until("the written dead letter", lambda: letters() == [0, 1])
+    with rejecting.session(jobs) as session:
+        assert (session.take(2), letters()) == (delivered(5, 6), [0, 1])
+    assert new.state(jobs).summary()["StartOffset"] == -1

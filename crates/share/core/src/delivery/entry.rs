@@ -1,0 +1,101 @@
+//! The state of one record.
+
+use std::sync::Arc;
+
+use ottla_types::Millis;
+
+use super::Cause;
+use crate::RecordState;
+
+/// The state of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Available,
+    /// The record becomes available at this time.
+    Waiting(Millis),
+    Held(Lock),
+    Archiving(Cause),
+    Finished(RecordState),
+}
+
+/// The lock of a member on a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Lock {
+    pub(super) member: Arc<str>,
+    pub(super) since: Millis,
+    pub(super) until: Millis,
+}
+
+/// The progress of a record's last change to the share coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Storage {
+    Changed,
+    Writing,
+    Stored,
+}
+
+/// Everything that is known about a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) state: State,
+    /// Number of deliveries.
+    pub(super) count: i16,
+    pub(super) storage: Storage,
+    /// True while an earlier record of the same key is open.
+    pub(super) is_blocked: bool,
+}
+
+impl Entry {
+    /// A record that is finished for good. All such records are equal, so that their ranges merge.
+    pub(super) const FINISHED: Self = Self::stored(State::Finished(RecordState::Archived), 0);
+
+    pub(super) const fn stored(state: State, count: i16) -> Self {
+        Self { state, count, storage: Storage::Stored, is_blocked: false }
+    }
+
+    /// Returns the entry in a new state that must be stored.
+    pub(super) fn changed(&self, state: State) -> Self {
+        Self { state, count: self.count, storage: Storage::Changed, is_blocked: self.is_blocked }
+    }
+
+    /// Returns the entry in a new state that only this leader knows.
+    pub(super) fn with(&self, state: State) -> Self {
+        Self { state, count: self.count, storage: self.storage, is_blocked: self.is_blocked }
+    }
+
+    pub(super) fn blocked(&self, is_blocked: bool) -> Self {
+        Self { is_blocked, ..self.clone() }
+    }
+
+    /// True until the record is finished, and that is stored.
+    pub(super) fn is_open(&self) -> bool {
+        *self != Self::FINISHED
+    }
+
+    pub(super) fn is_deliverable(&self) -> bool {
+        self.state == State::Available && self.storage == Storage::Stored && !self.is_blocked
+    }
+
+    /// True if a delivery of this unfinished record has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        match self.state {
+            State::Available | State::Waiting(_) | State::Archiving(_) => self.count > 0,
+            State::Held(_) => self.count > 1,
+            State::Finished(_) => false,
+        }
+    }
+
+    /// True if no fetch, acknowledgement or write concerns the record now.
+    pub(super) fn is_resting(&self) -> bool {
+        self.storage == Storage::Stored
+            && match self.state {
+                State::Finished(_) | State::Waiting(_) => true,
+                State::Available => self.is_blocked,
+                State::Held(_) | State::Archiving(_) => false,
+            }
+    }
+
+    pub(super) fn lock(&self) -> Option<&Lock> {
+        if let State::Held(lock) = &self.state { Some(lock) } else { None }
+    }
+}

@@ -1,0 +1,150 @@
+//! Limits how far deliveries run ahead of the first unfinished record (ADR 0063).
+//!
+//! The stored state needs one batch for each range of finished records, and at most one for each delivered
+//! record that is open. Only a first delivery can raise that sum. So a check there keeps the state storable.
+
+use ottla_types::Offset;
+
+use super::{
+    MAX_OPEN, SharePartition,
+    entry::{Entry, State},
+    records::length,
+};
+use crate::state::MAX_BATCHES;
+
+/// Number of stored batches, or of runs of keys, from which no further batch of the log is opened.
+const MAX_PLACES: i64 = 40_000;
+/// Number of records by which the last batch may exceed [`MAX_PLACES`]. Its rest is opened later.
+const LAST_BATCH: i64 = 4_000;
+/// Number of stored batches from which only the first unfinished record gets a first delivery.
+const MAX_STORED: i64 = MAX_BATCHES as i64 - 2_000;
+/// Number of records that wait for their key, from which no further batch is opened.
+const MAX_BLOCKED: i64 = 1_000_000;
+/// Estimated memory in bytes of a range of records, and of a run of a key.
+const ENTRY_BYTES: usize = 136;
+
+/// A limit that keeps new records from all members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// `share.partition.max.record.locks`, as a span of offsets from the start.
+    Span,
+    /// `share.partition.max.record.locks`, as a number of records in work.
+    Locks,
+    /// The limits for records that wait for a retry or for their key.
+    Waiting,
+    /// The broker's memory for such records.
+    Memory,
+}
+
+/// The first open record of a key for which other records wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlockingKey {
+    /// The record's offset.
+    pub offset: Offset,
+    /// Number of records that wait.
+    pub waiting: i64,
+    /// True if a delivery of the record has failed.
+    pub has_failed: bool,
+}
+
+/// Facts that explain why a share partition advances slowly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Obstacles {
+    /// Records that members hold.
+    pub held: i64,
+    /// Records that get another delivery after a failed one, or have it now.
+    pub retries: i64,
+    /// The key for which most records wait.
+    pub key: Option<BlockingKey>,
+    /// The limit that is reached, unless a fetch or the end of a write would bring progress.
+    pub limit: Option<Limit>,
+}
+
+impl SharePartition {
+    /// Returns the estimated memory in bytes.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        (self.numbers().ranges + self.key_runs()) * ENTRY_BYTES
+    }
+
+    /// Tells whether the state may grow. If not, waiting records count like records in work.
+    pub fn set_has_memory(&mut self, has_memory: bool) {
+        self.has_memory = has_memory;
+    }
+
+    /// Returns facts for operators. The cost grows with the records in work, and with the keys.
+    #[must_use]
+    pub fn obstacles(&self) -> Obstacles {
+        let count = |test: fn(&Entry) -> bool| -> i64 {
+            self.records.active().filter(|(_, entry)| test(entry)).map(|(offsets, _)| length(offsets)).sum()
+        };
+        let busiest = self.keys.as_ref().and_then(|keys| keys.awaited().max_by_key(|(_, waiting)| *waiting));
+        let has_failed = |offset| self.records.at(offset).is_some_and(|(_, entry)| entry.has_failed());
+        let (room, limit) = self.tightest_limit();
+        let advances = count(|entry| entry.is_deliverable() || matches!(entry.state, State::Finished(_))) > 0;
+        Obstacles {
+            held: count(|entry| entry.lock().is_some()),
+            retries: self.numbers().waiting
+                + count(|entry| entry.has_failed() && !matches!(entry.state, State::Archiving(_))),
+            key: busiest.map(|(offset, waiting)| BlockingKey {
+                offset,
+                waiting,
+                has_failed: has_failed(offset),
+            }),
+            limit: (room <= 0 && !advances).then_some(limit),
+        }
+    }
+
+    /// Returns the number of further records that all limits allow.
+    pub(super) fn room(&self) -> i64 {
+        self.tightest_limit().0
+    }
+
+    /// Returns the number of records that one batch may open, if there is any [`room`](Self::room).
+    pub(super) fn room_for_batch(&self) -> i64 {
+        (MAX_OPEN - self.in_work()).min(MAX_PLACES + LAST_BATCH - self.places())
+    }
+
+    /// Returns how many deliverable records from `offset` on may be acquired, after `count` deliveries.
+    pub(super) fn storable(&self, offset: Offset, count: i16) -> i64 {
+        if count > 0 {
+            return MAX_OPEN;
+        }
+        // The first record always gets through, because its end shrinks the state.
+        (MAX_STORED - self.stored_batches()).clamp(i64::from(offset == self.records.start()), MAX_OPEN)
+    }
+
+    fn tightest_limit(&self) -> (i64, Limit) {
+        let numbers = self.numbers();
+        let max_locks = self.settings.max_locks.min(MAX_OPEN);
+        if !self.settings.passes_open_records() {
+            (max_locks - (numbers.end - numbers.start), Limit::Span)
+        } else if self.places() >= MAX_PLACES || numbers.blocked >= MAX_BLOCKED {
+            (0, Limit::Waiting)
+        } else if !self.has_memory && self.in_work() < max_locks {
+            (max_locks - numbers.open, Limit::Memory)
+        } else {
+            (max_locks - self.in_work(), Limit::Locks)
+        }
+    }
+
+    fn in_work(&self) -> i64 {
+        let numbers = self.numbers();
+        numbers.open - numbers.waiting - numbers.blocked
+    }
+
+    /// Returns an upper bound for the batches of the stored state, whatever becomes of the held records.
+    fn stored_batches(&self) -> i64 {
+        let numbers = self.numbers();
+        // Finished ranges merge, so at most every second range is one.
+        numbers.ranges as i64 / 2 + numbers.delivered
+    }
+
+    fn places(&self) -> i64 {
+        self.stored_batches().max(self.key_runs() as i64)
+    }
+
+    fn key_runs(&self) -> usize {
+        self.keys.as_ref().map_or(0, |keys| keys.runs())
+    }
+}

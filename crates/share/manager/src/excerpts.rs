@@ -1,0 +1,153 @@
+//! Builds batches that have only the acquired records, without I/O (ADR 0063).
+//!
+//! A group that lets records wait comes back to a batch many times. An excerpt looks like a compacted batch:
+//! its records keep their offsets and timestamps. It is not compressed, and names no producer.
+
+mod cache;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use ottla_records::{Batch, BatchBuilder, BatchHeader, RecordView, TimestampType};
+use ottla_types::Offset;
+
+pub(crate) use cache::{BatchId, Cache};
+
+/// Size in bytes from which a page takes no further record. An excerpt reads whole pages.
+const PAGE_BYTES: usize = 2 << 10;
+
+/// Some records of a batch, as small uncompressed batches. So each record can be found without the others.
+#[derive(Debug)]
+pub(crate) struct Unpacked {
+    /// The pages have all records with these offsets.
+    offsets: Range<Offset>,
+    pages: Vec<Batch>,
+    /// The memory of the pages.
+    pub(crate) bytes: usize,
+}
+
+impl Unpacked {
+    /// Unpacks the records from `from` on, as far as they fit into `max_bytes`. `None` if one is malformed.
+    pub(crate) fn of(batch: &Batch, from: Offset, max_bytes: usize) -> Option<Self> {
+        let mut unpacked = Self { offsets: from..batch.header.next_offset(), pages: Vec::new(), bytes: 0 };
+        let mut page = builder(&batch.header, from);
+        each_record(batch, |record| {
+            if record.offset < from {
+                return true;
+            }
+            if page.size_in_bytes() >= PAGE_BYTES {
+                unpacked.add(std::mem::replace(&mut page, builder(&batch.header, record.offset)));
+            }
+            if unpacked.bytes + size_with(&page, record) > max_bytes {
+                unpacked.offsets.end = record.offset;
+                return false;
+            }
+            page.append_copy(record);
+            true
+        })?;
+        unpacked.add(page);
+        Some(unpacked)
+    }
+
+    fn add(&mut self, page: BatchBuilder) {
+        self.bytes += page.size_in_bytes() + 2 * size_of::<Batch>();
+        // The copy drops the builder's spare capacity.
+        self.pages.extend(Batch::parse(&page.build().to_vec().into(), 0));
+    }
+
+    /// Returns the pages, if they have all records with the `wanted` offsets.
+    pub(crate) fn pages_with(&self, wanted: &[Range<Offset>]) -> Option<&[Batch]> {
+        let span = span(wanted)?;
+        (self.offsets.start <= span.start && span.end <= self.offsets.end).then_some(&self.pages)
+    }
+}
+
+/// Returns a batch with the `wanted` offsets of the stored batch with this header. `sources` are that batch,
+/// or its pages. `None` if the stored batch is smaller than the excerpt, or malformed.
+pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<Offset>]) -> Option<Batch> {
+    let span = span(wanted)?;
+    let next_wanted = |from: Offset| {
+        let next = wanted.get(wanted.partition_point(|offsets| offsets.end <= from));
+        next.map_or(Offset::MAX, |offsets| offsets.start.max(from))
+    };
+    let mut excerpt = builder(header, span.start);
+    let mut fits = true;
+    let mut next = span.start;
+    while fits
+        && let Some(source) = sources.get(sources.partition_point(|it| it.header.next_offset() <= next))
+    {
+        each_record(source, |record| {
+            if next_wanted(record.offset) == record.offset {
+                fits = size_with(&excerpt, record) < header.size_in_bytes();
+                if fits {
+                    excerpt.append_copy(record);
+                }
+            }
+            fits && record.offset + 1 < span.end
+        })?;
+        next = next_wanted(source.header.next_offset());
+    }
+    fits.then(|| Batch::parse(&excerpt.last_offset(span.end - 1).build(), 0).ok())?
+}
+
+/// Joins consecutive excerpts where one header can describe them. A header is larger than a small record.
+pub(crate) fn join(mut excerpts: &[Batch]) -> Vec<bytes::Bytes> {
+    let mut joined = Vec::new();
+    while let Some(first) = excerpts.first() {
+        let fits = |next: &&Batch| {
+            next.header.partition_leader_epoch == first.header.partition_leader_epoch
+                && append_time(&next.header) == append_time(&first.header)
+                && next.header.last_offset() - first.header.base_offset <= i32::MAX.into()
+        };
+        let same;
+        (same, excerpts) = excerpts.split_at(excerpts.iter().take_while(fits).count());
+        let mut all = builder(&first.header, first.header.base_offset);
+        for excerpt in same {
+            each_record(excerpt, |record| {
+                all.append_copy(record);
+                true
+            });
+            all = all.last_offset(excerpt.header.last_offset());
+        }
+        joined.push(all.build());
+    }
+    joined
+}
+
+/// Calls `step` for each record until it returns false. `None` if a record is malformed or out of order.
+fn each_record(batch: &Batch, mut step: impl FnMut(&RecordView<'_>) -> bool) -> Option<()> {
+    let mut records = batch.records().ok()?;
+    let mut possible = batch.header.base_offset..batch.header.next_offset();
+    while let Some(record) = records.try_next().ok()? {
+        if !possible.contains(&record.offset) {
+            return None;
+        }
+        possible.start = record.offset + 1;
+        if !step(&record) {
+            break;
+        }
+    }
+    Some(())
+}
+
+/// Begins a batch with those fields of `header` that consumers show.
+fn builder(header: &BatchHeader, base_offset: Offset) -> BatchBuilder {
+    let builder = BatchBuilder::new(base_offset).leader_epoch(header.partition_leader_epoch);
+    match append_time(header) {
+        Some(time) => builder.log_append_time(time),
+        None => builder,
+    }
+}
+
+fn append_time(header: &BatchHeader) -> Option<i64> {
+    (header.timestamp_type() == TimestampType::LogAppendTime).then_some(header.max_timestamp)
+}
+
+fn size_with(builder: &BatchBuilder, record: &RecordView<'_>) -> usize {
+    builder.size_with(record.timestamp, record.key, record.value, record.headers)
+}
+
+fn span(ranges: &[Range<Offset>]) -> Option<Range<Offset>> {
+    Some(ranges.first()?.start..ranges.last()?.end)
+}

@@ -1,0 +1,68 @@
+//! The batches that were unpacked last, of all groups.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ottla_types::{Millis, Offset, TopicPartitionId};
+
+use super::Unpacked;
+
+/// Time in milliseconds after its last use from which a batch may be dropped, although there is room.
+const KEPT_MS: i64 = 10_000;
+/// Memory of an entry in bytes, without its pages.
+const ENTRY_BYTES: usize = 512;
+
+/// A stored batch. The checksum tells it from a batch that compaction or a truncation has put in its place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BatchId {
+    pub(crate) partition: TopicPartitionId,
+    pub(crate) base_offset: Offset,
+    pub(crate) crc: u32,
+    pub(crate) leader_epoch: i32,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    batches: BTreeMap<BatchId, (Millis, Arc<Unpacked>)>,
+    by_use: BTreeSet<(Millis, BatchId)>,
+    bytes: usize,
+}
+
+impl Cache {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn get(&mut self, id: BatchId, now: Millis) -> Option<Arc<Unpacked>> {
+        let (used, unpacked) = self.batches.get_mut(&id)?;
+        self.by_use.remove(&(std::mem::replace(used, now), id));
+        self.by_use.insert((now, id));
+        Some(unpacked.clone())
+    }
+
+    pub(crate) fn insert(&mut self, id: BatchId, unpacked: Arc<Unpacked>, now: Millis, max_bytes: usize) {
+        self.remove(id);
+        self.bytes += ENTRY_BYTES + unpacked.bytes;
+        self.batches.insert(id, (now, unpacked));
+        self.by_use.insert((now, id));
+        self.shrink(now, max_bytes);
+    }
+
+    /// Drops the batches that are no longer used. Then drops the least recently used ones beyond `max_bytes`.
+    pub(crate) fn shrink(&mut self, now: Millis, max_bytes: usize) {
+        while let Some(&(used, id)) = self.by_use.first()
+            && (self.bytes > max_bytes || used.plus(KEPT_MS) <= now)
+        {
+            self.remove(id);
+        }
+    }
+
+    fn remove(&mut self, id: BatchId) {
+        if let Some((used, unpacked)) = self.batches.remove(&id) {
+            self.by_use.remove(&(used, id));
+            self.bytes -= ENTRY_BYTES + unpacked.bytes;
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Chooses the bytes that a member gets for its acquired records: stored batches, or excerpts of them.
+
+use std::{ops::Range, slice, sync::Arc};
+
+use ottla_net::{Part, blocking::lock};
+use ottla_records::{Batch, BatchHeader};
+use ottla_replica_manager::{LogBatch, Replica};
+use ottla_types::Offset;
+
+use crate::{
+    Deliveries,
+    batches::with_records,
+    excerpts::{BatchId, Unpacked, excerpt, join},
+};
+
+/// Maximum bytes of one batch that are unpacked at a time. The rest follows when the group arrives there.
+const MAX_UNPACKED: usize = 16 << 20;
+
+/// The records of one partition in a response.
+#[derive(Default)]
+pub(crate) struct Outgoing {
+    parts: Vec<Part>,
+    /// Excerpts that follow the parts.
+    excerpts: Vec<Batch>,
+}
+
+impl Outgoing {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.excerpts.is_empty()
+    }
+
+    pub(crate) fn add_excerpt(&mut self, excerpt: Batch) {
+        self.excerpts.push(excerpt);
+    }
+
+    pub(crate) fn add_stored(&mut self, batch: LogBatch) {
+        self.join_excerpts();
+        batch.parts.into_iter().for_each(|part| self.push(part));
+    }
+
+    pub(crate) fn finish(mut self) -> Vec<Part> {
+        self.join_excerpts();
+        self.parts
+    }
+
+    fn join_excerpts(&mut self) {
+        self.parts.extend(join(&std::mem::take(&mut self.excerpts)).into_iter().map(Part::Bytes));
+    }
+
+    /// Adds a part. Adjacent ranges of a file become one, so that one `sendfile` call sends them.
+    fn push(&mut self, part: Part) {
+        if let (Some(Part::File { file, offset, len }), Part::File { file: next, offset: at, len: more }) =
+            (self.parts.last_mut(), &part)
+            && Arc::ptr_eq(file, next)
+            && *offset + *len as u64 == *at
+        {
+            *len += more;
+        } else {
+            self.parts.push(part);
+        }
+    }
+}
+
+impl Deliveries {
+    /// Returns a batch with only the `acquired` records, or `None` if the member gets the stored batch. Adds
+    /// the bytes that were read and unpacked to `work`.
+    pub(crate) fn excerpt(
+        &self,
+        replica: &Replica,
+        batch: &LogBatch,
+        acquired: &[Range<Offset>],
+        work: &mut usize,
+    ) -> Option<Batch> {
+        let header = &batch.header;
+        let BatchHeader { base_offset, crc, partition_leader_epoch: leader_epoch, .. } = *header;
+        let count: i64 = acquired.iter().map(|offsets| offsets.end - offsets.start).sum();
+        // Only one fetch can have the first deliveries of most records. That fetch needs no copy.
+        if 2 * count > header.next_offset() - base_offset {
+            return None;
+        }
+        let id = BatchId { partition: replica.id(), base_offset, crc, leader_epoch };
+        let now = self.parts.clock.ticks();
+        let known = lock(&self.unpacked).get(id, now);
+        if let Some(pages) = known.as_ref().and_then(|known| known.pages_with(acquired)) {
+            return excerpt(header, pages, acquired);
+        }
+        *work += header.size_in_bytes();
+        self.counts.unpacked_batches.add(1);
+        let max_bytes = self.half_of_memory;
+        let unpack = |batch: &Batch| {
+            // The excerpt's new checksum must not hide damage.
+            batch.verify_crc().ok()?;
+            let unpacked = Unpacked::of(batch, acquired.first()?.start, MAX_UNPACKED.min(max_bytes / 2))?;
+            let sources = unpacked.pages_with(acquired).unwrap_or(slice::from_ref(batch));
+            Some((excerpt(header, sources, acquired), unpacked))
+        };
+        let (found, unpacked) = with_records(replica, batch, unpack).ok()??;
+        *work += unpacked.bytes;
+        lock(&self.unpacked).insert(id, Arc::new(unpacked), now, max_bytes);
+        found
+    }
+}

@@ -1,0 +1,130 @@
+//! The state of each share partition that this broker leads, for metrics and for the console.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_net::blocking::lock;
+use ottla_replica_manager::Replica;
+use ottla_share_core::{
+    DeliverySettings, ShareKey,
+    delivery::{Numbers, Obstacles, SharePartition},
+};
+use ottla_types::{ErrorCode, Offset};
+
+use crate::{Deliveries, batches::reader};
+
+/// The state of one share partition.
+#[derive(Clone, Debug)]
+pub struct QueueStatus {
+    /// The group and the partition.
+    pub key: ShareKey,
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// The reason why the state cannot be read. The backlog is then empty, but unknown.
+    pub load_error: Option<ErrorCode>,
+    /// The records that are not finished.
+    pub backlog: Backlog,
+    /// Dead letters that this broker has written for the partition.
+    pub dead_letters: i64,
+    /// The same for the whole topic. The number does not shrink when another broker takes a partition.
+    pub dead_letters_of_topic: i64,
+}
+
+/// The records of a share partition that are not finished.
+#[derive(Clone, Debug, Default)]
+pub struct Backlog {
+    /// The facts that need no look into the log.
+    pub progress: Progress,
+    /// Offset of the first such record.
+    pub start: Offset,
+    /// Number of such records, including those that were never delivered.
+    pub lag: i64,
+    /// Age of the first such record, in milliseconds. 0 if there is none.
+    pub oldest_ms: i64,
+    /// Offset of the open transaction at which the group has arrived.
+    pub undecided_from: Option<Offset>,
+}
+
+/// The progress of a group in a partition.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// The group's settings.
+    pub settings: Arc<DeliverySettings>,
+    /// The numbers of records.
+    pub numbers: Numbers,
+    /// The reasons for slow progress.
+    pub obstacles: Obstacles,
+    /// The reason why dead letters cannot be written, with the remedy.
+    pub dead_letter_error: Option<String>,
+    /// The reason why acknowledgements cannot be stored.
+    pub write_error: Option<ErrorCode>,
+    /// The start offset and the timestamp of its record, from the last look into the log.
+    pub(crate) oldest: Option<(Offset, i64)>,
+}
+
+impl Progress {
+    pub(crate) fn of(core: &SharePartition) -> Self {
+        let settings = core.settings().clone();
+        Self { settings, numbers: core.numbers(), obstacles: core.obstacles(), ..Self::default() }
+    }
+}
+
+impl Deliveries {
+    /// Returns the state of each share partition that this broker leads. May read from disks.
+    #[must_use]
+    pub fn statuses(&self) -> Vec<QueueStatus> {
+        let mut all = BTreeMap::new();
+        let surveyed = lock(&self.survey.found).clone();
+        for (key, found) in surveyed {
+            let Ok(replica) = self.leader(key.partition) else { continue };
+            let backlog = found.map(|progress| self.backlog(&replica, progress));
+            if let (Ok(backlog), Some(Ok(kept))) = (&backlog, lock(&self.survey.found).get_mut(&key)) {
+                kept.oldest = backlog.progress.oldest;
+            }
+            all.insert(key, (replica, backlog));
+        }
+        for queue in self.all_queues() {
+            all.extend(queue.backlog().map(|it| (queue.key.clone(), (queue.replica.clone(), Ok(it)))));
+        }
+        let letters = lock(&self.letters).clone();
+        let mut of_topics = BTreeMap::<_, i64>::new();
+        for (key, count) in &letters {
+            *of_topics.entry((key.group.clone(), key.partition.topic)).or_default() += count;
+        }
+        let statuses = all.into_iter().map(|(key, (replica, backlog))| QueueStatus {
+            topic: replica.name().topic.clone(),
+            load_error: backlog.as_ref().err().copied(),
+            backlog: backlog.unwrap_or_default(),
+            dead_letters: letters.get(&key).copied().unwrap_or(0),
+            dead_letters_of_topic: of_topics
+                .get(&(key.group.clone(), key.partition.topic))
+                .copied()
+                .unwrap_or(0),
+            key,
+        });
+        statuses.collect()
+    }
+
+    /// Compares a group's progress with the log.
+    pub(crate) fn backlog(&self, replica: &Replica, mut progress: Progress) -> Backlog {
+        let view = replica.view();
+        let start = progress.numbers.start.max(view.log_start);
+        let end = progress.numbers.end.max(start);
+        let unread = (view.high_watermark - end).max(0);
+        if unread == 0 {
+            progress.obstacles.limit = None;
+        }
+        progress.oldest = progress.oldest.filter(|(offset, _)| *offset == start).or_else(|| {
+            let header = replica.read_batches(start, 1, reader(&progress.settings)).ok()?.first()?.header;
+            (header.max_timestamp >= 0).then_some((start, header.max_timestamp))
+        });
+        let now = self.parts.clock.wall().0;
+        let is_undecided = progress.settings.reads_committed && unread > 0 && end >= view.last_stable_offset;
+        Backlog {
+            start,
+            lag: progress.numbers.open + unread,
+            oldest_ms: progress.oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),
+            undecided_from: is_undecided.then_some(view.last_stable_offset),
+            progress,
+        }
+    }
+}
