@@ -3,6 +3,8 @@
 import itertools
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from confluent_kafka import ShareConsumer
 
@@ -15,6 +17,29 @@ from harness.waiting import until
 
 _TOPIC, _PARTITIONS = "jobs", 4
 _ONE_RECORD = "share.acquire.mode=record_limit max.poll.records=1"
+_EXPLICIT = "share.acknowledgement.mode=explicit"
+_BACKOFF = {"share.release.backoff.mode": "exponential"}
+_ORDER = _BACKOFF | {"ottla.share.key.order.enable": "true"}
+#: With the default waits, a job's last attempt comes after 30 s. These waits bring all attempts into a short run.
+_SHORT_BACKOFF = _BACKOFF | {"share.release.backoff.ms": "10"}
+#: Each feature with its topic of good jobs and its group configs. Each of its faults has a topic and configs, too.
+_FAULTS = [
+    (
+        "back-off",
+        "good",
+        _BACKOFF,
+        {"1 in 1,000 fails": ("failing", _BACKOFF), "1 in 1,000 fails, all attempts": ("failing", _SHORT_BACKOFF)},
+    ),
+    (
+        "order per key",
+        "keys",
+        _ORDER,
+        {"blocked key has 1 in 100": ("rare-key", _ORDER), "blocked key has 1 in 5": ("hot-key", _ORDER)},
+    ),
+]
+#: The microseconds for which a worker computes on each job.
+_JOBS = {"jobs of 20 µs": 20, "empty jobs": 0}
+_WORKERS = 4
 #: The client gets the JVM's best compiler, unlike the clients of tests.
 _JVM = "-Xmx1G -XX:TieredStopAtLevel=4"
 
@@ -22,16 +47,48 @@ _JVM = "-Xmx1G -XX:TieredStopAtLevel=4"
 def share_consumers(run: Run) -> None:
     """Measures Java's share consumers on a backlog, and the first record of a new consumer with librdkafka."""
     with run.single() as node:
-        create_topic(node.broker.bootstrap, _TOPIC, _PARTITIONS)
-        arguments = map(str, (node.broker.bootstrap, _TOPIC, _PARTITIONS, run.scaled(4_000_000)))
-        streams = {"stdout": subprocess.PIPE, "text": True}
-        with launch(settings.KAFKA_BROKER_VERSION, "ShareLoad", *arguments, options=_JVM, **streams) as java:
-            try:
-                _backlog(run, _Consumers(run, node, java))
-            finally:
-                java.kill()
+        with _consumers(run, node) as consumers:
+            consumers.fill(_TOPIC, 4_000_000)
+            _backlog(run, consumers)
         for number in range(run.scaled(2)):
             run.record("new share consumer, start to first record, ms", _first_record(node, f"new-{number}") * 1000)
+
+
+def failing_jobs(run: Run) -> None:
+    """Measures the rate of good jobs beside bad ones. A run without bad jobs comes just before, for comparison."""
+    if run.target.kind == "kafka":
+        # Kafka has neither back-off nor order per key.
+        return
+    with run.single() as node, _consumers(run, node) as consumers:
+        consumers.fill("good", 4_000_000)
+        consumers.fill("failing", 4_000_000, bad_every=1000)
+        consumers.fill("keys", 1_000_000, has_keys=True)
+        consumers.fill("rare-key", 1_000_000, has_keys=True, bad_every=100)
+        consumers.fill("hot-key", 1_000_000, has_keys=True, bad_every=5)
+
+        def rate(topic: str, group: dict[str, str], micros: int) -> float:
+            config = f"{_EXPLICIT} work.micros={micros}"
+            return consumers.measure(_WORKERS, 2 if micros else 5, config, topic, group)["rate"]
+
+        # These runs warm up the client's JVM.
+        rate("failing", _SHORT_BACKOFF, 0)
+        rate("hot-key", _ORDER, 0)
+        for _, (jobs, micros) in itertools.product(range(run.scaled(3)), _JOBS.items()):
+            for feature, good_topic, group, faults in _FAULTS:
+                alone = rate(good_topic, group, micros)
+                run.record(f"{jobs}, {feature}: jobs/s", alone)
+                for fault, (topic, config) in faults.items():
+                    run.record(f"{jobs}, {fault}: good jobs, %", 100 * rate(topic, config, micros) / alone)
+
+
+@contextmanager
+def _consumers(run: Run, node: Single) -> Iterator["_Consumers"]:
+    streams = {"stdout": subprocess.PIPE, "text": True}
+    with launch(settings.KAFKA_BROKER_VERSION, "ShareLoad", node.broker.bootstrap, options=_JVM, **streams) as java:
+        try:
+            yield _Consumers(run, node, java)
+        finally:
+            java.kill()
 
 
 class _Consumers:
@@ -39,12 +96,22 @@ class _Consumers:
 
     def __init__(self, run: Run, node: Single, java: subprocess.Popen):
         self.run, self.node, self.java, self._numbers = run, node, java, itertools.count()
+        self._good_jobs: dict[str, int] = {}
 
-    def measure(self, consumers: int, seconds: float, config: str = "") -> dict[str, float]:
-        """Returns the records per second, and the broker's CPU seconds per million records."""
-        group = f"group-{next(self._numbers)}"
-        configure_group([self.node.broker], group)
-        command = f"{consumers} {self.run.scaled(seconds * 1000)} group.id={group} {config}"
+    def fill(self, topic: str, records: int, has_keys: bool = False, bad_every: int = 0) -> None:
+        """Creates a topic. Its backlog is written before the next run begins."""
+        create_topic(self.node.broker.bootstrap, topic, _PARTITIONS)
+        records = self.run.scaled(records)
+        self._good_jobs[topic] = records - (bad_every and records // bad_every)
+        print("fill", topic, _PARTITIONS, records, has_keys, bad_every, file=self.java.stdin, flush=True)
+
+    def measure(
+        self, consumers: int, seconds: float, config: str = "", topic: str = _TOPIC, group_config: dict | None = None
+    ) -> dict[str, float]:
+        """Returns the good jobs per second, and the broker's CPU seconds per million of them."""
+        group, limit = f"group-{next(self._numbers)}", self._good_jobs[topic] * 3 // 4
+        configure_group([self.node.broker], group, group_config)
+        command = f"run {topic} {consumers} {self.run.scaled(seconds * 1000)} {limit} group.id={group} {config}"
         print(command, file=self.java.stdin, flush=True)
         self._count()
         began, cpu = time.monotonic(), self.node.cpu()
