@@ -31,7 +31,7 @@ use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{DecodeError, EncodeError, ErrorCodes, Request, messages::OttlaActAsRequest};
 use ottla_metrics::Channel;
 use ottla_types::Backoff;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, Semaphore};
 use tracing::debug;
 
 pub use connections::{Address, Connections};
@@ -74,6 +74,9 @@ pub struct PeerOptions {
     pub backoff: Backoff,
     /// Maximum size of a response in bytes. A longer one closes the connection.
     pub max_response_bytes: usize,
+    /// Free bytes for responses, at least `max_response_bytes`. A response waits for its bytes, and holds
+    /// them until its last slice is dropped. With this, a response that is too long is only skipped.
+    pub response_memory: Option<Arc<Semaphore>>,
     /// Counts the requests and responses.
     pub metrics: Arc<Channel>,
     /// Protection of the connection.
@@ -99,6 +102,7 @@ impl Default for PeerOptions {
             receive_buffer: None,
             backoff: Backoff::from_millis(50, 1_000),
             max_response_bytes: 100 << 20,
+            response_memory: None,
             metrics: Arc::default(),
             security: Arc::default(),
             user: None,
@@ -139,6 +143,9 @@ pub enum PeerError {
     /// The response is malformed, too long, or belongs to another request. The connection was closed.
     #[error("the answer is malformed: {0}")]
     Corrupt(#[from] DecodeError),
+    /// The response has this many bytes, and was skipped. See [`PeerOptions::response_memory`].
+    #[error("the answer has {0} bytes, which is too long")]
+    TooLong(usize),
     /// The request has a field that its version cannot encode. This is a bug in the caller.
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -266,7 +273,11 @@ impl Peer {
                     Err(PeerError::TimedOut)
                 }
             };
-            let body = body.inspect_err(|_| target.failed(options))?;
+            let body = body.inspect_err(|error| {
+                if !matches!(error, PeerError::TooLong(_)) {
+                    target.failed(options);
+                }
+            })?;
             target.succeeded();
             Ok(AnyResponse { link, version, body })
         })

@@ -21,7 +21,7 @@ use ottla_service::Task;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf},
-    sync::{mpsc, oneshot, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     time::Instant,
 };
 use tracing::debug;
@@ -111,7 +111,8 @@ impl Link {
         let (closed, closing) = watch::channel(false);
         let (read, write) = tokio::io::split(stream);
         let read = BufReader::with_capacity(READ, read);
-        let reader = Reader { read, max: options.max_response_bytes, pool, meter: meter.clone() };
+        let memory = options.response_memory.clone();
+        let reader = Reader { read, max: options.max_response_bytes, memory, pool, meter: meter.clone() };
         Task::start("peer-connection", run(target.to_string(), reader, write, queue, closing)).detach();
         Self {
             socket,
@@ -155,7 +156,8 @@ impl Link {
         if let Some(user) = &options.user
             && self.ask(0, &options.client_id, &**user).await?.error_code != 0
         {
-            let why = "this node may not act for users. It needs ClusterAction and Alter on the cluster";
+            let why = "this node may not act for users. It needs ClusterAction and Alter on the cluster, \
+                       and current metadata";
             return Err(PeerError::Refused(why.into()));
         }
         Ok(())
@@ -308,9 +310,22 @@ async fn write_all(
     Ok(())
 }
 
+/// A frame with its share of [`PeerOptions::response_memory`].
+struct Counted {
+    frame: Bytes,
+    _share: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
 struct Reader {
     read: BufReader<ReadHalf<Stream>>,
     max: usize,
+    memory: Option<Arc<Semaphore>>,
     pool: Arc<BufferPool>,
     meter: Meter,
 }
@@ -319,24 +334,42 @@ impl Reader {
     async fn read_all(mut self, in_flight: &InFlight, room: &tokio::sync::Notify) -> std::io::Result<()> {
         loop {
             let announced = self.read.read_i32().await.inspect_err(|error| self.meter.note_end(error))?;
-            let length = usize::try_from(announced).ok().filter(|length| (4..=self.max).contains(length));
+            let max = if self.memory.is_some() { usize::MAX } else { self.max };
+            let length = usize::try_from(announced).ok().filter(|length| (4..=max).contains(length));
             let front = |in_flight: &InFlight| in_flight.0.lock().pop_front();
             let Some(length) = length else {
                 let text = "its length is invalid";
                 return reject(front(in_flight), text);
             };
-            let mut frame = self.frame(length).await?;
-            let correlation_id = frame.get_i32();
+            let (correlation_id, answer) = self.answer(length).await?;
             let waiting = front(in_flight);
             room.notify_one();
             match waiting {
                 Some(waiting) if waiting.correlation_id == correlation_id => {
                     // The caller may have stopped waiting.
-                    let _ = waiting.reply.send(Ok(frame));
+                    let _ = waiting.reply.send(answer);
                 }
                 other => return reject(other, "it answers another request"),
             }
         }
+    }
+
+    /// Reads or skips a response. Returns its correlation id, too.
+    async fn answer(&mut self, length: usize) -> std::io::Result<(i32, Answer)> {
+        if length > self.max {
+            let mut frame = (&mut self.read).take(length as u64);
+            let correlation_id = frame.read_i32().await?;
+            tokio::io::copy_buf(&mut frame, &mut tokio::io::sink()).await?;
+            return Ok((correlation_id, Err(PeerError::TooLong(length))));
+        }
+        let mut frame = match self.memory.clone() {
+            Some(memory) => {
+                let share = memory.acquire_many_owned(length as u32).await.map_err(std::io::Error::other)?;
+                Bytes::from_owner(Counted { frame: self.frame(length).await?, _share: share })
+            }
+            None => self.frame(length).await?,
+        };
+        Ok((frame.get_i32(), Ok(frame)))
     }
 
     /// Reads a frame. The length is within bounds. The kernel provides the buffer's pages only as bytes

@@ -315,6 +315,23 @@ async fn rejects_malformed_answers() {
 }
 
 #[tokio::test]
+async fn skips_a_long_answer_when_responses_have_a_budget() {
+    let memory = Arc::new(tokio::sync::Semaphore::new(1 << 20));
+    let options = PeerOptions { response_memory: Some(memory.clone()), ..options() };
+    let play = || -> Play {
+        let mut lengths = [2 << 20, 996].into_iter();
+        Box::new(move |_, _, id| Some(framed(&[&id.to_be_bytes()[..], &vec![0; lengths.next()?]].concat())))
+    };
+    let (peer, count) = peer(options, play).await;
+    assert!(matches!(heartbeat(&peer).await, Err(PeerError::TooLong(_))));
+    let request = super::AnyRequest::new(|_| HeartbeatRequest::default());
+    let answer = peer.exchange(Duration::from_secs(60), 0..=2, request).await.expect("fits");
+    assert_eq!((memory.available_permits(), count.load(Ordering::SeqCst)), ((1 << 20) - 1000, 1));
+    drop(answer);
+    assert_eq!(memory.available_permits(), 1 << 20);
+}
+
+#[tokio::test]
 async fn rejects_a_huge_array_before_reserving_memory() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("has an address").port();
