@@ -1,9 +1,11 @@
 //! Blocks: the batches between two index entries. Finds the damaged ones among them (docs/adr/0027).
 
-use std::ops::Range;
+use std::{io, ops::Range};
 
 use ottla_records::BatchHeader;
 use ottla_types::{LeaderEpoch, Offset};
+
+use crate::scan::Scanner;
 
 /// Knowledge about a block that does not come from its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +56,24 @@ impl Block {
     /// True if all batches are as they were written.
     pub(crate) fn is_whole(&self, bytes: &[u8]) -> bool {
         self.leads_to_digest(batches(bytes).take_while(is_sound))
+    }
+
+    /// Same as [`is_whole`](Self::is_whole), but reads the file in pieces.
+    pub(crate) fn is_whole_in(&self, scanner: &mut Scanner<'_>) -> io::Result<bool> {
+        let mut at = self.bytes.start;
+        let mut sum = self.digests[0];
+        while at < self.bytes.end {
+            let Ok(header) = BatchHeader::parse(scanner.bytes(at, BatchHeader::LEN)?) else {
+                return Ok(false);
+            };
+            let end = at + header.size_in_bytes() as u64;
+            if end > self.bytes.end || !scanner.is_checksum_valid(at, &header)? {
+                return Ok(false);
+            }
+            sum = digest(sum, &header);
+            at = end;
+        }
+        Ok(sum == self.digests[1])
     }
 
     /// True if offsets, lengths, leader epochs and checksum fields are as they were written.
@@ -153,6 +173,22 @@ mod tests {
         let offsets = bases[0]..bases[2] + 2;
         let has_gaps = bases[2] != bases[0] + 4;
         (Block { bytes: 0..bytes.len() as u64, offsets, digests, has_gaps }, bytes)
+    }
+
+    #[test]
+    fn finds_each_change_when_it_reads_in_pieces() {
+        let (block, bytes) = block([0, 2, 4]);
+        let is_whole = |bytes: &[u8]| {
+            let mut file = tempfile::tempfile().expect("a file");
+            io::Write::write_all(&mut file, bytes).expect("writes");
+            block.is_whole_in(&mut Scanner::new(&file, block.bytes.end, 16, &mut Vec::new())).expect("reads")
+        };
+        assert!(is_whole(&bytes));
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(!is_whole(&changed) && !is_whole(&bytes[..at]), "byte {at}");
+        }
     }
 
     fn flips(bytes: &[u8]) -> impl Iterator<Item = (usize, Vec<u8>)> {

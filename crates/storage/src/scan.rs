@@ -189,7 +189,12 @@ impl<'a> Scanner<'a> {
 
     /// Reads the whole batch at `position`.
     pub(crate) fn whole(&self, position: u64, header: &BatchHeader) -> io::Result<Bytes> {
-        read_range(self.file, position, header.size_in_bytes())
+        let len = header.size_in_bytes();
+        let mut bytes = Vec::with_capacity(ottla_records::compression::transient_capacity(len));
+        bytes.resize(len, 0);
+        let got = read_full(self.file, &mut bytes, position)?;
+        bytes.truncate(got);
+        Ok(bytes.into())
     }
 }
 

@@ -141,6 +141,15 @@ impl LogReader {
         }
         BUFFER.with_borrow_mut(|buffer| {
             let len: usize = run.iter().map(Block::len).sum();
+            // Many readers can meet a large batch at once. Only the search for its damage needs all of it.
+            if len > KEPT_BUFFER
+                && let Ok(file) = self.open_segment(&view.handle)
+            {
+                let mut scanner = Scanner::new(&file, run[0].bytes.start + len as u64, WHOLE, buffer);
+                if run.iter().all(|block| block.is_whole_in(&mut scanner).unwrap_or(false)) {
+                    return Ok(());
+                }
+            }
             buffer.resize(len.max(buffer.len()), 0);
             let read = self.read_stored(view, run[0].bytes.start, &mut buffer[..len]);
             let examined = read.and_then(|()| self.examine(view, run, &buffer[..len]));

@@ -19,6 +19,13 @@ pub struct RecordView<'a> {
     pub headers: Headers<'a>,
 }
 
+impl RecordView<'_> {
+    /// Returns the bytes of the key, the value and the encoded headers.
+    pub fn size(&self) -> usize {
+        self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len) + self.headers.bytes.len()
+    }
+}
+
 /// A header of a record. The key should be UTF-8, but neither Kafka nor Ottla checks that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
@@ -39,6 +46,12 @@ impl Headers<'_> {
     /// True if no headers are left.
     pub fn is_empty(&self) -> bool {
         self.left == 0
+    }
+
+    /// Returns the first `count` headers.
+    #[must_use]
+    pub fn first(self, count: usize) -> Self {
+        Self { left: count.min(self.left as usize) as u32, ..self }
     }
 }
 

@@ -76,6 +76,20 @@ impl<'a> Records<'a> {
             record::parse(self.cursor.take(at, len)).map_err(|fault| BatchError::Record { index, fault })?;
         Ok(Some(self.base.view(fields)))
     }
+
+    /// Skips the next record if [`try_next`](Self::try_next) would refuse its size, and returns its entry.
+    ///
+    /// # Errors
+    /// As `try_next`. [`BatchError::TooLarge`] then means a block of the codec, which cannot be skipped.
+    pub fn skip_large(&mut self) -> Result<Option<Entry>, BatchError> {
+        if !self.cursor.is_compressed()
+            || self.cursor.index == self.cursor.count
+            || self.cursor.locate(self.limit)?.is_some_and(|(_, len)| len <= self.limit)
+        {
+            return Ok(None);
+        }
+        Ok(Some(Entry::new(self.base, skip::large_record(&mut self.cursor)?)))
+    }
 }
 
 /// A record without its key, value and headers.

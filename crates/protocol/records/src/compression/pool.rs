@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use super::memory::Kept;
+use super::memory::{Kept, transient_capacity};
 
 /// Minimum space in bytes for the next output of a codec. Producers write LZ4 blocks of this size. A zstd
 /// block has twice the size.
@@ -76,7 +76,9 @@ impl Buffer {
         if self.bytes.len() - self.end < n {
             let len = (self.end + n).max(2 * CHUNK).next_multiple_of(CHUNK);
             // Grows by at least half, so that a large record is not copied for every chunk.
-            self.bytes.resize(len.max(self.end + self.end / 2), 0);
+            let len = len.max(self.end + self.end / 2);
+            self.bytes.reserve(transient_capacity(len) - self.bytes.len());
+            self.bytes.resize(len, 0);
         }
         &mut self.bytes[self.end..]
     }
