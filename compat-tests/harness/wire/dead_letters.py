@@ -36,3 +36,13 @@ def headers(group: ShareGroup, topic: str, offset: int, count: int = 1, cause: s
     """Returns the six headers of the dead letter for an offset of partition 0."""
     values = {"topic": topic, "partition": 0, "offset": offset, "group": group.name, "delivery.count": count}
     return [(f"__dlq.errors.{key}", str(value).encode()) for key, value in (values | {"message": cause}).items()]
+
+
+def idle_group(connection: Connection, group: str, topic: str, config: dict[str, str]) -> None:
+    """Creates a share group without members, which begins at offset 0 of the topic's first partition."""
+    entries = [{"Name": key, "Value": value} for key, value in config.items()]
+    change = {"Resources": [{"ResourceType": 32, "ResourceName": group, "Configs": entries}]}
+    assert connection.ask("IncrementalAlterConfigs", 1, change)["Responses"][0]["ErrorCode"] == 0
+    start = {"GroupId": group, "Topics": [{"TopicName": topic, "Partitions": [{"PartitionIndex": 0}]}]}
+    connection.ask("FindCoordinator", 3, {"Key": group})
+    until("the group", lambda: connection.ask("AlterShareGroupOffsets", 0, start)["ErrorCode"] == 0)

@@ -117,13 +117,14 @@ impl Client {
 
     fn build(options: ClientOptions, addresses: Option<AddressBook>) -> Self {
         let ClientOptions { bootstrap, controllers, peers, timeout, notice } = options;
+        let keeps_buffers = addresses.is_none() && peers.response_memory.is_none();
         Self {
             bootstrap,
             controllers,
             timeout,
             notice,
             request_timeout: peers.request_timeout,
-            connections: Connections::new(peers, if addresses.is_some() { 0 } else { KEPT_BUFFERS }),
+            connections: Connections::new(peers, if keeps_buffers { KEPT_BUFFERS } else { 0 }),
             addresses,
             failed: AtomicUsize::new(0),
             was_slow: AtomicBool::new(false),
@@ -282,6 +283,7 @@ impl Client {
             PeerError::Unsupported { api } => {
                 Error::Unsupported { address, api: api::by_key(api).map_or("the request", |api| api.name) }
             }
+            PeerError::TooLong(bytes) => Error::TooLong { bytes },
             PeerError::Refused(reason) => Error::Login { address, reason },
             PeerError::Corrupt(_) | PeerError::Encode(_) => {
                 Error::Malformed { address, reason: error.to_string() }

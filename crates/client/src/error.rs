@@ -93,6 +93,9 @@ pub enum Error {
     /// A response cannot be decoded, or a request cannot be encoded.
     #[error("the exchange with {address} failed ({reason}). Check that the port is a Kafka listener")]
     Malformed { address: String, reason: String },
+    /// A response exceeds the memory that the caller has given to the client.
+    #[error("a response of {bytes} bytes is too large")]
+    TooLong { bytes: usize },
     /// A fetched batch is damaged.
     #[error("a batch of {at} is invalid: {reason}")]
     Corrupt { at: TopicPartition, reason: BatchError },
@@ -169,6 +172,7 @@ impl Error {
             Self::UnknownNode { .. } | Self::Unreachable { .. } => ErrorCode::REQUEST_TIMED_OUT,
             Self::Handshake { .. } | Self::Malformed { .. } => ErrorCode::NETWORK_EXCEPTION,
             Self::NoListener { .. } => ErrorCode::LISTENER_NOT_FOUND,
+            Self::TooLong { .. } => ErrorCode::MESSAGE_TOO_LARGE,
             Self::Corrupt { .. } => ErrorCode::CORRUPT_MESSAGE,
             Self::NoOffset { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Login { .. } => ErrorCode::SASL_AUTHENTICATION_FAILED,

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
     fetch_response::{AbortedTransaction, PartitionData},
 };
 use ottla_net::peer::AnyRequest;
-use ottla_records::{Batch, BatchError, RecordView, batches_lenient};
+use ottla_records::{Batch, BatchError, Entry, RecordView, batches_lenient};
 use ottla_types::{NodeId, TopicId, TopicPartition};
 
 use crate::{Client, Error, To, aborted::Aborted, client::TOPIC_ID_VERSION, topic_name};
@@ -131,31 +131,100 @@ pub fn read_records(
     offsets: &mut Range<i64>,
     each: &mut dyn FnMut(FetchedRecord<'_>) -> bool,
 ) -> Result<bool, BatchError> {
+    let mut is_too_large = false;
+    let goes_on =
+        scan_records(batches, aborted, hides_aborted, record_limit, offsets, &mut |found| match found {
+            Found::Record(one) => each(one),
+            Found::Earlier { .. } => true,
+            Found::TooLarge { .. } => {
+                is_too_large = true;
+                false
+            }
+        })?;
+    if is_too_large { Err(BatchError::TooLarge { limit: record_limit as u64 }) } else { Ok(goes_on) }
+}
+
+/// A step of [`scan_records`]. `bytes` is the decompressed size, as far as it is known.
+#[expect(missing_docs, reason = "the fields are those of a record")]
+pub enum Found<'a> {
+    /// A wanted record.
+    Record(FetchedRecord<'a>),
+    /// A wanted record that exceeds the limit, or whose codec has a block that does.
+    TooLarge { offset: i64, timestamp: i64, bytes: usize },
+    /// A record before the wanted ones. A small batch can have millions, so the caller may give up.
+    Earlier { bytes: usize },
+}
+
+/// Same as [`read_records`], but `each` also learns of the records that it does not get.
+///
+/// # Errors
+/// A batch is malformed, or its checksum is wrong.
+pub fn scan_records(
+    batches: Bytes,
+    aborted: &[AbortedTransaction],
+    hides_aborted: bool,
+    record_limit: usize,
+    offsets: &mut Range<i64>,
+    each: &mut dyn FnMut(Found<'_>) -> bool,
+) -> Result<bool, BatchError> {
     let mut aborted = Aborted::new(aborted);
     for batch in batches_lenient(batches) {
         let batch = &batch?;
         batch.verify_crc()?;
         let is_aborted = aborted.hides(batch)?;
         let is_hidden = batch.header.is_control() || (is_aborted && hides_aborted);
-        if !is_hidden {
-            let mut records = batch.records_up_to(record_limit)?;
-            while let Some(record) = records.try_next()?
-                && record.offset < offsets.end
-            {
-                // A batch can begin before the wanted offset.
-                if record.offset >= offsets.start {
-                    offsets.start = record.offset;
-                    if !each(FetchedRecord { record, batch, is_aborted }) {
-                        return Ok(false);
-                    }
-                    offsets.start += 1;
+        let goes_on = is_hidden
+            || match scan_batch(batch, is_aborted, record_limit, offsets, each) {
+                Err(BatchError::TooLarge { .. }) => {
+                    let header = &batch.header;
+                    let mut rest =
+                        offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
+                    rest.all(|offset| {
+                        offsets.start = offset;
+                        each(Found::TooLarge { offset, timestamp: header.max_timestamp, bytes: record_limit })
+                    })
                 }
-            }
+                scanned => scanned?,
+            };
+        if !goes_on {
+            return Ok(false);
         }
         offsets.start = offsets.start.max(batch.header.next_offset());
         if offsets.is_empty() {
             break;
         }
+    }
+    Ok(true)
+}
+
+fn scan_batch(
+    batch: &Batch,
+    is_aborted: bool,
+    record_limit: usize,
+    offsets: &mut Range<i64>,
+    each: &mut dyn FnMut(Found<'_>) -> bool,
+) -> Result<bool, BatchError> {
+    let mut records = batch.records_up_to(record_limit)?;
+    while !offsets.is_empty() {
+        let (offset, bytes, found) = match records.skip_large()? {
+            Some(Entry { offset, timestamp, size: bytes, .. }) => {
+                (offset, bytes, Found::TooLarge { offset, timestamp, bytes })
+            }
+            None => {
+                let Some(record) = records.try_next()? else { break };
+                (record.offset, record.size(), Found::Record(FetchedRecord { record, batch, is_aborted }))
+            }
+        };
+        if offset >= offsets.end {
+            break;
+        }
+        // A batch can begin before the wanted offset.
+        let is_wanted = offset >= offsets.start;
+        offsets.start = offsets.start.max(offset);
+        if !each(if is_wanted { found } else { Found::Earlier { bytes } }) {
+            return Ok(false);
+        }
+        offsets.start += i64::from(is_wanted);
     }
     Ok(true)
 }

@@ -51,6 +51,15 @@ impl Client {
     /// # Errors
     /// The coordinator's error for the whole group.
     pub async fn share_progress(&self, id: &str) -> Result<BTreeMap<TopicPartition, Progress>, Error> {
+        let all = self.share_partitions(id).await?;
+        Ok(all.into_iter().filter_map(|(at, progress)| Some((at, progress?))).collect_tree())
+    }
+
+    /// Same as [`share_progress`](Self::share_progress), but a partition with an error has `None`.
+    pub(crate) async fn share_partitions(
+        &self,
+        id: &str,
+    ) -> Result<BTreeMap<TopicPartition, Option<Progress>>, Error> {
         let request = |_| {
             let wanted = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(id).into());
             DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted.with_topics(None)])
@@ -60,14 +69,14 @@ impl Client {
             Error::check(group.error_code, group.error_message.as_deref())?;
             let mut found = BTreeMap::new();
             for topic in &group.topics {
-                for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
+                for partition in &topic.partitions {
                     let progress = (partition.start_offset >= 0).then(|| Progress {
                         start_offset: Some(partition.start_offset),
                         leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
                         lag: Some(partition.lag).filter(|lag| *lag >= 0),
                     });
                     let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                    found.insert(at, progress.unwrap_or_default());
+                    found.insert(at, (partition.error_code == 0).then(|| progress.unwrap_or_default()));
                 }
             }
             Ok(found)

@@ -46,7 +46,7 @@ impl From<Error> for Exception {
             Error::Malformed { reason, .. } => {
                 Self::new("org.apache.kafka.common.protocol.types.SchemaException", reason)
             }
-            Error::NoListener { .. } => Self::from_code(code, None),
+            Error::NoListener { .. } | Error::TooLong { .. } => Self::from_code(code, None),
             Error::Corrupt { at, reason } => {
                 Self::from_code(code, Some(&format!("Record batch for partition {at} is invalid: {reason}")))
             }

@@ -1,0 +1,184 @@
+"""The command and the button send the dead letters of a queue again."""
+
+import json
+import subprocess
+
+import pytest
+from confluent_kafka import TopicPartition
+
+from harness import settings
+from harness.checks.console import create, offsets, write
+from harness.clients.browser import request
+from harness.clients.rdkafka import read_all, values
+from harness.clients.worker import Worker
+from harness.costs import state
+from harness.nodes import acls
+from harness.waiting import until
+from harness.wire.connection import Connection
+from harness.wire.dead_letters import COPY, SUITABLE, TOPIC, idle_group
+
+pytestmark = [pytest.mark.only("ottla", reason="Kafka has no such command"), pytest.mark.xdist_group("console-resend")]
+
+
+class Queue:
+    """A share group, its topic with the same name, and a topic for dead letters."""
+
+    def __init__(self, broker, name: str, copies: str = "true", letters: str = "", **config):
+        self.broker, self.name = broker, create(broker, name, **config)
+        self.letters = letters or create(broker, f"dlq.{name}", **SUITABLE)
+        with Connection(broker) as connection:
+            idle_group(connection, name, name, {TOPIC: self.letters, COPY: copies})
+
+    def letter(self, value: str | bytes | None, **facts) -> dict:
+        facts = {"topic": self.name, "partition": 0, "offset": 0, "group": self.name} | facts
+        return {"value": value, "headers": {f"__dlq.errors.{key}": str(fact) for key, fact in facts.items()}}
+
+    def add(self, letters) -> None:
+        write(self.broker, self.letters, list(letters))
+
+    def resend(self, *options: str, code: int = 0, server: str = "") -> dict:
+        line = [
+            settings.OTTLA_BIN,
+            "cluster",
+            "--bootstrap-server",
+            server or self.broker.bootstrap,
+            "resend-dead-letters",
+        ]
+        done = subprocess.run([*line, self.name, "--json", *options], input=b"", capture_output=True)
+        assert done.returncode == code, done
+        return json.loads(done.stdout)
+
+    def jobs(self) -> list[tuple]:
+        return [(it.key(), it.value(), it.headers()) for it in read_all(self.broker.bootstrap, self.name)]
+
+    def values(self) -> list[str]:
+        return [value.decode() for _, value, _ in self.jobs()]
+
+
+@pytest.fixture
+def new_queue(broker, unique):
+    return lambda **options: Queue(broker, unique("jobs"), **options)
+
+
+@pytest.mark.parametrize("copies", [pytest.param("true", marks=pytest.mark.long), "false"])
+def test_sends_each_job_once_when_it_fails_again(broker, new_queue, copies):
+    """The jobs fill several chunks. Their producer tries to send them elsewhere."""
+    queue, count = new_queue(copies=copies), 60
+    headers = [("__dlq.errors.topic", b"other"), ("twice", b"\xff"), ("twice", None)]
+    jobs = [(bytes([0, n % 3]), f"{n:010000} reject".encode(), headers) for n in range(count)]
+    write(broker, queue.name, [dict(zip(("key", "value", "headers"), job, strict=True)) for job in jobs])
+    worker = Worker(broker.bootstrap, queue.name, queue.name)
+    try:
+        until("the dead letters", lambda: offsets(broker, queue.letters)[1] == count)
+        assert queue.resend("--yes")["sent"] == count
+        until("the new dead letters", lambda: offsets(broker, queue.letters)[1] == 2 * count)
+    finally:
+        worker.kill()
+    assert queue.resend("--dry-run")["found"] == count
+    assert queue.jobs() == jobs * 2
+
+
+def test_sends_only_the_rest_when_a_selection_came_first(new_queue):
+    queue = new_queue()
+    other = new_queue(letters=queue.letters)
+    queue.add(one.letter(str(n)) for n in range(5) for one in (queue, other))
+    assert "Add --yes" in queue.resend(code=1)["error"]
+    assert "does not exist" in queue.resend("--only=7", code=1)["error"]
+    runs = (["--only=0:6-7,0:2"], [], [], ["--again", "--only=0:0"])
+    assert [queue.resend("--yes", *options)["sent"] for options in runs] == [2, 3, 0, 1]
+    assert queue.values() == list("130240")
+    assert other.resend("--yes")["sent"] == 5
+
+
+def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue):
+    queue, victim = new_queue(**{"max.message.bytes": "300"}), create(broker, "victim")
+    write(broker, queue.name, [{"value": "purged"}, {"value": "kept"}])
+    [purged] = admin.delete_records([TopicPartition(queue.name, 0, 1)]).values()
+    purged.result()
+    forged = [queue.letter("x", topic=victim), queue.letter("x", topic=queue.letters), queue.letter("x", partition=1)]
+    uncopied = [queue.letter(None, offset=offset) for offset in (0, 1, 99)]
+    sized = [queue.letter(value) for value in ("small", bytes(range(256)), "z" * 1000, "last")]
+    queue.add([*forged, *uncopied, *sized, {"value": "no dead letter"}])
+    # This dead letter is older than the record at its offset.
+    queue.add([queue.letter(None, offset=1) | {"timestamp": 1}])
+    for sent in (4, 0):
+        result = queue.resend("--yes", code=1)
+        named = [error.removeprefix("cannot send ").split(": ")[0] for error in result["errors"]]
+        assert (result["sent"], named) == (sent, ["0:0, 0:1, 0:2", "0:3, 0:5, 0:11", "0:7"])
+    assert queue.resend("--yes", "--discard")["discarded"] == 7
+    assert queue.resend()["found"] == 0
+    assert queue.values() == ["kept", "kept", "small", "z" * 1000, "last"] and offsets(broker, victim) == (0, 0)
+
+
+def test_keeps_the_partitions_when_letters_are_mixed(broker, new_queue):
+    queue = new_queue(partitions=3, letters=create(broker, "dlq.mixed", 2))
+    queue.add(queue.letter(str(n), partition=n % 3) | {"partition": n % 3 % 2} for n in range(9))
+    assert queue.resend("--yes")["sent"] == 9
+    found = values(broker.bootstrap, queue.name, 3)
+    assert ["".join(found[index]) for index in range(3)] == ["036", "147", "258"]
+
+
+def test_refuses_a_letter_when_it_is_in_another_topic(broker, new_queue):
+    write(broker, create(broker, "own"), [new_queue().letter("pay me")])
+    status, _, page = request(broker, "/topics/resend?topic=own&partition=0&offset=0")
+    assert status == 400 and "may be forged" in page
+
+
+@pytest.mark.long
+def test_sends_nothing_when_a_permission_is_missing(tmp_path):
+    """The permissions are those of docs/queues.md."""
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+    login = f'{module} required username="denied" password="{state.PASSWORD}";'
+    (file := tmp_path / "client").write_text(
+        f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}"
+    )
+    with state.StatefulBroker(tmp_path / "node") as broker, Connection(broker) as connection:
+        queue, server = Queue(broker, "jobs"), f"{broker.host}:{broker.ports[state.BROKER]}"
+        queue.add([queue.letter("job")])
+        for *permission, words in (
+            ("describe-configs", "group", "jobs", "read the configuration"),
+            ("read", "topic", "dlq.jobs", "read the topic"),
+            ("describe", "group", "ottla-resend.jobs", "read the offsets"),
+            ("describe", "group", "jobs", "describe group"),
+            ("write", "topic", "jobs", "reads no topic"),
+            ("read", "group", "ottla-resend.jobs", "store the progress"),
+        ):
+            assert words in str(queue.resend("--yes", f"--command-config={file}", code=1, server=server))
+            connection.ask("CreateAcls", 3, {"Creations": [acls.acl(*permission, "*") | {"Principal": "User:denied"}]})
+        queue.resend("--yes", f"--command-config={file}", server=server)
+        assert queue.values() == ["job"]
+
+
+def test_counts_and_sends_letters_when_the_button_is_pressed(tab, broker, new_queue):
+    queue = new_queue()
+    jobs = [json.dumps({"job": n}) for n in range(6)]
+    queue.add([*(queue.letter(job) | {"key": "ann"} for job in jobs), queue.letter("x", group="other")])
+    tab.open("/topics/resend", group=queue.name)
+    tab.fill(pick1=True, pick3=True)
+    tab.until_shown("This writes 2 records")
+    tab.inspect("resend")
+    tab.change(confirm=queue.name)
+    tab.open("/topics/resend", group=queue.name)
+    tab.by_command(only="0:0", discard=True)
+    tab.open("/topics/resend", group=queue.name)
+    queue.add([queue.letter("unseen")])
+    tab.change(confirm=queue.name)
+    assert queue.values() == [jobs[n] for n in (1, 3, 2, 4, 5)]
+    assert f"Sent 3 dead letters of group {queue.name}" in broker.log
+
+
+@pytest.mark.long
+def test_names_the_letter_when_the_button_cannot_send_it(tab, new_queue):
+    queue = new_queue()
+    queue.add([queue.letter("good"), queue.letter("forged", topic="other"), queue.letter("x", group="other")])
+    until("the count", lambda: tab.open("/groups/show", group=queue.name) and "2 dead letters waiting" in tab.text)
+    tab.inspect("queue-dead-letters")
+    tab.click("Send again")
+    tab.change(confirm=queue.name)
+    assert "Cannot send 0:1" in tab.text and "1 dead letter waiting" in tab.text
+    tab.click("Send again")
+    tab.submit(confirm=queue.name)
+    assert "Sent 0 dead letters" in tab.text and "Cannot send 0:1" in tab.text
+    tab.inspect("resend-failed")
+    tab.change(discard=True, confirm=queue.name)
+    assert "letter waiting" not in tab.text and queue.values() == ["good"]

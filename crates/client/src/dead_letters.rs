@@ -1,0 +1,245 @@
+//! Counts the dead letters of a share group (KIP-1191), and sends them to their queue again (ADR 0066).
+//!
+//! A dead letter *waits* until it is sent again or discarded. A consumer group remembers that, because
+//! records cannot be deleted one by one.
+
+mod letter;
+mod offsets;
+mod read;
+mod send;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
+
+pub use letter::Origin;
+use offsets::Handled;
+pub use offsets::Selection;
+use ottla_records::RecordView;
+use ottla_report::RESEND_PREFIX;
+use ottla_types::{ErrorCode, TopicPartition};
+pub use read::Access;
+use read::{Reader, Seen};
+pub use send::{Obstacle, Outcome};
+
+use crate::{Client, ConfigScope, Error, Resource, Spec};
+
+/// Reason why dead letters cannot be read or sent.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the message of each variant shows its meaning")]
+pub enum ResendError {
+    #[error("group {0} has no topic for dead letters. Check its name and errors.deadletterqueue.topic.name")]
+    NoTopic(String),
+    #[error("group {0} reads no topic that you may describe. Start one of its workers, or check the ACLs")]
+    NoTargets(String),
+    #[error("{0} does not exist. Check the selection")]
+    NoPartition(TopicPartition),
+    #[error("too many scattered dead letters wait in {0}. Send or discard the oldest ones first")]
+    Scattered(TopicPartition),
+    #[error("cannot {action}: {cause}")]
+    Failed { action: String, cause: Error },
+}
+
+/// Returns a function that adds the failed action to an error.
+fn cannot(action: String) -> impl FnOnce(Error) -> ResendError {
+    |cause| ResendError::Failed { action, cause }
+}
+
+/// The dead letters that a caller wants.
+#[derive(Clone, Debug, Default)]
+pub struct Choice {
+    /// Id of the share group.
+    pub group: String,
+    /// The topic with the dead letters. `None` for the one in the group's configuration.
+    pub topic: Option<String>,
+    /// The wanted offsets of that topic.
+    pub only: Selection,
+    /// True to include the dead letters that no longer wait.
+    pub again: bool,
+    /// An earlier value of [`DeadLetters::ends`]. Newer dead letters are left out.
+    pub ends: Option<Vec<i64>>,
+}
+
+/// The numbers of the chosen dead letters.
+#[derive(Debug, Default)]
+pub struct Count {
+    /// Dead letters for each topic of the group.
+    pub by_topic: BTreeMap<Arc<str>, usize>,
+    /// Dead letters that name another topic, or are too large to read.
+    pub unfit: usize,
+    /// False if more dead letters may follow.
+    pub is_complete: bool,
+}
+
+impl Count {
+    /// Returns the number of all dead letters.
+    pub fn total(&self) -> usize {
+        self.by_topic.values().sum::<usize>() + self.unfit
+    }
+}
+
+/// The chosen dead letters that existed at one moment. So a job that fails again causes no endless loop.
+pub struct DeadLetters<'a> {
+    reader: Reader<'a>,
+    group: String,
+    topic: String,
+    /// The topics that may get records. Any producer of the dead letters' topic can forge their headers.
+    targets: BTreeSet<Arc<str>>,
+    ends: Vec<i64>,
+    chosen: Vec<(TopicPartition, Range<i64>)>,
+    handled: BTreeMap<TopicPartition, Handled>,
+}
+
+impl<'a> DeadLetters<'a> {
+    /// Looks up the topic, its offsets and the progress. Changes nothing.
+    pub async fn open(access: Access<'a>, choice: Choice) -> Result<Self, ResendError> {
+        let Choice { group, topic, only, again, ends } = choice;
+        let client = access.client;
+        let topic = match topic {
+            Some(topic) => topic,
+            None => configured_topic(client, &group).await?,
+        };
+        let spans = spans(client, &topic).await.map_err(cannot(format!("read the topic {topic}")))?;
+        if let Some(index) = only.partitions().find(|index| *index as usize >= spans.len()) {
+            return Err(ResendError::NoPartition(TopicPartition::new(topic.as_str(), index)));
+        }
+        let handled = progress(client, &group, &spans).await;
+        let handled = handled.map_err(cannot(format!("read the offsets of group {RESEND_PREFIX}{group}")))?;
+        let read =
+            client.share_partitions(&group).await.map_err(cannot(format!("describe group {group}")))?;
+        if read.is_empty() {
+            return Err(ResendError::NoTargets(group));
+        }
+        let targets = read.into_keys().map(|at| at.topic).filter(|name| **name != *topic).collect();
+        let mut chosen = Vec::new();
+        let ends = ends.unwrap_or_else(|| spans.iter().map(|(_, span)| span.end).collect());
+        for ((at, span), end) in spans.into_iter().zip(&ends) {
+            for wanted in only.within(at.partition, span.start..span.end.min(*end)) {
+                let parts = if again { vec![wanted] } else { handled[&at].gaps(wanted) };
+                chosen.extend(parts.into_iter().map(|part| (at.clone(), part)));
+            }
+        }
+        Ok(Self { reader: Reader::new(access), group, topic, targets, ends, chosen, handled })
+    }
+
+    /// Returns the name of the topic with the dead letters.
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Returns the offset of each partition at which the choice ends.
+    pub fn ends(&self) -> &[i64] {
+        &self.ends
+    }
+
+    /// Counts the dead letters within about `max_bytes` of records. `each` gets them with their partitions.
+    pub async fn count(
+        &mut self,
+        max_bytes: usize,
+        each: &mut dyn FnMut(i32, &RecordView<'_>, &Origin<'_>),
+    ) -> Result<Count, ResendError> {
+        let mut count = Count::default();
+        let mut bytes = 0;
+        for (at, mut offsets) in self.chosen.clone() {
+            while !offsets.is_empty() && bytes < max_bytes {
+                let mut note = |seen: Seen<'_>| {
+                    if bytes >= max_bytes {
+                        return false;
+                    }
+                    bytes += seen.bytes;
+                    match seen.record.map(|record| (record, Origin::of(&record))) {
+                        None => count.unfit += 1,
+                        Some((record, Some(origin))) if origin.group == self.group => {
+                            match self.targets.get(origin.topic) {
+                                Some(topic) => *count.by_topic.entry(topic.clone()).or_default() += 1,
+                                None => count.unfit += 1,
+                            }
+                            each(at.partition, &record, &origin);
+                        }
+                        Some(_) => {}
+                    }
+                    true
+                };
+                if !self.reader.step(&at, &mut offsets, true, &mut note).await? {
+                    break;
+                }
+            }
+            if !offsets.is_empty() {
+                return Ok(count);
+            }
+        }
+        Ok(Count { is_complete: true, ..count })
+    }
+
+    /// Ends the wait of the dead letters without sending them. They stay in their topic.
+    pub async fn discard(&mut self) -> Result<(), ResendError> {
+        for (at, offsets) in self.chosen.clone() {
+            let handled = self.with(&at, offsets)?;
+            self.handled.insert(at, handled);
+        }
+        self.store_all().await
+    }
+
+    /// Stores the progress of all partitions, which delays its expiry.
+    async fn store_all(&self) -> Result<(), ResendError> {
+        for at in self.handled.keys() {
+            self.store(at).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the progress of a partition with these further offsets, if it can be stored.
+    fn with(&self, at: &TopicPartition, offsets: Range<i64>) -> Result<Handled, ResendError> {
+        self.handled[at].with(offsets).ok_or_else(|| ResendError::Scattered(at.clone()))
+    }
+
+    async fn store(&self, at: &TopicPartition) -> Result<(), ResendError> {
+        let group = format!("{RESEND_PREFIX}{}", self.group);
+        let (offset, note) = self.handled[at].encode();
+        let offsets = BTreeMap::from([(at.clone(), offset)]);
+        let stored = self.reader.access.client.commit_with_note(&group, None, &offsets, &note).await;
+        stored.map_err(cannot(format!("store the progress in group {group}")))
+    }
+}
+
+impl Client {
+    /// Returns the number of offsets in `topic` that a share group has neither sent again nor discarded.
+    /// Reads no records, so the dead letters of other groups in that topic count, too.
+    pub async fn waiting_dead_letters(&self, group: &str, topic: &str) -> Result<i64, Error> {
+        let spans = spans(self, topic).await?;
+        let handled = progress(self, group, &spans).await?;
+        let gaps = spans.into_iter().flat_map(|(at, span)| handled[&at].gaps(span));
+        Ok(gaps.map(|gap| gap.end - gap.start).sum())
+    }
+}
+
+async fn configured_topic(client: &Client, group: &str) -> Result<String, ResendError> {
+    let configs = client.configs(&[Resource::new(ConfigScope::Group, group)], false).await;
+    let configs = configs.map_err(cannot(format!("read the configuration of group {group}")))?;
+    let name = configs.first().and_then(|config| config.value("errors.deadletterqueue.topic.name"));
+    name.filter(|name| !name.is_empty()).map(Into::into).ok_or_else(|| ResendError::NoTopic(group.into()))
+}
+
+/// Returns the offsets that each partition of a topic has.
+async fn spans(client: &Client, topic: &str) -> Result<Vec<(TopicPartition, Range<i64>)>, Error> {
+    let leaders = read::leaders(client, topic).await?;
+    let starts = client.offsets_at(leaders.clone(), Spec::EARLIEST).await;
+    let ends = client.offsets_at(leaders, Spec::LATEST).await;
+    let spans = starts.into_iter().zip(ends.into_values()).map(|((at, start), end)| Ok((at, start?..end?)));
+    spans.collect::<Result<_, ErrorCode>>().map_err(|code| Error::from_code(code, None))
+}
+
+async fn progress(
+    client: &Client,
+    group: &str,
+    spans: &[(TopicPartition, Range<i64>)],
+) -> Result<BTreeMap<TopicPartition, Handled>, Error> {
+    let stored = client.committed_with_notes(&format!("{RESEND_PREFIX}{group}")).await?;
+    let handled = spans.iter().map(|(at, span)| {
+        let (offset, note) = stored.get(at).map_or((0, ""), |(one, note)| (one.offset, note));
+        (at.clone(), Handled::decode(offset, note, span))
+    });
+    Ok(handled.collect())
+}

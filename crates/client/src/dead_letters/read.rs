@@ -1,0 +1,155 @@
+//! Reads one partition step by step, within the caller's limits.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use ottla_codec::messages::fetch_response::PartitionData;
+use ottla_records::RecordView;
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+
+use super::{ResendError, cannot};
+use crate::{Client, Error, FetchOptions, Found, Position, Spec, scan_records};
+
+/// Size of a fetch in bytes. A larger batch still comes whole.
+const FETCH_BYTES: i32 = 256 << 10;
+/// Longest wait for records that must come from the bucket, in milliseconds. Then the fetch is repeated.
+const WAIT_MS: i32 = 500;
+/// Bytes that each record counts besides its own, so that tiny records reach the limits, too.
+const RECORD_COST: usize = 128;
+
+/// The caller's connections and limits.
+#[derive(Clone, Copy)]
+pub struct Access<'a> {
+    /// Sends all requests but fetches.
+    pub client: &'a Client,
+    /// Sends the fetches. It may limit the size of responses.
+    pub fetcher: &'a Client,
+    /// Maximum size of a decompressed record in bytes. A larger one is not sent.
+    pub record_limit: usize,
+    /// True if the work must end soon.
+    pub stops: &'a dyn Fn() -> bool,
+}
+
+/// An offset with a record.
+pub(super) struct Seen<'a> {
+    pub offset: i64,
+    pub bytes: usize,
+    /// `None` if the record is too large.
+    pub record: Option<RecordView<'a>>,
+}
+
+pub(super) struct Reader<'a> {
+    pub access: Access<'a>,
+    leaders: BTreeMap<TopicPartition, NodeId>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(access: Access<'a>) -> Self {
+        Self { access, leaders: BTreeMap::new() }
+    }
+
+    /// Returns `None` if the topic has no such partition.
+    pub(super) async fn leader(&mut self, at: &TopicPartition) -> Result<Option<NodeId>, Error> {
+        if !self.leaders.contains_key(&TopicPartition::new(at.topic.clone(), 0)) {
+            self.leaders.extend(leaders(self.access.client, &at.topic).await?);
+        }
+        Ok(self.leaders.get(at).copied())
+    }
+
+    /// Passes the records of one fetch to `each`, until it refuses one. Moves the start of `offsets` behind
+    /// the accepted and the missing records. False if the caller stops, or an open transaction is in the way.
+    /// `is_committed` is for dead letters, whose offsets must not be beyond the partition's end.
+    pub(super) async fn step(
+        &mut self,
+        at: &TopicPartition,
+        offsets: &mut Range<i64>,
+        is_committed: bool,
+        each: &mut dyn FnMut(Seen<'_>) -> bool,
+    ) -> Result<bool, ResendError> {
+        let Access { client, record_limit, stops, .. } = self.access;
+        let failed = |error| cannot(format!("read {at}"))(error);
+        let offset = offsets.start;
+        let fetch =
+            async |_| self.fetch(at, offset, is_committed).await.inspect_err(|_| self.leaders.clear());
+        match Box::pin(client.retry(fetch)).await {
+            Ok(data) if offset >= data.high_watermark => offsets.start = offsets.end,
+            Ok(data) if is_committed && offset >= data.last_stable_offset => return Ok(false),
+            Ok(data) => {
+                let mut pass = |found: Found<'_>| match found {
+                    _ if stops() => false,
+                    Found::Earlier { .. } => true,
+                    Found::TooLarge { offset, bytes, .. } => each(Seen { offset, bytes, record: None }),
+                    Found::Record(one) => each(Seen {
+                        offset: one.record.offset,
+                        bytes: one.record.size() + RECORD_COST,
+                        record: Some(one.record),
+                    }),
+                };
+                let aborted = data.aborted_transactions.unwrap_or_default();
+                scan_records(
+                    data.records.unwrap_or_default(),
+                    &aborted,
+                    true,
+                    record_limit,
+                    offsets,
+                    &mut pass,
+                )
+                .map_err(|reason| failed(Error::Corrupt { at: at.clone(), reason }))?;
+            }
+            Err(Error::TooLong { bytes }) => {
+                offsets.start += i64::from(each(Seen { offset, bytes, record: None }));
+            }
+            Err(error) if error.code() == ErrorCode::OFFSET_OUT_OF_RANGE => {
+                let starts =
+                    client.offsets(std::slice::from_ref(at), Spec::EARLIEST).await.map_err(failed)?;
+                offsets.start = match starts.into_values().find(|start| *start > offset) {
+                    Some(start) => start,
+                    None if is_committed => return Err(failed(error)),
+                    None => offsets.end,
+                };
+            }
+            Err(error) => return Err(failed(error)),
+        }
+        offsets.start = offsets.start.min(offsets.end);
+        Ok(!stops())
+    }
+
+    async fn fetch(
+        &mut self,
+        at: &TopicPartition,
+        offset: i64,
+        is_committed: bool,
+    ) -> Result<PartitionData, Error> {
+        let temporary = |code| Error::from_code(code, None).retriable_if_temporary();
+        let leader = self.leader(at).await?.filter(|leader| *leader >= 0);
+        let leader = leader.ok_or_else(|| temporary(ErrorCode::LEADER_NOT_AVAILABLE))?;
+        let options = FetchOptions {
+            wait_ms: WAIT_MS,
+            max_bytes: FETCH_BYTES,
+            partition_bytes: FETCH_BYTES,
+            is_committed,
+        };
+        let from = vec![Position::new(at.clone(), offset)];
+        let found = self.access.fetcher.fetch(leader, from, options).await?.pop();
+        let (_, data) = found.ok_or_else(|| temporary(ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;
+        Error::check(data.error_code, None).map_err(Error::retriable_if_temporary)?;
+        // The high watermark of a new leader can be below the end that its predecessor has told (KIP-207).
+        if offset >= data.high_watermark {
+            let ends = self.access.client.offsets_at(vec![(at.clone(), leader)], Spec::LATEST).await;
+            if is_committed || !ends[at].is_ok_and(|end| end <= offset) {
+                return Err(temporary(ErrorCode::OFFSET_NOT_AVAILABLE));
+            }
+        }
+        let end = if is_committed { data.last_stable_offset } else { data.high_watermark };
+        if offset < end && data.records.as_ref().is_none_or(|records| records.is_empty()) {
+            return Err(temporary(ErrorCode::REQUEST_TIMED_OUT));
+        }
+        Ok(data)
+    }
+}
+
+/// Returns the partitions of a topic with their leaders.
+pub(super) async fn leaders(client: &Client, name: &str) -> Result<Vec<(TopicPartition, NodeId)>, Error> {
+    let unknown = || Error::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None);
+    let topic = client.named_topics(&[name]).await?.pop().ok_or_else(unknown)??;
+    Ok(topic.partitions.iter().map(|one| (TopicPartition::new(name, one.index), one.leader)).collect())
+}

@@ -1,0 +1,296 @@
+//! Writes the records of dead letters to their partitions, one chunk after the other.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    ops::Range,
+};
+
+use ottla_records::{Batch, BatchBuilder, Codec, RecordView};
+use ottla_types::{Clock, ErrorCode, FirstFew, TopicPartition};
+
+use super::{DeadLetters, Origin, ResendError, Seen, cannot};
+use crate::{ProduceOptions, Producer};
+
+/// Bytes of records after which a chunk ends. After a crash, one chunk may be sent twice.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Milliseconds that a record may seem newer than its dead letter. A newer one is another record, for
+/// example in a topic that was made anew.
+const CLOCK_SKEW_MS: i64 = 60_000;
+const OPTIONS: ProduceOptions = ProduceOptions { acks_all: true, timeout_ms: 10_000, topic_id: None };
+/// Errors that refuse a batch for its content. Nothing was written then.
+const REFUSALS: [ErrorCode; 3] =
+    [ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::RECORD_LIST_TOO_LARGE, ErrorCode::INVALID_RECORD];
+
+/// Reason why a dead letter keeps waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[expect(missing_docs, reason = "the message of each variant shows its meaning")]
+pub enum Obstacle {
+    #[error("the headers name a partition that the group does not read, or that ACLs hide from you")]
+    Foreign,
+    #[error("the dead letter has no whole copy, and its topic no longer has the record")]
+    Gone,
+    #[error("the record is too large to read. The command reads up to 128 MiB")]
+    TooLarge,
+    #[error("the topic refuses the record. Check its max.message.bytes and cleanup.policy")]
+    Refused,
+}
+
+/// The result of a run.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// Number of records that were written.
+    pub sent: usize,
+    /// Number of dead letters that cannot be sent.
+    pub left: usize,
+    /// The first of those for each reason, as `partition:offset`.
+    pub obstacles: BTreeMap<Obstacle, FirstFew>,
+    /// False if the run has ended early. Another run continues.
+    pub is_complete: bool,
+    /// The error that has ended the run.
+    pub error: Option<ResendError>,
+}
+
+struct Letter {
+    offset: i64,
+    timestamp: i64,
+    content: Content,
+}
+
+enum Content {
+    /// The record is only at this offset of its partition.
+    Wanted(TopicPartition, i64),
+    /// A batch with only the record.
+    Ready(TopicPartition, Batch),
+    Left(Obstacle),
+}
+
+impl Letter {
+    fn target(&self) -> Option<&TopicPartition> {
+        if let Content::Ready(to, _) = &self.content { Some(to) } else { None }
+    }
+}
+
+struct Run<'a, 'r> {
+    letters: DeadLetters<'a>,
+    clock: &'r dyn Clock,
+    producers: BTreeMap<TopicPartition, Producer<'a>>,
+    outcome: Outcome,
+}
+
+impl DeadLetters<'_> {
+    /// Sends the records in the order of their dead letters. `progress` is called after each chunk.
+    pub async fn send(self, clock: &dyn Clock, progress: &mut dyn FnMut(&Outcome)) -> Outcome {
+        let mut run = Run { letters: self, clock, producers: BTreeMap::new(), outcome: Outcome::default() };
+        match Box::pin(run.send_all(progress)).await {
+            Ok(is_complete) => Outcome { is_complete, ..run.outcome },
+            Err(error) => Outcome { error: Some(error), ..run.outcome },
+        }
+    }
+}
+
+impl Run<'_, '_> {
+    /// False if the run has ended early.
+    async fn send_all(&mut self, progress: &mut dyn FnMut(&Outcome)) -> Result<bool, ResendError> {
+        let chosen = std::mem::take(&mut self.letters.chosen);
+        // A user who cannot store the progress must fail before the first record.
+        self.letters.store_all().await?;
+        for (at, mut offsets) in chosen {
+            while !offsets.is_empty() {
+                let start = offsets.start;
+                let Some(chunk) = self.read_chunk(&at, &mut offsets).await? else { return Ok(false) };
+                let sent = self.send_chunk(&at, start..offsets.start, &chunk).await;
+                self.letters.store(&at).await?;
+                progress(&self.outcome);
+                if !sent? {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the next dead letters of the group with their records, or `None` if the run must end.
+    async fn read_chunk(
+        &mut self,
+        at: &TopicPartition,
+        offsets: &mut Range<i64>,
+    ) -> Result<Option<Vec<Letter>>, ResendError> {
+        let DeadLetters { reader, group, targets, .. } = &mut self.letters;
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+        let mut add = |seen: Seen<'_>| {
+            let content = match seen.record.as_ref().map(Origin::of) {
+                // A large record gets a chunk of its own.
+                _ if bytes > 0 && bytes + seen.bytes > CHUNK_BYTES => return false,
+                None => Content::Left(Obstacle::TooLarge),
+                Some(Some(origin)) if origin.group == group => {
+                    let to =
+                        targets.get(origin.topic).map(|to| TopicPartition::new(to.clone(), origin.partition));
+                    match (to, origin.copy) {
+                        (None, _) => Content::Left(Obstacle::Foreign),
+                        (Some(to), None) => Content::Wanted(to, origin.offset),
+                        (Some(to), Some(copy)) => Content::Ready(to, owned(&copy)),
+                    }
+                }
+                Some(_) => return true,
+            };
+            bytes += seen.bytes;
+            let timestamp = seen.record.map_or(0, |record| record.timestamp);
+            chunk.push(Letter { offset: seen.offset, timestamp, content });
+            true
+        };
+        if !reader.step(at, offsets, true, &mut add).await? || !self.complete(&mut chunk).await? {
+            return Ok(None);
+        }
+        if let Some(first) = chunk.iter().position(|one| matches!(one.content, Content::Wanted(..))) {
+            offsets.start = chunk[first].offset;
+            chunk.truncate(first);
+        }
+        Ok(Some(chunk))
+    }
+
+    /// Checks the partitions, and reads the wanted records while they fit. False if the run must end.
+    async fn complete(&mut self, chunk: &mut [Letter]) -> Result<bool, ResendError> {
+        for letter in &mut *chunk {
+            if let Content::Wanted(to, _) | Content::Ready(to, _) = &letter.content
+                && self.letters.reader.leader(to).await.map_err(cannot(format!("find {to}")))?.is_none()
+            {
+                letter.content = Content::Left(Obstacle::Foreign);
+            }
+        }
+        let mut bytes = 0;
+        for first in 0..chunk.len() {
+            if bytes < CHUNK_BYTES && !self.read_originals(&mut chunk[first..], &mut bytes).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads the record of the first dead letter, and those of later ones that come with the same fetch.
+    async fn read_originals(
+        &mut self,
+        letters: &mut [Letter],
+        bytes: &mut usize,
+    ) -> Result<bool, ResendError> {
+        let Content::Wanted(at, first) = &letters[0].content else { return Ok(true) };
+        let at = at.clone();
+        let mut wanted = BTreeMap::new();
+        for (index, letter) in letters.iter().enumerate() {
+            if let Content::Wanted(to, offset) = &letter.content
+                && *to == at
+                && offset >= first
+            {
+                wanted.entry(*offset).or_insert(index);
+            }
+        }
+        let mut offsets = *first..wanted.keys().next_back().unwrap_or(first) + 1;
+        let mut fill = |seen: Seen<'_>| {
+            let has_room = *bytes < CHUNK_BYTES;
+            if has_room && let Some(index) = wanted.remove(&seen.offset) {
+                *bytes += seen.bytes;
+                let latest = letters[index].timestamp.saturating_add(CLOCK_SKEW_MS);
+                letters[index].content = match seen.record {
+                    Some(record) if record.timestamp > latest => Content::Left(Obstacle::Gone),
+                    Some(record) => Content::Ready(at.clone(), owned(&record)),
+                    None => Content::Left(Obstacle::TooLarge),
+                };
+            }
+            has_room
+        };
+        // By default, a group also gets the records of open and aborted transactions.
+        let goes_on = self.letters.reader.step(&at, &mut offsets, false, &mut fill).await?;
+        for (_, index) in wanted.range(..offsets.start) {
+            letters[*index].content = Content::Left(Obstacle::Gone);
+        }
+        Ok(goes_on)
+    }
+
+    /// Sends the dead letters of `offsets`, and marks them with the other records between them. False if
+    /// the run must end.
+    async fn send_chunk(
+        &mut self,
+        at: &TopicPartition,
+        mut offsets: Range<i64>,
+        chunk: &[Letter],
+    ) -> Result<bool, ResendError> {
+        let same_target = |a: &Letter, b: &Letter| a.target().is_some() && a.target() == b.target();
+        let mut batches: Vec<_> = chunk.chunk_by(same_target).rev().collect();
+        while let Some(letters) = batches.pop() {
+            if (self.letters.reader.access.stops)() {
+                return Ok(false);
+            }
+            let end = letters[letters.len() - 1].offset + 1;
+            match &letters[0].content {
+                Content::Left(why) => self.leave(at, &letters[0], *why),
+                Content::Wanted(..) => unreachable!("a chunk ends before the first missing record"),
+                Content::Ready(to, _) => {
+                    let handled = self.letters.with(at, offsets.start..end)?;
+                    // The producer may have compressed a record, so that it fits.
+                    if self.write(to, letters, Codec::None).await?
+                        || (letters.len() == 1 && self.write(to, letters, Codec::Gzip).await?)
+                    {
+                        self.outcome.sent += letters.len();
+                        self.letters.handled.insert(at.clone(), handled);
+                    } else if letters.len() == 1 {
+                        self.leave(at, &letters[0], Obstacle::Refused);
+                    } else {
+                        batches.extend(letters.chunks(letters.len().div_ceil(2)).rev());
+                        continue;
+                    }
+                }
+            }
+            offsets.start = end;
+        }
+        self.letters.handled.insert(at.clone(), self.letters.with(at, offsets)?);
+        Ok(true)
+    }
+
+    fn leave(&mut self, at: &TopicPartition, letter: &Letter, why: Obstacle) {
+        self.outcome.left += 1;
+        self.outcome.obstacles.entry(why).or_default().push(format!("{}:{}", at.partition, letter.offset));
+    }
+
+    /// Writes one batch. False if the topic refuses its content.
+    async fn write(
+        &mut self,
+        to: &TopicPartition,
+        letters: &[Letter],
+        codec: Codec,
+    ) -> Result<bool, ResendError> {
+        let failed = |error| cannot(format!("write to {to}"))(error);
+        let reader = &mut self.letters.reader;
+        let producer = match self.producers.entry(to.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let leader = reader.leader(to).await.map_err(failed)?.unwrap_or(-1);
+                new.insert(Producer::new(reader.access.client, to.clone(), leader, OPTIONS))
+            }
+        };
+        match producer.send(joined(letters, self.clock.wall().0).compression(codec, None)).await {
+            Ok(()) => Ok(true),
+            Err(error) if REFUSALS.contains(&error.code()) => Ok(false),
+            Err(error) => Err(failed(error)),
+        }
+    }
+}
+
+/// Copies a record into a batch. A list of millions of empty headers would be much larger.
+fn owned(record: &RecordView<'_>) -> Batch {
+    let mut batch = BatchBuilder::with_capacity(record.offset, record.size() + 32);
+    batch.append_copy(record);
+    Batch::parse(&batch.build(), 0).expect("a new batch is valid")
+}
+
+/// Returns a batch with the records. They get a new timestamp, so that their retention begins anew.
+fn joined(letters: &[Letter], timestamp: i64) -> BatchBuilder {
+    let mut all = BatchBuilder::new(0);
+    for (offset, letter) in (0..).zip(letters) {
+        if let Content::Ready(_, batch) = &letter.content {
+            let mut records = batch.records().expect("a new batch is valid");
+            let record = records.try_next().ok().flatten().expect("the batch has one record");
+            all.append_copy(&RecordView { offset, timestamp, ..record });
+        }
+    }
+    all
+}

@@ -1,0 +1,117 @@
+//! `ottla cluster resend-dead-letters`: sends the dead letters of a queue again (docs/queues.md).
+
+use std::cell::OnceCell;
+
+use anyhow::Result;
+use indicatif::{ProgressBar, ProgressFinish};
+use ottla_client::{
+    Client,
+    dead_letters::{Access, Choice, Count, DeadLetters, Outcome, Selection},
+};
+use ottla_records::DEFAULT_RECORD_LIMIT;
+use ottla_types::SystemClock;
+use serde_json::{Value, json};
+
+use super::{FAILED, INTERRUPTED, Output, count, plan::ask, signals::Signals};
+use crate::console;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Id of the share group
+    group: String,
+    /// Partitions and offsets of the dead letters, such as 0:5,0:10-19,2:100-,3
+    #[arg(long, value_name = "SELECTION")]
+    only: Option<Selection>,
+    /// Topic with the dead letters, if it is not the one in the group's configuration
+    #[arg(long, value_name = "TOPIC")]
+    from: Option<String>,
+    /// Includes dead letters that were sent or discarded before
+    #[arg(long)]
+    again: bool,
+    /// Sends nothing, and no longer counts the dead letters as waiting
+    #[arg(long)]
+    discard: bool,
+    /// Counts the dead letters, and changes nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Skips the question
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// Returns the exit code.
+pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Result<u8> {
+    client.cluster_at_once().await?;
+    // Before the first change, Ctrl-C simply ends the process.
+    let signals = OnceCell::new();
+    let stops = || signals.get().is_some_and(Signals::has_arrived);
+    let access = Access { client, fetcher: client, record_limit: DEFAULT_RECORD_LIMIT, stops: &stops };
+    let only = args.only.clone().unwrap_or_default();
+    let choice =
+        Choice { group: args.group.clone(), topic: args.from.clone(), only, again: args.again, ends: None };
+    let mut letters = DeadLetters::open(access, choice).await?;
+    let found = letters.count(usize::MAX, &mut |_, _, _| {}).await?;
+    let total = found.total();
+    describe(&found, args, letters.topic(), output);
+    if args.dry_run || (total == 0 && found.is_complete) {
+        // The offsets of other records would still count as waiting in the cluster's status.
+        if !args.dry_run {
+            letters.discard().await?;
+        }
+        output.object(|| json!({ "found": total, "sent": 0 }));
+        return Ok(0);
+    }
+    if args.discard {
+        ask("Discard them?", args.yes)?;
+        letters.discard().await?;
+        output.line(format_args!("Discarded {}. --again can still send them.", count(total, "dead letter")));
+        output.object(|| json!({ "found": total, "sent": 0, "discarded": total }));
+        return Ok(0);
+    }
+    ask("All groups of these topics get the records once more. Send them?", args.yes)?;
+    let _ = signals.set(Signals::catch()?);
+    let bar = ProgressBar::new(total as u64).with_finish(ProgressFinish::AndClear);
+    let mut progress = move |so_far: &Outcome| bar.set_position((so_far.sent + so_far.left) as u64);
+    let outcome = letters.send(&SystemClock::new(), &mut progress).await;
+    drop(progress);
+    report(&outcome, total, output);
+    Ok(match outcome.is_complete {
+        true if outcome.left == 0 => 0,
+        false if stops() => INTERRUPTED,
+        _ => FAILED,
+    })
+}
+
+fn describe(found: &Count, args: &Args, topic: &str, output: &mut Output) {
+    let letters = count(found.total(), if args.again { "dead letter" } else { "waiting dead letter" });
+    output.say(format_args!("Found {letters} of group {} in {topic}.", args.group));
+    for (topic, letters) in &found.by_topic {
+        output.say(format_args!("  {letters} for {topic}"));
+    }
+    if found.unfit > 0 {
+        output.say(format_args!("  {} too large, or for topics that the group does not read", found.unfit));
+    }
+    if !found.is_complete {
+        output.say(format_args!("An open transaction in {topic} hides further records."));
+    }
+}
+
+fn report(outcome: &Outcome, total: usize, output: &mut Output) {
+    output.say(format_args!("Sent {} again.", count(outcome.sent, "record")));
+    let obstacles = outcome.obstacles.iter().map(|(why, letters)| format!("cannot send {letters}: {why}"));
+    let errors: Vec<_> = obstacles.chain(outcome.error.iter().map(ToString::to_string)).collect();
+    for error in &errors {
+        console::error(&format!("error: {error}\n"));
+    }
+    if !outcome.is_complete {
+        console::error("Further dead letters wait. Run the command again to continue.\n");
+    } else if outcome.left > 0 {
+        console::error("These dead letters keep waiting. If the cause cannot be mended, add --discard.\n");
+    }
+    output.object(|| {
+        json!({
+            "found": total, "sent": outcome.sent, "left": outcome.left,
+            "complete": outcome.is_complete, "errors": Value::from(errors),
+        })
+    });
+}
