@@ -1,4 +1,5 @@
 """Sends expensive, valid requests of at most 100 kB to a broker with much state, and prints the worst of each API.
+Each page of the console gets a row, too.
 
 One user has all permissions, the other has none. Bold values are above a limit: 20 ms of a worker, 64 MB, or 16 kB
 of log. The exit status is then 1. OTTLA_BIN names a binary to use instead of a new build.
@@ -9,12 +10,14 @@ The method is in docs/security.md. Other work on the machine makes the times too
 import argparse
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from bench import publish
 
 from harness import settings
-from harness.costs import table
+from harness.costs import pages, table
+from harness.costs.measure import Cost
 from harness.costs.run import run
 
 _PAGE = settings.CHECKOUT / "docs/security.md"
@@ -22,7 +25,7 @@ _PAGE = settings.CHECKOUT / "docs/security.md"
 
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser("scripts/costs", None, __doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--api", metavar="NAME", help="only these APIs, with commas between them")
+    parser.add_argument("--api", metavar="NAME", help="only these APIs or pages, with commas between them")
     parser.add_argument("--all", action="store_true", help="prints every request, not only those above a limit")
     parser.add_argument("--memory", type=int, default=2000, metavar="MB", help="the broker's limit (default 2000)")
     parser.add_argument("--publish", action="store_true", help="writes the table into docs/security.md")
@@ -34,14 +37,21 @@ def _parse() -> argparse.Namespace:
     return args
 
 
+def _measure(names: list[str], memory: int) -> Iterator[list[Cost]]:
+    for measure, of_pages in ((run, False), (pages.run, True)):
+        chosen = [name for name in names if name.startswith("/") == of_pages]
+        if chosen or not names:
+            with tempfile.TemporaryDirectory(prefix="ottla-costs-") as directory:
+                yield from measure(Path(directory), chosen, memory)
+
+
 def main() -> int:
     args, origin, costs = _parse(), publish.origin(), []
-    with tempfile.TemporaryDirectory(prefix="ottla-costs-") as directory:
-        for of_api in run(Path(directory), args.api and args.api.split(","), args.memory * 1_000_000):
-            costs += of_api
-            for cost in of_api:
-                if args.all or cost.badness > 1:
-                    print(table.row([cost]), file=sys.stderr)
+    for of_api in _measure(args.api.split(",") if args.api else [], args.memory * 1_000_000):
+        costs += of_api
+        for cost in of_api:
+            if args.all or cost.badness > 1:
+                print(table.row([cost]), file=sys.stderr)
     above = sum(cost.badness > 1 for cost in costs)
     text = f"{origin} {above} of {len(costs)} requests are above a limit.\n\n{table.by_api(costs)}"
     print(text)

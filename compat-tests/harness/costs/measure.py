@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.costs import state
-from harness.costs.probe import Probe
+from harness.costs.probe import Probe, Response
 from harness.costs.shapes import Shape
 from harness.costs.special import preparation
 from harness.costs.values import Known
@@ -50,6 +50,8 @@ class Cost:
 class Meter:
     """Sends requests one at a time. Starts the broker again if it ends, hangs or keeps memory."""
 
+    response = Response
+
     def __init__(self, broker: state.StatefulBroker, known: Known):
         self.broker, self.known = broker, known
         self._connections: dict[state.Client, Connection] = {}
@@ -75,17 +77,21 @@ class Meter:
             cost.log, cost.failure = max(cost.log, again.log), again.failure
         return cost
 
-    def _once(self, client: state.Client, shape: Shape) -> Cost:
+    def prepare(self, client: state.Client, shape: Shape) -> bytes:
+        """Connects the client, and returns the bytes of its request."""
         if client not in self._connections:
             self._connections[client] = self.broker.log_in(client)
         for request in preparation(shape.request.api, self.known):
             self._connections[client].ask(*request)
-        cost, frame = Cost(shape, client), shape.request.frame()
+        return shape.request.frame()
+
+    def _once(self, client: state.Client, shape: Shape) -> Cost:
+        cost, frame = Cost(shape, client), self.prepare(client, shape)
         Path(f"/proc/{self.broker.pid}/clear_refs").write_text("5")  # resets VmHWM
         before, log, cpu = memory(self.broker), self.broker.log_file.stat().st_size, self._cpu_ms()
         try:
             try:
-                cost.response = self._probe.exchange(self._connections[client], frame)
+                cost.response = self._probe.exchange(self._connections[client], frame, self.response)
             except ConnectionError:
                 self._connections.pop(client).close()
             self._probe.settle()

@@ -57,9 +57,9 @@ class Probe:
         self.longest = 0.0
         self._last = time.monotonic()
 
-    def exchange(self, connection: Connection, frame: bytes) -> int:
+    def exchange(self, connection: Connection, frame: bytes, kind: type = Response) -> int:
         """Sends a request on another connection, and asks until its response is complete. Returns its size."""
-        response, arrival = Response(connection), select.poll()
+        response, arrival = kind(connection), select.poll()
         arrival.register(connection.socket, select.POLLIN)
         self.longest, self._last = 0, time.monotonic()
         connection.write(frame)

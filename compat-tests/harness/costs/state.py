@@ -32,7 +32,7 @@ SUBTOPOLOGIES = 50
 DENIED, ALLOWED = "denied", "allowed"
 #: The listeners with SASL.
 BROKER, CONTROLLER = "SASL", "OPERATORS"
-_PASSWORD = "secret"
+PASSWORD = "secret"
 _LONG_MS = 600_000
 _DESCRIPTIONS = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
 
@@ -54,12 +54,12 @@ class StatefulBroker(sasl.SaslBroker):
         self.properties["controller.listener.names"] += f",{CONTROLLER}"
         self.properties["listener.security.protocol.map"] += f",{CONTROLLER}:SASL_PLAINTEXT"
         for name in self.ports:
-            users = dict.fromkeys((ALLOWED, DENIED), _PASSWORD)
-            self.properties |= sasl.listener(name, (ALLOWED, _PASSWORD), users, ("PLAIN",))
+            users = dict.fromkeys((ALLOWED, DENIED), PASSWORD)
+            self.properties |= sasl.listener(name, (ALLOWED, PASSWORD), users, ("PLAIN",))
         self.properties |= {
             "authorizer.class.name": acls.PROPERTIES["authorizer.class.name"],
             "super.users": "User:ANONYMOUS",
-            "delegation.token.secret.key": _PASSWORD,
+            "delegation.token.secret.key": PASSWORD,
             "offsets.topic.num.partitions": "2",
             "transaction.state.log.num.partitions": "2",
             "log.initial.task.delay.ms": "3600000",
@@ -75,7 +75,7 @@ class StatefulBroker(sasl.SaslBroker):
         """Returns a connection of a client."""
         connection = Connection(self, port=self.ports[client.listener])
         connection.ask("SaslHandshake", 1, {"Mechanism": "PLAIN"})
-        _ask(connection, [Request("SaslAuthenticate", 1, {"AuthBytes": f"\0{client.user}\0{_PASSWORD}"})])
+        _ask(connection, [Request("SaslAuthenticate", 1, {"AuthBytes": f"\0{client.user}\0{PASSWORD}"})])
         return connection
 
     def __enter__(self) -> "StatefulBroker":

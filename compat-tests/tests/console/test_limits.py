@@ -37,10 +37,14 @@ def test_throttles_pages_when_their_user_has_a_quota(new_broker):
 
 
 def test_cuts_a_record_when_it_is_large(broker):
-    write(broker, create(broker, "huge"), [{"value": "v" * 200_000, "headers": {"long": "h" * 1000}}])
+    write(broker, create(broker, "huge"), [{"value": "v" * 200_000, "headers": {"long": "h" * 100_000}}])
     page = request(broker, "/topics/record?topic=huge&partition=0&offset=0")[2]
     assert "v" * (128 << 10) in page and "v" * ((128 << 10) + 1) not in page
-    assert "h" * 160 in page and "h" * 161 not in page
+    assert "h" * (64 << 10) in page and "h" * ((64 << 10) + 1) not in page
+    for part, whole in (("value", "v" * 200_000), ("header-0", "h" * 100_000)):
+        url = f"/topics/download?topic=huge&partition=0&offset=0&part={part}"
+        _, headers, body = request(broker, url)
+        assert url.replace("&", "&amp;") in page and body == whole and "attachment" in headers["Content-Disposition"]
 
 
 def test_asks_for_a_partition_when_a_topic_has_too_many(broker):
@@ -81,3 +85,4 @@ def test_uses_its_own_key_when_settings_have_its_prefix(new_broker, tmp_path):
     broker = new_broker(browser.address() | tls).start()
     context = ssl.create_default_context(cafile=ca.certificate)
     assert urllib.request.urlopen(f"https://{broker.properties[ADDRESS]}/topics", context=context).status == 200
+    assert "matches no listener" not in broker.log

@@ -1,10 +1,12 @@
 """The console lists, searches, tails and shows records."""
 
+import json
+
 import pytest
 from confluent_kafka import Producer
 
 from harness import tiering
-from harness.checks.console import create, write
+from harness.checks.console import create, record_at, write
 from harness.clients import browser
 from harness.waiting import until
 
@@ -138,6 +140,88 @@ def test_shows_json_text_and_hex_when_a_link_is_followed(tab, broker):
     assert shown("Value") == record["value"]
     tab.click("Hex")
     assert "7b 22 7a 22" in shown("Value")
+
+
+TRACE = "Listener failed\n" + "\tat Frame.run\n" * 40 + "Caused by: ROOT"
+
+
+def payment(n: int) -> dict:
+    value = {"id": n, "state": "FAILED" if n % 3 == 0 else "PAID", "items": [{"price": 10 * n, "note": "gift " * 30}]}
+    record = {"key": n.to_bytes(8), "value": json.dumps(value, separators=",:"), "headers": [("trace", TRACE.encode())]}
+    return record | {"timestamp": NEW_YEAR + 120 + n}
+
+
+@pytest.fixture(scope="module")
+def payments(broker) -> str:
+    write(broker, create(broker, "payments", **{"retention.ms": "-1"}), [payment(n) for n in range(12)])
+    return "payments"
+
+
+def listed(tab) -> list[int]:
+    return [int(row[0]) for row in tab.rows("Records")]
+
+
+def test_finds_a_record_when_its_page_is_copied_from(tab, payments):
+    tab.open("/topics/records", topic=payments)
+    _, _, time, key, _ = tab.rows("Records")[2]
+    assert (time, key) == ("2026-01-01 00:00:00.129", "0x0000000000000009")
+    tab.page.locator("summary").nth(2).click()
+    tab.until_shown(TRACE)
+    tab.inspect("records-unfolded")
+    value = tab.page.get_by_role("region", name="Value").inner_text()
+    for text, match in ((value, "text"), (key, "key")):
+        tab.submit(q=text, match=match)
+        assert listed(tab) == [9]
+    tab.submit(q="", at=time.replace(" ", "T"))
+    assert listed(tab) == [9, 10, 11]
+
+
+def test_filters_list_and_tail_when_fields_are_given(tab, broker):
+    write(broker, create(broker, "filtered", **{"retention.ms": "-1"}), [payment(n) for n in range(7)])
+    assert tab.open("/topics/records", topic="filtered", where="state") == 400 and "Write the filter" in tab.text
+    tab.submit(where='state = "FAILED" and items.price > 9')
+    tab.page.get_by_role("button", name="Start live tail").click()
+    write(broker, "filtered", [payment(n) for n in range(7, 11)] + [payment(1)] * 200)
+    tab.until_shown('"id":9')
+    assert listed(tab) == [9, 6, 3]
+
+
+def test_exports_the_matches_when_a_list_is_filtered(tab, payments):
+    tab.open("/topics/records", topic=payments, where="id >= 10")
+    with tab.page.expect_download() as download:
+        tab.page.get_by_role("link", name="Export").click()
+    first, second = map(json.loads, download.value.path().read_text().splitlines())
+    place = {"partition": 0, "offset": 10, "timestamp": NEW_YEAR + 130, "key_base64": "AAAAAAAAAAo="}
+    assert first == place | {"value": payment(10)["value"], "headers": [{"key": "trace", "value": TRACE}]}
+    assert (second["offset"], download.value.suggested_filename) == (11, "payments.jsonl")
+
+
+def test_links_the_next_file_when_an_export_is_full(new_broker):
+    broker = new_broker(browser.address() | {"ottla.memory.bytes": str(128 << 20)}).start()
+    write(broker, create(broker, "long", 2), [{"value": f"{n:0300000}", "partition": n // 7} for n in range(9)])
+    _, headers, body = browser.request(broker, "/topics/export?topic=long")
+    *lines, last = map(json.loads, body.splitlines())
+    lines += map(json.loads, browser.request(broker, last["next"])[2].splitlines())
+    assert [int(it["value"][-1]) for it in lines] == list(range(9)) and "incomplete" in headers["Content-Disposition"]
+
+
+def test_keeps_binary_parts_when_a_copy_is_written(tab, broker, payments):
+    name, first = create(broker, "copies", **{"cleanup.policy": "compact"}), payment(3)
+    tab.open("/topics/record", topic=payments, partition=0, offset=3)
+    tab.click("Write a copy")
+    form = tab.page.url
+    tab.change(to=name, value=tab.main.locator("[name=value]").input_value().replace("FAILED", "NEW"))
+    assert record_at(broker, name, 0) == (
+        first["key"],
+        first["value"].replace("FAILED", "NEW").encode(),
+        first["headers"],
+    )
+    tab.page.goto(form)
+    tab.submit(to=name, tombstone=True)
+    assert "needs a confirmation" in tab.text and "all earlier records with the key 0x" in tab.text
+    tab.inspect("write-copy")
+    tab.change(confirm=name)
+    assert record_at(broker, name, 1) == (first["key"], None, first["headers"])
 
 
 def test_shows_tiered_bytes_and_records_when_they_are_remote(new_tab, new_broker, tmp_path):

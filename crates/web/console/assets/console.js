@@ -15,7 +15,11 @@ const sleep = (ms) => new Promise((wake) => setTimeout(wake, ms));
 async function load(url, options) {
   try {
     const response = await fetch(url, options);
-    if (response.redirected) location.reload();
+    // The login has ended.
+    if (response.redirected) {
+      location.reload();
+      return null;
+    }
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const why = page.querySelector("main [role=alert]")?.textContent ?? "The console does not answer.";
     byId("stale").textContent = `These values are old. ${why}`;
@@ -60,6 +64,8 @@ function keepPreview(form) {
     const body = new URLSearchParams([["preview", ""], ...new FormData(form)]);
     const page = await load(form.getAttribute("action"), { method: "POST", body });
     if (page && own === latest) byId("preview").replaceChildren(...page.body.childNodes);
+    const name = form.querySelector("[data-button]")?.dataset.button;
+    if (name) form.querySelector("button.primary").textContent = name;
   });
 }
 
@@ -104,7 +110,7 @@ function offerTail(button) {
         byId("skipped").textContent = skipped ? `Left out ${skipped.toLocaleString("en")} offsets, to keep up.` : "";
         addRows(page, "prepend");
         renew("faults", page);
-        [...document.querySelectorAll("#results tbody tr")].slice(TAIL_ROWS).forEach((row) => row.remove());
+        [...document.querySelector("#results tbody").rows].slice(TAIL_ROWS).forEach((row) => row.remove());
       }
       await sleep(FAST);
     }
@@ -124,6 +130,27 @@ document.addEventListener("click", async (event) => {
     target.textContent = "Copied";
   }
 });
+// Shows the time and the values under the pointer in a chart's caption, until the pointer leaves.
+function readChart({ target, type, clientX, pointerType }) {
+  const svg = target.closest?.(".chart svg");
+  if (!svg?.dataset.points || (type === "pointerout" && pointerType === "touch")) return;
+  const box = svg.getBoundingClientRect();
+  const distance = ([x]) => Math.abs(box.left + (x * box.width) / svg.viewBox.baseVal.width - clientX);
+  const points = svg.dataset.points.split("\n").map((point) => point.split("|"));
+  const [x, ...texts] = points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
+  const isOver = type !== "pointerout";
+  svg.querySelector(".pointer").setAttribute("d", isOver ? `M${x} 0V100` : "");
+  svg.parentNode.querySelectorAll("output, b").forEach((place, at) => {
+    place.dataset.latest ??= place.textContent;
+    place.textContent = isOver ? texts[at] : place.dataset.latest;
+  });
+}
+for (const type of ["pointerover", "pointermove", "pointerout"]) document.addEventListener(type, readChart);
+// Loads the whole record when its row unfolds.
+document.addEventListener("toggle", async ({ target }) => {
+  const page = target.open && target.dataset.url && (await load(target.dataset.url));
+  if (page) target.lastChild.replaceChildren(...page.body.childNodes);
+}, true);
 // An offset or a time has no effect in the orders "newest" and "oldest".
 document.addEventListener("change", ({ target: { name, value, form } }) => {
   if (name !== "at" || !value || !["newest", "oldest"].includes(form.from?.value)) return;

@@ -16,7 +16,7 @@ use crate::{
 /// Number of notices that are kept. Beyond it, the oldest one is dropped.
 const MAX_NOTICES: usize = 32;
 /// Maximum number of characters of a command in a notice. A longer one is left out.
-const MAX_COMMAND: usize = 16 << 10;
+pub(crate) const MAX_COMMAND: usize = 16 << 10;
 /// Maximum number of characters of a change in the audit log. The rest is cut.
 const MAX_LOGGED: usize = 600;
 
@@ -63,10 +63,20 @@ impl Change {
         request: &Request,
         make: impl Future<Output = Result<()>>,
     ) -> Result<Reply> {
+        let done = self.done.clone();
+        self.offer_and_tell(request, make.map(|made| made.map(|()| done))).await
+    }
+
+    /// Same as [`offer`](Self::offer), but `make` returns the text for `done`.
+    pub(crate) async fn offer_and_tell(
+        self,
+        request: &Request,
+        make: impl Future<Output = Result<String>>,
+    ) -> Result<Reply> {
         self.decide(request, make.boxed_local()).await
     }
 
-    async fn decide(self, request: &Request, make: LocalBoxFuture<'_, Result<()>>) -> Result<Reply> {
+    async fn decide(self, request: &Request, make: LocalBoxFuture<'_, Result<String>>) -> Result<Reply> {
         if !request.may_change() {
             let text = "This console is read-only. Use the tools, or set ottla.console.mode=on.".into();
             return Err(PageError { status: StatusCode::FORBIDDEN, text });
@@ -81,10 +91,11 @@ impl Change {
         let is_confirmed = |name: &String| name.replace(char::is_control, "") == request.text("confirm");
         let asked = if self.is_harmless { None } else { self.confirm.as_ref() };
         let outcome = match asked.is_none_or(is_confirmed) {
-            true => make.await.inspect_err(|_| {
+            true => make.await.inspect_err(|fault| {
                 // Some brokers may have destroyed their part before the error.
                 if asked.is_some() {
-                    audit(request, "console_change_failed", "Failed in the console", &self.title);
+                    let text = format!("{}: {}", self.title, fault.text);
+                    audit(request, "console_change_failed", "Failed in the console", &text);
                 }
             }),
             false if request.text("confirm").is_empty() => Err(PageError::invalid(
@@ -95,7 +106,7 @@ impl Change {
             }
         };
         Ok(match outcome {
-            Ok(()) => self.finish(request),
+            Ok(done) => Self { done, ..self }.finish(request),
             Err(fault) => self.form(request, Some(fault)),
         })
     }

@@ -9,6 +9,8 @@ pub struct ConsoleCounts {
     pub pages: Counter,
     /// Changes that were made.
     pub changes: Counter,
+    /// Dead letters that were sent again.
+    pub resent: Counter,
     /// Logins with a wrong name or password.
     pub failed_logins: Counter,
     /// Requests that were refused for their host name or origin, or by a limit.
@@ -20,6 +22,7 @@ impl Source for ConsoleCounts {
         for (name, help, counter) in [
             ("pages", "Pages that the console has served", &self.pages),
             ("changes", "Changes that were made in the console", &self.changes),
+            ("resent_dead_letters", "Dead letters that the console has sent again", &self.resent),
             ("failed_logins", "Logins to the console with a wrong name or password", &self.failed_logins),
             (
                 "refused_requests",

@@ -1,12 +1,14 @@
 //! The frame of all pages, and the parts that they share. Templates escape every value.
 
 pub(crate) mod chart;
+mod prefix;
 mod text;
 
 use std::ops::Range;
 
 use maud::{DOCTYPE, Markup, html};
 use ottla_security_core::Principal;
+pub(crate) use prefix::with_prefix;
 pub(crate) use text::*;
 
 use crate::request::{PageError, Reply, Request};
@@ -129,6 +131,11 @@ pub(crate) fn alert(tone: Tone, text: &Markup) -> Markup {
     html! { div class={ "alert " (tone.class()) } role=(if tone == Tone::Bad { "alert" } else { "status" }) { (text) } }
 }
 
+/// Returns the description of what a change destroys.
+pub(crate) fn harm(text: &Markup) -> Markup {
+    alert(Tone::Warn, text)
+}
+
 pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
     html! { span class={ "badge " (tone.class()) } { (text) } }
 }
@@ -224,8 +231,12 @@ pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&st
 }
 
 pub(crate) fn check_box(request: &Request, label: &str, name: &str) -> Markup {
+    check_box_with(label, name, request.is_checked(name))
+}
+
+pub(crate) fn check_box_with(label: &str, name: &str, is_checked: bool) -> Markup {
     html! {
-        label.check { input type="checkbox" name=(name) checked[request.is_checked(name)]; (label) }
+        label.check { input type="checkbox" name=(name) checked[is_checked]; (label) }
         // A browser sends nothing for a cleared box. Without this value, the URL's value would count.
         input type="hidden" name=(name) value="";
     }

@@ -10,29 +10,35 @@
 //! | `request` | one request: its parameters, its user and its client |
 //! | `cluster` | asks all brokers, and tolerates those that do not answer |
 //! | `change` | the form, the command and the audit line of each change |
-//! | `records` | reads and searches partitions |
+//! | `records` | reads and searches partitions, on one thread |
+//! | `memory` | limits fetched batches, running pages and unsent pages |
 //! | `pages`, `html` | the views, and their shared parts |
 
 mod change;
 mod cluster;
+mod contents;
 mod counts;
 mod guard;
+mod history;
 mod html;
+mod memory;
 mod pages;
 mod records;
 mod request;
 mod server;
 mod sessions;
+mod units;
 
 use std::{hash::RandomState, net::SocketAddr, sync::Arc};
 
 use arc_swap::ArcSwap;
 pub use counts::ConsoleCounts;
-use ottla_config::{BrokerConfig, MemoryPart};
+use ottla_config::{BrokerConfig, ConsoleConfig, MemoryPart};
+use ottla_http::{Entrance, Gate, Site};
 use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
-use ottla_security_core::{Principal, acl::Authorizer};
+use ottla_security_core::acl::Authorizer;
 use ottla_service::Task;
 use ottla_types::Clock;
 use parking_lot::Mutex;
@@ -43,8 +49,11 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-/// Checks a name and a password. Returns the user, and the login's lifetime in milliseconds or 0. May block.
-pub type LogIn = Box<dyn Fn(&str, &str) -> Option<(Principal, i64)> + Send + Sync>;
+/// Returns the settings of the console's listener.
+pub fn site(config: &BrokerConfig) -> Site {
+    let ConsoleConfig { host_names, has_tls, login_listener, .. } = config.console.clone();
+    Site { name: "console", host_names, has_tls, login_listener }
+}
 
 /// Parts of a node that the console uses.
 pub struct ConsoleParts {
@@ -64,8 +73,8 @@ pub struct ConsoleParts {
     pub peers: PeerOptions,
     /// TLS settings of the console. `None` for plain HTTP.
     pub tls: Option<Arc<Tls>>,
-    /// Checks logins.
-    pub log_in: LogIn,
+    /// Checks host names and logins.
+    pub gate: Arc<Gate>,
     /// Counters for the page of metrics.
     pub counts: Arc<ConsoleCounts>,
     /// Counters of the node, for the use of memory.
@@ -88,15 +97,19 @@ struct ConsoleState {
     parts: ConsoleParts,
     /// Name of the session's cookie. The name includes the port, because browsers share cookies among ports.
     cookie: String,
+    /// The start of all paths. Pages do not see it.
+    prefix: String,
     /// The secret key of the forms' tokens.
     tokens: RandomState,
     sessions: Mutex<sessions::Sessions>,
     notices: Mutex<change::Notices>,
+    history: Mutex<history::History>,
     job: Mutex<Option<pages::balance::Job>>,
     pages: Arc<Semaphore>,
-    uploads: Arc<Semaphore>,
     searches: Semaphore,
-    reads: records::ReadMemory,
+    resends: tokio::sync::Mutex<()>,
+    memory: memory::Memory,
+    record_thread: records::RecordThread,
     runs: watch::Receiver<()>,
 }
 
@@ -118,27 +131,49 @@ impl Console {
         } else {
             local.to_string()
         };
-        info!("The console is at {}://{shown}", if tls.is_some() { "https" } else { "http" });
-        let reads = records::ReadMemory::new(parts.configs.borrow().memory.of(MemoryPart::Console));
+        let prefix = config.path_prefix;
+        info!("The console is at {}://{shown}{prefix}", if tls.is_some() { "https" } else { "http" });
+        let memory = memory::Memory::new(parts.configs.borrow().memory.of(MemoryPart::Console));
         let shared = Arc::new(ConsoleState {
             parts,
             cookie: format!("ottla-{}", local.port()),
+            prefix,
             tokens: RandomState::new(),
             sessions: Mutex::default(),
             notices: Mutex::default(),
+            history: Mutex::default(),
             job: Mutex::default(),
             pages: Semaphore::new(server::MAX_PAGES).into(),
-            uploads: Semaphore::new(server::MAX_UPLOADS).into(),
             searches: Semaphore::new(1),
-            reads,
+            resends: Default::default(),
+            memory,
+            record_thread: Default::default(),
             runs,
         });
-        shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, |shared| shared.reads.used());
-        if !local.ip().is_loopback() && tls.is_none() && shared.needs_login() {
+        shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, |shared| shared.memory.used());
+        report_logins(&shared.parts, local);
+        let gate = shared.parts.gate.clone();
+        let counts = shared.parts.counts.clone();
+        let on_refusal = Arc::new(move || counts.refused.add(1));
+        let server = ottla_http::start_site(gate, listener, tls, server::routes(shared), on_refusal);
+        Some(Self { _server: server, _runs: sender })
+    }
+}
+
+/// Logs the settings for logins that may surprise the operator.
+fn report_logins(parts: &ConsoleParts, local: SocketAddr) {
+    let named = parts.configs.borrow().console.login_listener.clone();
+    match (parts.gate.entrances().as_deref(), named) {
+        (Err(why), Some(_)) => warn!("No user can log in to the console. {why}"),
+        // The console is on by default, so the operator may not want it.
+        (Err(why), None) => info!("No user can log in to the console. {why}"),
+        (Ok([Entrance::Open]), Some(name)) => {
+            warn!("The console asks for no login, because ottla.console.login.listener={name} asks for none");
+        }
+        (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
         }
-        let server = ottla_http::start("console", listener, tls, server::routes(shared));
-        Some(Self { _server: server, _runs: sender })
+        _ => {}
     }
 }
 

@@ -1,17 +1,18 @@
 //! Reads a topic in both directions, and searches it.
 
 mod fetch;
-mod memory;
+mod json;
 pub(crate) mod show;
+mod thread;
+mod wanted;
 
 use std::{collections::VecDeque, ops::Range};
 
-pub(crate) use fetch::{Fate, Source};
+pub(crate) use fetch::{Fate, Item, Source};
 use futures::{StreamExt as _, stream};
-use memchr::memmem::Finder;
-pub(crate) use memory::ReadMemory;
-use ottla_records::RecordView;
 use ottla_types::SharedSort as _;
+pub(crate) use thread::RecordThread;
+pub(crate) use wanted::Wanted;
 
 use crate::{
     html::ROWS,
@@ -19,7 +20,7 @@ use crate::{
 };
 
 /// Bytes of records after which a window is given up, and a smaller one is tried.
-const MAX_WINDOW_BYTES: usize = 32 << 20;
+pub(crate) const MAX_WINDOW_BYTES: usize = 32 << 20;
 /// Offsets in the first window of a search.
 const FIRST_SEARCH_WINDOW: i64 = 4096;
 /// Time in milliseconds after which a search returns its progress. The browser then asks for the next step.
@@ -28,38 +29,17 @@ const STEP_MS: i64 = 700;
 const PAGE_MS: i64 = 5000;
 /// Number of partitions that are read at a time.
 const AT_ONCE: usize = 16;
+/// Number of rows that all partitions of a page hold together. Further ones are read again.
+const MAX_HELD_ROWS: usize = 2000;
 
 /// A record in a list.
 pub(crate) struct Row {
     pub partition: i32,
     pub offset: i64,
     pub timestamp: i64,
-    pub key: show::Preview,
-    pub value: show::Preview,
+    /// The key and the value. `None` if the record is too large.
+    pub content: Option<[show::Preview; 2]>,
     pub fate: Fate,
-}
-
-/// The records that a search wants.
-pub(crate) enum Wanted<'a> {
-    All,
-    Key(&'a [u8]),
-    /// Records with this text in the key, the value or a header.
-    Text(Box<Finder<'a>>),
-}
-
-impl Wanted<'_> {
-    fn matches(&self, record: &RecordView<'_>) -> bool {
-        match self {
-            Self::All => true,
-            Self::Key(key) => record.key == Some(key),
-            Self::Text(text) => {
-                let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.find(bytes).is_some());
-                has(record.value)
-                    || has(record.key)
-                    || record.headers.clone().any(|it| has(Some(it.key)) || has(it.value))
-            }
-        }
-    }
 }
 
 /// The unread part of a partition.
@@ -97,8 +77,8 @@ impl<'a> Reader<'a> {
         self.rows.is_empty() && !self.unread.is_empty() && self.fault.is_none()
     }
 
-    /// Reads the next window, and keeps a page of the wanted records at most.
-    async fn read(&mut self, wanted: &Wanted<'_>) {
+    /// Reads the next window, and keeps `kept` of the wanted records at most.
+    async fn read(&mut self, wanted: &Wanted, kept: usize) {
         let Range { start, end } = self.unread;
         let window = match self.is_backward {
             true => start.max(end.saturating_sub(self.window))..end,
@@ -109,22 +89,16 @@ impl<'a> Reader<'a> {
         let mut has_dropped = false;
         let partition = self.source.partition;
         let is_backward = self.is_backward;
-        let mut each = |record: &RecordView<'_>, fate| {
-            let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-            let headers: usize = record.headers.map(|it| it.key.len() + length(it.value) + 2).sum();
-            bytes += length(record.key) + length(record.value) + headers + 16;
-            if wanted.matches(record) {
-                has_dropped |= rows.len() == ROWS && rows.pop_front().is_some();
-                rows.push_back(Row {
-                    partition,
-                    offset: record.offset,
-                    timestamp: record.timestamp,
-                    key: show::Preview::of(record.key),
-                    value: show::Preview::of(record.value),
-                    fate,
-                });
+        let mut each = |item: &Item<'_>| {
+            let Item { offset, timestamp, fate, record, .. } = *item;
+            bytes += item.bytes;
+            // A record that is too large may be the wanted one.
+            if record.is_none_or(|record| wanted.matches(&record)) {
+                has_dropped |= rows.len() == kept && rows.pop_front().is_some();
+                let content = record.map(|record| [record.key, record.value].map(show::Preview::of));
+                rows.push_back(Row { partition, offset, timestamp, content, fate });
             }
-            bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < ROWS)
+            bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < kept)
         };
         let reached = match self.source.each(window.clone(), &mut each).await {
             Ok(reached) => reached,
@@ -146,22 +120,26 @@ impl<'a> Reader<'a> {
 }
 
 /// Takes one page of records from all partitions, in the order of their timestamps.
-pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>]) -> Vec<Row> {
+pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], wanted: &Wanted) -> Vec<Row> {
     let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(PAGE_MS);
-    let share = (ROWS / readers.len().max(1) + 2) as i64;
+    let share = if wanted.is_all() { (ROWS / readers.len().max(1) + 2) as i64 } else { FIRST_SEARCH_WINDOW };
+    let kept = (MAX_HELD_ROWS / readers.len().max(1)).clamp(1, ROWS);
     readers.iter_mut().for_each(|reader| reader.window = share);
     let mut rows = Vec::new();
     while rows.len() < ROWS {
         // The next record is only known when each partition has shown its first record.
         while readers.iter().any(Reader::needs_read) && clock.ticks() < end {
             let waiting = readers.iter_mut().filter(|reader| reader.needs_read()).take(AT_ONCE);
-            stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(&Wanted::All)).await;
+            stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(wanted, kept)).await;
         }
         let order = |reader: &&mut Reader<'_>| {
-            reader
-                .next()
-                .map(|row| if reader.is_backward { row.timestamp } else { row.timestamp.saturating_neg() })
+            reader.next().map(|row| match row.timestamp {
+                // A record without a time must not hold back the rest of its partition.
+                ..0 => i64::MAX,
+                time if reader.is_backward => time,
+                time => -time,
+            })
         };
         let Some(reader) = readers.iter_mut().max_by_key(order) else { break };
         let Some(row) = (if reader.is_backward { reader.rows.pop_back() } else { reader.rows.pop_front() })
@@ -173,17 +151,20 @@ pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>]) -> Vec
     rows
 }
 
+/// Waits until no other search runs, so that searches leave time for other pages.
+async fn search_turn(request: &Request) -> Result<tokio::sync::SemaphorePermit<'_>> {
+    let turn = tokio::time::timeout(std::time::Duration::from_secs(3), request.shared.searches.acquire());
+    let turn = turn.await.ok().and_then(Result::ok);
+    turn.ok_or_else(|| PageError::busy("Too many searches are running. Try again in a moment."))
+}
+
 /// Runs one step of a search. The partitions take turns, so the step changes their order.
 pub(crate) async fn search(
     request: &Request,
     readers: &mut [Reader<'_>],
-    wanted: &Wanted<'_>,
+    wanted: &Wanted,
 ) -> Result<Vec<Row>> {
-    // One search runs at a time, so searches use one processor at most.
-    let place =
-        tokio::time::timeout(std::time::Duration::from_secs(3), request.shared.searches.acquire()).await;
-    let _place =
-        place.map_err(|_| PageError::busy("Too many searches are running. Try again in a moment."))?;
+    let _turn = search_turn(request).await?;
     let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(STEP_MS);
     let mut rows = Vec::new();
@@ -194,7 +175,7 @@ pub(crate) async fn search(
         let before = reader.unread.clone();
         // The next step would begin with a large window again, so a turn lasts until it has made progress.
         while reader.unread == before && reader.fault.is_none() {
-            reader.read(wanted).await;
+            reader.read(wanted, ROWS).await;
         }
         rows.extend(readers[turn].rows.drain(..));
         readers.rotate_left(turn + 1);

@@ -1,9 +1,8 @@
 //! One request of a browser, and the reply to it.
 
 use std::{
-    net::SocketAddr,
     str::FromStr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -11,13 +10,17 @@ use axum::http::StatusCode;
 use maud::Markup;
 use ottla_client::{Client, ClientOptions, Error, Failure, PeerOptions, text};
 use ottla_codec::messages::OttlaActAsRequest;
-use ottla_security_core::Principal;
+use ottla_http::Remote;
+use ottla_security_core::{Principal, relay};
 use ottla_types::{ErrorCode, SharedSort as _};
+use tokio::sync::watch;
 
 use crate::{ConsoleState, html};
 
 /// Longest time for a question to the cluster. A node that needs longer counts as down.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same limit for a fetch, which may wait for the memory of other pages.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of parameters of a request. Further ones are ignored.
 const MAX_PARAMETERS: usize = 64;
 
@@ -30,7 +33,9 @@ pub(crate) struct Request {
     pub user: Option<Principal>,
     /// The id in the cookie, or an empty text.
     pub session: String,
-    pub address: SocketAddr,
+    pub remote: Remote,
+    /// The new session, if this request is an attempt to log in.
+    pub login: Option<Result<String>>,
     /// The secret that each form of this user must have.
     pub token: String,
     pub is_post: bool,
@@ -38,6 +43,11 @@ pub(crate) struct Request {
     pub query: Vec<(String, String)>,
     form: Vec<(String, String)>,
     client: OnceLock<Client>,
+    fetcher: OnceLock<Client>,
+    /// This request, for work on another thread.
+    pub this: Weak<Self>,
+    /// Has a receiver while the browser waits for the page.
+    connection: watch::Sender<()>,
 }
 
 /// The result of a page.
@@ -49,6 +59,11 @@ pub(crate) enum Reply {
     },
     /// A piece of HTML for the script.
     Part(Markup),
+    /// A download.
+    File {
+        name: String,
+        bytes: Vec<u8>,
+    },
     /// `session` is a new value for the cookie.
     Redirect {
         to: String,
@@ -118,7 +133,7 @@ impl Request {
     pub(crate) fn new(
         shared: Arc<ConsoleState>,
         (path, query, form): (&str, &str, &[u8]),
-        (user, session, address): (Option<Principal>, &str, SocketAddr),
+        (user, session, remote): (Option<Principal>, &str, Remote),
         token: String,
         is_post: bool,
     ) -> Self {
@@ -127,14 +142,38 @@ impl Request {
             shared,
             user,
             session: session.into(),
-            address,
+            remote,
+            login: None,
             token,
             is_post,
             path: path.into(),
             query: parse(query.as_bytes()),
             form: parse(form),
             client: OnceLock::new(),
+            fetcher: OnceLock::new(),
+            this: Weak::new(),
+            connection: watch::Sender::new(()),
         }
+    }
+
+    /// Prepares the request for its page.
+    pub(crate) fn begin(self, connection: watch::Sender<()>) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self { this: this.clone(), connection, ..self })
+    }
+
+    /// True if the connection has ended. Long loops must check it.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.connection.is_closed()
+    }
+
+    /// Waits until the connection has ended.
+    pub(crate) async fn abandoned(&self) {
+        self.connection.closed().await;
+    }
+
+    /// True for a form that is no preview.
+    pub(crate) fn is_change(&self) -> bool {
+        self.is_post && self.given("preview").is_none()
     }
 
     /// Returns a field of the form, or else a parameter of the URL.
@@ -199,16 +238,32 @@ impl Request {
 
     /// Returns a client that acts as the user.
     pub(crate) fn new_client(&self, timeout: Duration) -> Client {
+        Client::new(self.options_of_user(timeout))
+    }
+
+    /// Returns the client for fetches, whose responses count in the budget. A page must drop a response
+    /// before it waits for the next one.
+    pub(crate) fn fetcher(&self) -> &Client {
+        self.fetcher.get_or_init(|| {
+            let mut options = self.options_of_user(FETCH_TIMEOUT);
+            options.peers.max_response_bytes = self.shared.memory.record_limit;
+            options.peers.response_memory = Some(self.shared.memory.fetches.clone());
+            Client::new(options)
+        })
+    }
+
+    fn options_of_user(&self, timeout: Duration) -> ClientOptions {
         let principal = self.user.clone().unwrap_or_else(Principal::anonymous).encode();
-        self.connect(timeout, Some(OttlaActAsRequest { principal, address: text(&self.address.to_string()) }))
+        let address = text(&self.remote.address.to_string());
+        self.options(timeout, Some(OttlaActAsRequest { principal, address, ..Default::default() }))
     }
 
     /// Returns a client with the node's own permissions. Its answers may only make the console refuse.
     pub(crate) fn client_of_node(&self) -> Client {
-        self.connect(QUESTION_TIMEOUT, None)
+        Client::new(self.options(QUESTION_TIMEOUT, None))
     }
 
-    fn connect(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> Client {
+    fn options(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> ClientOptions {
         let parts = &self.shared.parts;
         let own_id = self.shared.config().node_id;
         let image = parts.image.get();
@@ -221,15 +276,18 @@ impl Request {
         let listener =
             |id| image.broker(id)?.listener(&parts.listener).filter(|at| at.security_protocol == own);
         let address = |id| listener(id).map(|at| (at.host.clone(), at.port));
+        // This node's own key comes first, because it lasts as long as any job of this console.
+        let others = brokers.iter().map(|broker| broker.id).filter(|id| *id != own_id);
+        let signers: Vec<_> = [own_id].into_iter().chain(others).collect();
         let peers = PeerOptions {
             client_id: "ottla-console".into(),
             request_timeout: timeout,
-            user: user.map(Arc::new),
+            user: user.map(|user| Arc::new(relay::sign(user, &image, &signers))),
             shortcut: address(own_id).zip(parts.own_socket).map(Arc::new),
             ..parts.peers.clone()
         };
         let bootstrap = brokers.iter().filter_map(|broker| address(broker.id)).collect();
-        Client::new(ClientOptions { bootstrap, controllers: false, peers, timeout, notice: None })
+        ClientOptions { bootstrap, controllers: false, peers, timeout, notice: None }
     }
 
     /// Returns a command of Ottla's tools, with the options that connect it to this cluster.

@@ -31,6 +31,8 @@ const MAX_RECORD_FORM: usize = 4 << 20;
 /// Bytes for the rows and the HTML of a page with records. The limits of those pages keep them below it.
 const PAGE_BYTES: usize = 3 << 20;
 
+/// Longest wait for the memory of other pages. Then the request is refused.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
 /// Longest time for the transfer of a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -120,17 +122,21 @@ fn protected(mut response: Response) -> Response {
 }
 
 async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Response {
+    let refuse = |refusal: (StatusCode, &'static str)| {
+        shared.parts.counts.refused.add(1);
+        refusal.into_response()
+    };
     let (mut request, upload) = match admit(&shared, http).await {
         Ok(admitted) => admitted,
-        Err(refusal) => {
-            shared.parts.counts.refused.add(1);
-            return refusal.into_response();
-        }
+        Err(refusal) => return refuse(refusal),
     };
     login::attempt(&mut request).await;
     let bytes = bytes_for_records(&request);
     let share = match (upload, bytes) {
-        (None, Some(bytes)) => Some(shared.memory.reserve(bytes).await),
+        (None, Some(bytes)) => match reserve(&shared, bytes).await {
+            Ok(share) => Some(share),
+            Err(refusal) => return refuse(refusal),
+        },
         (upload, _) => upload,
     };
     let place = shared.pages.clone().acquire_owned().await;
@@ -159,6 +165,12 @@ async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Res
     let stopping =
         (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
     rendered.await.ok().flatten().unwrap_or_else(|| stopping.into_response())
+}
+
+async fn reserve(shared: &ConsoleState, bytes: usize) -> Result<Share, (StatusCode, &'static str)> {
+    let busy =
+        (StatusCode::TOO_MANY_REQUESTS, "Other pages use the console's memory. Try again in a moment.");
+    timeout(MEMORY_TIMEOUT, shared.memory.reserve(bytes)).await.map_err(|_| busy)
 }
 
 /// Returns the memory that a page needs, if it holds or prints records.
@@ -195,7 +207,7 @@ async fn admit(
     let limit = if is_large { MAX_RECORD_FORM.min(shared.memory.record_limit) } else { MAX_FORM };
     let length = body.size_hint().upper().map_or(limit, |length| limit.min(length as usize));
     // The form comes in pieces, and is joined. Each byte that is no UTF-8 then becomes three.
-    let upload = if is_large { Some(shared.memory.reserve(PAGE_BYTES + 5 * length).await) } else { None };
+    let upload = if is_large { Some(reserve(shared, PAGE_BYTES + 5 * length).await?) } else { None };
     let form = to_bytes(if is_post { body } else { Body::empty() }, limit);
     let form = timeout(FORM_TIMEOUT, form)
         .await
@@ -208,7 +220,10 @@ async fn admit(
     if has_effect && !is_same(request.text("token"), &request.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
     }
-    if ["topic", "group", "id", "to", "partition"].iter().any(|name| request.text(name).len() > i16::MAX as usize) {
+    if ["topic", "group", "id", "to", "partition"]
+        .iter()
+        .any(|name| request.text(name).len() > i16::MAX as usize)
+    {
         return Err((StatusCode::BAD_REQUEST, "The name is longer than Kafka's protocol allows."));
     }
     Ok((request, upload))

@@ -10,13 +10,14 @@ mod site;
 
 use std::{
     collections::VecDeque,
+    future::ready,
     net::SocketAddr,
     pin::pin,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use axum::Router;
+use axum::{Router, body::Body, http::StatusCode, middleware::map_request};
 pub use gate::{CheckPassword, Gate, Login, LoginError};
 use hyper::{
     Request,
@@ -81,14 +82,25 @@ pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, r
     Task::start(name, serve(listener, tls, routes, true))
 }
 
-/// Same as [`start`], but a request is dropped when its client closes its half of the connection.
-pub fn start_for_browsers(
-    name: &'static str,
+/// Starts the service of a [`Site`]. It refuses requests with unknown host names, and reports each to
+/// `on_refusal`. A request is dropped when its client closes its half of the connection.
+pub fn start_site(
+    gate: Arc<Gate>,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     routes: Router,
+    on_refusal: Arc<dyn Fn() + Send + Sync>,
 ) -> Task {
-    Task::start(name, serve(listener, tls, routes, false))
+    let name = gate.site.name;
+    let check_host = move |request: Request<Body>| {
+        if gate.knows_host(request.headers()) {
+            return ready(Ok(request));
+        }
+        on_refusal();
+        let why = format!("The {name} does not know this host name. Add it to ottla.{name}.host.names.");
+        ready(Err((StatusCode::FORBIDDEN, why)))
+    };
+    Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), false))
 }
 
 async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, allows_half_close: bool) {

@@ -1,113 +1,93 @@
-//! One record.
+//! One record, and the downloads of its parts.
 
-use maud::{Markup, html};
+use maud::{Markup, PreEscaped, html};
+use ottla_client::dead_letters::Origin;
+use ottla_records::RecordView;
 use ottla_types::TopicPartition;
 
 use super::records::fate;
 use crate::{
     cluster,
     html::{self, Tone},
-    records::{Fate, Source, show},
+    records::{Fate, Source, show::Shown},
     request::{PageError, Reply, Request, Result},
 };
 
-/// Bytes of a key or value that the page shows. The rest is cut.
-const MAX_SHOWN: usize = 128 << 10;
-/// Number of headers that a record may have here. Further ones are left out.
-const MAX_HEADERS: usize = 1000;
+/// Bytes of HTML for a value. The rest is only in the download.
+const VALUE_ROOM: usize = 384 << 10;
+/// The same limit for a key, and for one header.
+const FIELD_ROOM: usize = 64 << 10;
+/// Bytes of HTML after which further headers are left out.
+const HEADERS_ROOM: usize = 128 << 10;
 
-/// A record that owns its bytes.
-#[derive(Default)]
-pub(crate) struct Record {
-    pub offset: i64,
-    pub timestamp: i64,
-    pub key: Option<Vec<u8>>,
-    pub value: Option<Vec<u8>>,
-    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// True if there are too many headers.
-    pub is_cut: bool,
-}
-
-impl Record {
-    /// Returns the last header with this key.
-    pub(crate) fn header(&self, key: &str) -> Option<&str> {
-        str::from_utf8(self.headers.iter().rfind(|(known, _)| known == key.as_bytes())?.1.as_ref()?).ok()
-    }
-
-    /// Returns the partition and the offset of the record that this dead letter stands for (KIP-1191).
-    pub(crate) fn origin(&self) -> Option<(TopicPartition, i64)> {
-        let at = TopicPartition::new(
-            self.header("__dlq.errors.topic")?,
-            self.header("__dlq.errors.partition")?.parse().ok()?,
-        );
-        Some((at, self.header("__dlq.errors.offset")?.parse().ok()?))
-    }
-}
-
-/// Reads the first record from an offset on.
-pub(crate) async fn read(request: &Request, at: &TopicPartition, offset: i64) -> Result<(Record, Fate)> {
-    let leaders = cluster::leaders([&cluster::topic(request.client(), &at.topic).await?]);
+/// Returns a partition of the request's topic.
+pub(super) async fn source(request: &Request, partition: i32) -> Result<Source<'_>> {
+    let topic = request.text("topic");
+    let at = TopicPartition::new(topic, partition);
+    let leaders = cluster::leaders([&cluster::topic(request.client(), topic).await?]);
     let leader = *leaders
-        .get(at)
+        .get(&at)
         .ok_or_else(|| PageError::missing(format!("{at} does not exist. Check the link.")))?;
-    let source = Source { request, topic: &at.topic, partition: at.partition, leader };
-    let found = source.first(offset, |record, fate| {
-        let headers =
-            record.headers.take(MAX_HEADERS).map(|it| (it.key.to_vec(), it.value.map(<[u8]>::to_vec)));
-        (
-            Record {
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key.map(<[u8]>::to_vec),
-                value: record.value.map(<[u8]>::to_vec),
-                headers: headers.collect(),
-                is_cut: record.headers.len() > MAX_HEADERS,
-            },
-            fate,
-        )
-    });
-    found.await?.ok_or_else(|| {
-        PageError::missing(format!(
-            "{at} has no record at offset {offset} or later. Try again when there is one."
-        ))
-    })
+    Ok(Source { request, topic, partition, leader })
 }
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
-    let name = request.text("topic");
-    let partition = request.required("partition")?;
+    let source = source(request, request.required("partition")?).await?;
     let wanted = request.required("offset")?;
-    let (record, outcome) = read(request, &TopicPartition::new(name, partition), wanted).await?;
-    let index = partition.to_string();
-    let offset = record.offset.to_string();
-    let actions = html! {
-        @if record.origin().is_some() {
-            (html::action(request, "Send again", &html::url("/topics/resend", &[("topic", name), ("partition", &index), ("offset", &offset)])))
-        }
-        @if let Some(group) = request.given("group") {
-            @let next = record.offset.saturating_add(1).to_string();
-            @let reset = [("group", group), ("topic", name), ("partition", &index), ("to", "offset"), ("at", &next)];
-            (html::action(request, "Let the group skip this record", &html::url("/groups/reset", &reset)))
-        }
-        a.button href=(html::url("/topics/records", &[("topic", name), ("partition", &index), ("from", "offset"), ("at", &offset)])) { "Records from here on" }
-    };
-    let headers = html! {
-        @for (key, value) in &record.headers {
-            tr { td.name { (show::Preview::of(Some(key))) } td.wide { (show::Preview::of(value.as_deref())) } }
-        }
-    };
-    let title = format!("Offset {offset} of {name}-{partition}");
-    Reply::page(
-        &title,
-        html! {
-            (html::heading(&title, &actions))
-            @if record.offset != wanted {
+    let found = source.next(wanted, |record, outcome| {
+        let page = Page { source, record };
+        if request.is_checked("inline") { Ok(Reply::Part(page.parts())) } else { page.whole(wanted, outcome) }
+    });
+    found.await?.ok_or_else(|| {
+        PageError::missing(format!(
+            "{}-{} has no record at offset {wanted} or later. Try again when there is one.",
+            source.topic, source.partition
+        ))
+    })?
+}
+
+/// Returns the bytes of `part`, which is `key`, `value`, or `header-N`.
+pub(crate) async fn download(request: &Request) -> Result<Reply> {
+    let source = source(request, request.required("partition")?).await?;
+    let offset = request.required("offset")?;
+    let part = request.or("part", "value");
+    let found = source.at(offset, |record| {
+        let bytes = match part {
+            "key" => record.key,
+            "value" => record.value,
+            _ => record.headers.clone().nth(part.strip_prefix("header-")?.parse().ok()?)?.value,
+        };
+        bytes.map(<[u8]>::to_vec)
+    });
+    let bytes =
+        found.await?.ok_or_else(|| PageError::missing("The record has no such part. Check the link."))?;
+    Ok(Reply::File { name: format!("{}-{}-{offset}-{part}.bin", source.topic, source.partition), bytes })
+}
+
+struct Page<'a> {
+    source: Source<'a>,
+    record: &'a RecordView<'a>,
+}
+
+impl Page<'_> {
+    fn url(&self, path: &str, more: &[(&str, &str)]) -> String {
+        let partition = self.source.partition.to_string();
+        html::url(path, &[&[("topic", self.source.topic), ("partition", &partition)], more].concat())
+    }
+
+    fn whole(&self, wanted: i64, outcome: Fate) -> Result<Reply> {
+        let Source { request, topic, partition, .. } = self.source;
+        let origin = Origin::of(self.record);
+        let title = format!("Offset {} of {topic}-{partition}", self.record.offset);
+        let body = html! {
+            (html::heading(&title, &self.actions(origin.is_some())))
+            @if self.record.offset != wanted {
                 (html::alert(Tone::Plain, &html! { "Offset " (wanted) " is a marker, or was compacted. This is the next record." }))
             }
             p {
-                "Topic " (html::topic_link(name)) " · " (html::moment(record.timestamp)) " UTC " (fate(outcome))
-                @if let Some((at, offset)) = record.origin() {
-                    " · dead letter for " a href=(html::record_url(&at.topic, at.partition, offset)) { "offset " (offset) " of " (at) }
+                "Topic " (html::topic_link(topic)) " · " (html::exact_moment(self.record.timestamp)) " UTC " (fate(outcome))
+                @if let Some(Origin { topic, partition, offset, .. }) = origin {
+                    " · dead letter for " a href=(html::record_url(topic, partition, offset)) { "offset " (offset) " of " (topic) "-" (partition) }
                 }
             }
             nav.tabs aria-label="Formats" {
@@ -115,29 +95,83 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
                     a href=(request.with(&[("as", format)])) aria-current=[(request.or("as", "auto") == format).then_some("page")] { (name) }
                 }
             }
-            (bytes("Key", record.key.as_deref(), request.text("as")))
-            (bytes("Value", record.value.as_deref(), request.text("as")))
-            h2 { "Headers" @if record.is_cut { " " span.hint { "the first " (MAX_HEADERS) } } }
-            @if record.headers.is_empty() { p.hint { "None" } } @else { (html::table("Headers", &["Key", "Value"], &headers)) }
-        },
-    )
-}
+            (self.parts())
+        };
+        Reply::page(title, body)
+    }
 
-fn bytes(name: &str, bytes: Option<&[u8]>, format: &str) -> Markup {
-    let Some(all) = bytes else { return html! { h2 { (name) } p.hint { "null" } } };
-    let shown = &all[..all.len().min(MAX_SHOWN)];
-    let is_cut = all.len() > MAX_SHOWN;
-    let json = if is_cut { None } else { show::as_json(shown) };
-    let text = show::as_text(shown, is_cut);
-    let (kind, content) = match (format, json, text) {
-        ("hex", ..) => ("hex", show::as_hex(shown)),
-        ("text", ..) => ("text", String::from_utf8_lossy(shown).into_owned()),
-        (_, Some(json), _) => ("JSON", json),
-        (_, _, Some(text)) => ("text", text.to_owned()),
-        _ => ("hex", show::as_hex(shown)),
-    };
-    html! {
-        h2 { (name) " " span.hint { (html::size(all.len() as u64)) ", as " (kind) @if is_cut { ", only the beginning" } } }
-        pre.card.hex[kind == "hex"] tabindex="0" role="region" aria-label=(name) { "\n" (content) }
+    fn actions(&self, is_dead_letter: bool) -> Markup {
+        let Source { request, topic, partition, .. } = self.source;
+        let offset = self.record.offset.to_string();
+        let next = self.record.offset.saturating_add(1).to_string();
+        html! {
+            @if is_dead_letter { (html::action(request, "Send again", &self.url("/topics/resend", &[("offset", &offset)]))) }
+            @if let Some(group) = request.given("group") {
+                @let reset = self.url("/groups/reset", &[("group", group), ("to", "offset"), ("at", &next)]);
+                (html::action(request, "Let the group skip this record", &reset))
+            }
+            (html::action(request, "Write a copy", &html::url("/topics/write", &[("topic", topic), ("copy", &format!("{partition}:{offset}"))])))
+            a.button href=(self.url("/topics/export", &[("cursor", &format!("{partition}.{offset}.{next}"))])) { "Export" }
+            a.button href=(self.url("/topics/records", &[("from", "offset"), ("at", &offset)])) { "Records from here on" }
+        }
+    }
+
+    fn parts(&self) -> Markup {
+        html! {
+            (self.field("Key", self.record.key, FIELD_ROOM))
+            (self.field("Value", self.record.value, VALUE_ROOM))
+            (self.headers())
+        }
+    }
+
+    fn download(&self, part: &str) -> Markup {
+        let url =
+            self.url("/topics/download", &[("offset", &self.record.offset.to_string()), ("part", part)]);
+        html! { a href=(url) aria-label={ "Download " (part) } { "Download" } }
+    }
+
+    fn field(&self, name: &str, bytes: Option<&[u8]>, room: usize) -> Markup {
+        let Some(bytes) = bytes else { return html! { h2 { (name) " " span.hint { "null" } } } };
+        let Shown { format, content, is_cut } = Shown::of(bytes, self.source.request.text("as"), room);
+        html! {
+            h2 { (name) " " span.hint {
+                (html::size(bytes.len() as u64)) ", as " (format) @if is_cut { ", only the beginning" }
+                " · " (self.download(&name.to_lowercase()))
+            } }
+            pre.card.data.hex[format == "hex"] tabindex="0" role="region" aria-label=(name) { "\n" (content) }
+        }
+    }
+
+    fn headers(&self) -> Markup {
+        let all = self.record.headers;
+        let mut rows = String::new();
+        let mut count = 0;
+        for header in all {
+            if rows.len() > HEADERS_ROOM {
+                break;
+            }
+            let key = Shown::of(header.key, "text", FIELD_ROOM / 16);
+            let value =
+                header.value.map(|value| Shown::of(value, self.source.request.text("as"), FIELD_ROOM));
+            let row = html! { tr {
+                td.who { code { (key.content) @if key.is_cut { "…" } } }
+                td.fill { @match value {
+                    None => span.hint { "null" },
+                    Some(value) => {
+                        pre.data { "\n" (value.content) }
+                        @if value.is_cut { span.hint { "Only the beginning · " (self.download(&format!("header-{count}"))) } }
+                    }
+                } }
+            } };
+            rows += &row.0;
+            count += 1;
+        }
+        html! {
+            h2 { "Headers " span.hint {
+                @if all.is_empty() { "none" }
+                @if count < all.len() { "the first " (html::number(count)) " of " (html::number(all.len())) }
+            } }
+            @if count > 0 { (html::table("Headers", &["Key", "Value"], &PreEscaped(rows))) }
+        }
     }
 }

@@ -1,91 +1,182 @@
-//! Writes a new record, or a dead letter's record again.
+//! Writes a new record, or a changed copy of one.
 
-use maud::html;
+use maud::{Markup, html};
 use ottla_balancer_manager::CALL_TIMEOUT;
-use ottla_client::{ProduceOptions, partition_of};
+use ottla_client::{ConfigScope, ProduceOptions, Resource, partition_of};
 use ottla_records::{BatchBuilder, Header};
 use ottla_types::TopicPartition;
 
-use super::{
-    record::{self, Record},
-    topic_changes::TIMEOUT_MS,
-};
+use super::{record, topic_changes::TIMEOUT_MS};
 use crate::{
-    change::Change,
+    change::{Change, MAX_COMMAND},
     cluster,
     html::{self, field, quoted},
-    records::{
-        Fate,
-        show::{Preview, as_text},
-    },
+    records::show::{Preview, as_text},
     request::{PageError, Reply, Request, Result},
 };
 
+/// Maximum bytes of a record that the console writes. A larger one is refused.
+const MAX_WRITTEN: usize = 1 << 20;
+/// The same limit for the number of its headers.
+const MAX_HEADERS: usize = 1000;
+/// Maximum bytes of a text that the form shows. A copy keeps a longer one unchanged.
+const MAX_EDITED: usize = 64 << 10;
+
+type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// A record that owns its bytes.
+struct Record {
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Headers,
+}
+
+impl Record {
+    fn size(&self) -> usize {
+        let headers = self.headers.iter().flat_map(|(key, value)| value.iter().chain([key]));
+        headers.chain(&self.key).chain(&self.value).map(Vec::len).sum()
+    }
+}
+
 pub(crate) async fn write(request: &Request) -> Result<Reply> {
-    let name = request.text("topic");
-    let header = |line: &str| {
-        let (key, value) = line.split_once(':').unwrap_or((line, ""));
-        (key.trim().into(), Some(value.trim().into()))
+    let name = request.or("to", request.text("topic")).trim();
+    let (mut record, home) = match request.given("copy") {
+        Some(place) => original(request, place).await?,
+        None => (Record { key: None, value: Some(Vec::new()), headers: Vec::new() }, None),
     };
-    let record = Record {
-        key: request.given("key").filter(|key| !key.is_empty()).map(Into::into),
-        // Browsers send each line break as two characters.
-        value: (!request.is_checked("tombstone")).then(|| request.text("value").replace("\r\n", "\n").into()),
-        headers: request.text("headers").lines().filter(|line| !line.trim().is_empty()).map(header).collect(),
-        ..Record::default()
-    };
+    let fields = fields(request, name, &record);
+    let first_key = record.key.clone();
+    edit(request, &mut record)?;
+    // The first producer may have had another partitioner.
+    let home = if record.key == first_key && name == request.text("topic") { home } else { None };
+    let deletes = record.value.is_none() && may_compact(request, name).await;
     let change = Change {
-        title: format!("Write a record to {name}"),
-        action: "Write record",
-        fields: html! {
-            (field("Key", "key", request.text("key"), "Empty for none."))
-            label.field { span { "Value" } textarea name="value" rows="6" spellcheck="false" { "\n" (request.text("value")) } }
-            (html::check_box(request, "No value: a tombstone, which deletes the key in a compacted topic", "tombstone"))
-            label.field { span { "Headers" } textarea name="headers" rows="2" placeholder="name: value" { (request.text("headers")) } }
-            (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))
+        title: match request.given("copy") {
+            Some(_) => format!("Write a copy of a record of {}", request.text("topic")),
+            None => format!("Write a record to {name}"),
         },
+        action: "Write record",
+        fields,
+        preview: html! { @if deletes {
+            (html::harm(&html! { "Compaction will delete all earlier records with the key " (Preview::of(record.key.as_deref())) " in " (name) "." }))
+        } },
         command: command(request, name, &record),
+        confirm: Some(name.into()),
+        is_harmless: !deletes,
         done: format!("Wrote a record to the topic {name}."),
         back: html::url("/topics/records", &[("topic", name)]),
         ..Change::default()
     };
-    change.offer(request, async { send(request, name, request.number("partition")?, &record).await }).await
+    change
+        .offer(request, async { send(request, name, request.number("partition")?.or(home), &record).await })
+        .await
 }
 
-pub(crate) async fn resend(request: &Request) -> Result<Reply> {
-    let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
-    let offset = request.required("offset")?;
-    let (letter, fate) = record::read(request, &at, offset).await?;
-    let origin = if letter.offset == offset && fate == Fate::Committed { letter.origin() } else { None };
-    let (origin, first) = origin.ok_or_else(|| PageError::invalid("This record is no dead letter."))?;
-    // A dead letter has the key and the value only if its group copies them.
-    let has_copy =
-        (letter.key.is_some() || letter.value.is_some()) && letter.header("__dlq.ottla.omitted").is_none();
-    let mut record = if has_copy { letter } else { record::read(request, &origin, first).await?.0 };
-    if record.is_cut || (!has_copy && record.offset != first) {
-        return Err(PageError::missing("The record is no longer complete, so it cannot be sent again."));
+fn check_size(bytes: usize, headers: usize) -> Result<()> {
+    if bytes > MAX_WRITTEN || headers > MAX_HEADERS {
+        return Err(PageError::invalid(
+            "The console writes up to 1 MiB, with up to 1,000 headers. Use a client.",
+        ));
     }
-    record.headers.retain(|(key, _)| !key.starts_with(b"__dlq."));
-    let change = Change {
-        title: "Send a dead letter again".into(),
-        action: "Send again",
-        fields: html! {
-            p { "This writes the record to " (origin) " once more. All groups of that topic get it. The dead letter stays." }
-            p { "Key: " (Preview::of(record.key.as_deref())) br; "Value: " (Preview::of(record.value.as_deref())) }
-        },
-        command: command(request, &origin.topic, &record),
-        // Any producer can write the headers that name the topic.
-        confirm: Some(origin.topic.to_string()),
-        done: format!("Sent the dead letter at offset {offset} of {at} to {origin} again."),
-        back: html::record_url(&at.topic, at.partition, offset),
-        ..Change::default()
+    Ok(())
+}
+
+/// Reads the record at `partition:offset`. Returns its partition, too.
+async fn original(request: &Request, place: &str) -> Result<(Record, Option<i32>)> {
+    let place = place.split_once(':').and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
+    let (partition, offset) =
+        place.ok_or_else(|| PageError::invalid("The link names no record. Check it."))?;
+    let source = record::source(request, partition).await?;
+    let found = source.at(offset, |record| -> Result<Record> {
+        check_size(record.size(), record.headers.len())?;
+        let headers = record.headers.map(|it| (it.key.into(), it.value.map(Into::into))).collect();
+        Ok(Record { key: record.key.map(Into::into), value: record.value.map(Into::into), headers })
+    });
+    Ok((found.await??, Some(partition)))
+}
+
+/// Replaces the parts of a record that the form has.
+fn edit(request: &Request, record: &mut Record) -> Result<()> {
+    let typed = ["key", "value", "headers"].map(|name| request.text(name).len());
+    check_size(typed.iter().sum(), request.text("headers").lines().count())?;
+    if let Some(key) = request.given("key") {
+        record.key = (!key.is_empty()).then(|| key.into());
+    }
+    if let Some(lines) = request.given("headers") {
+        record.headers = parse_headers(lines);
+    }
+    if request.is_checked("tombstone") {
+        record.value = None;
+    } else if let Some(value) = request.given("value") {
+        // Browsers send each line break as two characters.
+        record.value = Some(value.replace("\r\n", "\n").into());
+    }
+    check_size(record.size(), record.headers.len())
+}
+
+fn parse_headers(lines: &str) -> Headers {
+    let header = |line: &str| {
+        let (key, value) = line.split_once(':').unwrap_or((line, ""));
+        (key.trim().into(), Some(value.trim().into()))
     };
-    change.offer(request, send(request, &origin.topic, Some(origin.partition), &record)).await
+    lines.lines().filter(|line| !line.trim().is_empty()).take(MAX_HEADERS + 1).map(header).collect()
+}
+
+/// Returns bytes as a text that a browser sends back unchanged.
+fn editable(bytes: &[u8]) -> Option<&str> {
+    as_text(bytes, false).filter(|text| text.len() <= MAX_EDITED && !text.contains('\r'))
+}
+
+fn editable_headers(headers: &Headers) -> Option<String> {
+    let lines = headers
+        .iter()
+        .map(|(key, value)| Some(format!("{}: {}\n", editable(key)?, editable(value.as_ref()?)?)));
+    lines
+        .collect::<Option<String>>()
+        .filter(|text| text.len() <= MAX_EDITED && parse_headers(text) == *headers)
+}
+
+/// Returns the inputs. A part that an input would change gets none.
+fn fields(request: &Request, topic: &str, original: &Record) -> Markup {
+    let is_line = |key: &&str| !key.is_empty() && !key.contains('\n');
+    let key = original.key.as_deref().map_or(Some(""), |key| editable(key).filter(is_line));
+    let input = |label: &str, name: &str, first: Option<&str>, rows: u8, help: &str| {
+        let Some(text) = request.given(name).or(first) else {
+            return html! { p { strong { (label) } br; span.hint { "Copied unchanged, because a form cannot hold these bytes." } } };
+        };
+        let (text, help) =
+            if text.len() > MAX_EDITED { ("", "Too long to show. Enter it again.") } else { (text, help) };
+        html! {
+            @if rows == 1 { (field(label, name, text, help)) } @else {
+                label.field { span { (label) } textarea name=(name) rows=(rows) spellcheck="false" placeholder=(help) { "\n" (text) } }
+            }
+        }
+    };
+    let is_tombstone = request.given("tombstone").map_or(original.value.is_none(), |on| !on.is_empty());
+    html! {
+        @if request.given("copy").is_some() { (field("Topic", "to", topic, "")) }
+        (input("Key", "key", key, 1, "Empty for none."))
+        (input("Value", "value", editable(original.value.as_deref().unwrap_or_default()), 6, ""))
+        (html::check_box_with("No value: a tombstone, which deletes the key in a compacted topic", "tombstone", is_tombstone))
+        (input("Headers", "headers", editable_headers(&original.headers).as_deref(), 2, "name: value"))
+        (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))
+        @if request.given("copy").is_some() { p.hint { "With its old topic and key, a copy stays in its partition." } }
+    }
+}
+
+/// True unless the topic is known to keep the earlier records of a key.
+async fn may_compact(request: &Request, topic: &str) -> bool {
+    let configs = request.client().configs(&[Resource::new(ConfigScope::Topic, topic)], false).await;
+    let configs = configs.unwrap_or_default();
+    configs.first().and_then(|config| config.value("cleanup.policy")).is_none_or(|it| it.contains("compact"))
 }
 
 /// Returns the command that writes a record. The console producer reads a line of text, with tabs between
 /// its parts.
 fn command(request: &Request, topic: &str, record: &Record) -> String {
+    if record.size() > MAX_COMMAND {
+        return "# The record is too long for a command line. Use a client.".into();
+    }
     let text = |bytes: Option<&[u8]>, separators: &[char]| match bytes {
         None => Some("NULL".to_owned()),
         Some(bytes) => as_text(bytes, false)

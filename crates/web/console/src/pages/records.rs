@@ -6,9 +6,8 @@ use std::{
 };
 
 use maud::{Markup, html};
-use memchr::memmem::Finder;
 use ottla_client::Spec;
-use ottla_types::{CollectTree as _, SharedSort as _};
+use ottla_types::{CollectTree as _, SharedSort as _, TopicPartition};
 
 use super::topics;
 use crate::{
@@ -23,14 +22,21 @@ const MAX_PARTITIONS: usize = 1000;
 const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "Key", "Value"];
 
 /// The chosen partitions of a topic.
-struct Chosen<'a> {
+pub(super) struct Chosen<'a> {
     /// Each partition with the offsets that it has.
     spans: BTreeMap<i32, (Source<'a>, Range<i64>)>,
     /// The leaders of all chosen partitions, also of those without an answer.
     leaders: cluster::Leaders,
 }
 
-async fn choose(request: &Request) -> Result<Chosen<'_>> {
+impl Chosen<'_> {
+    /// Returns the partitions whose leaders do not answer.
+    pub(super) fn silent(&self) -> impl Iterator<Item = i32> {
+        self.leaders.keys().map(|at| at.partition).filter(|it| !self.spans.contains_key(it))
+    }
+}
+
+pub(super) async fn choose(request: &Request) -> Result<Chosen<'_>> {
     let client = request.client();
     let topic = request.text("topic");
     let only = request.number::<i32>("partition")?;
@@ -56,7 +62,7 @@ async fn choose(request: &Request) -> Result<Chosen<'_>> {
 
 /// Writes the offsets that are left of each partition, as `partition.start.end`, for the link to the next
 /// page.
-fn write_cursor(left: impl Iterator<Item = (i32, Range<i64>)>) -> String {
+pub(super) fn write_cursor(left: impl Iterator<Item = (i32, Range<i64>)>) -> String {
     left.map(|(partition, Range { start, end })| format!("{partition}.{start}.{end}"))
         .collect::<Vec<_>>()
         .join("_")
@@ -72,7 +78,7 @@ fn read_cursor(text: &str) -> impl Iterator<Item = (i32, Range<i64>)> {
 }
 
 /// Returns the offsets that the form or the cursor selects.
-async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<Vec<(i32, Range<i64>)>> {
+pub(super) async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<Vec<(i32, Range<i64>)>> {
     let from = |start: i64| chosen.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
     Ok(match (request.given("cursor"), request.text("from")) {
         (Some(cursor), _) => read_cursor(cursor).collect(),
@@ -91,6 +97,13 @@ async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<Vec<(i32, R
                 Spec(html::parse_moment(request.text("at"))?),
             )
             .await;
+            let is_missing =
+                |at: &&TopicPartition| chosen.spans.contains_key(&at.partition) && !starts.contains_key(at);
+            if let Some(at) = chosen.leaders.keys().find(is_missing) {
+                return Err(PageError::busy(format!(
+                    "The leader of {at} has not found that time yet. Try again."
+                )));
+            }
             starts
                 .into_iter()
                 .filter(|(_, start)| *start >= 0)
@@ -101,7 +114,11 @@ async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<Vec<(i32, R
     })
 }
 
-fn readers<'a>(chosen: &Chosen<'a>, wanted: Vec<(i32, Range<i64>)>, is_backward: bool) -> Vec<Reader<'a>> {
+pub(super) fn readers<'a>(
+    chosen: &Chosen<'a>,
+    wanted: Vec<(i32, Range<i64>)>,
+    is_backward: bool,
+) -> Vec<Reader<'a>> {
     let reader = |(partition, wanted): (i32, Range<i64>)| {
         let (source, has) = chosen.spans.get(&partition)?;
         let offsets = wanted.start.max(has.start)..wanted.end.min(has.end);
@@ -132,29 +149,30 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             input type="hidden" name="topic" value=(name);
             (html::field("Search", "q", request.text("q"), ""))
             (html::choice(request, "Match", "match", &[("text", "Text anywhere"), ("key", "Exact key")]))
+            label.field { span { "JSON fields" } input name="where" value=(request.text("where")) size="15" spellcheck="false" placeholder="state = FAILED"; }
             (html::choice(request, "Order", "from", &starts))
             label.field { span { "Offset or time" } input name="at" value=(request.text("at")) size="16" placeholder=(html::moment(request.now())); }
             label.field { span { "Partition" } input name="partition" value=(request.text("partition")) size="4" placeholder="all"; }
             button.primary { "Show" }
         }
-        div #results { (found) }
+        div #results .records { (found) }
     };
     Ok(Reply::Page { status, title: format!("Records of {name}"), body })
 }
 
 async fn results(request: &Request) -> Result<Markup> {
     let chosen = choose(request).await?;
-    let text = request.text("q").as_bytes();
+    let wanted = Wanted::of(request)?;
+    let is_search = !wanted.is_all();
     let is_backward = request.or("from", "newest") == "newest";
     let selected = selection(request, &chosen).await?;
     let silent: Vec<_> =
         selected.iter().filter(|(partition, _)| !chosen.spans.contains_key(partition)).cloned().collect();
     let mut readers = readers(&chosen, selected, is_backward);
     let total = request.number("total")?.unwrap_or_else(|| offsets_left(&readers));
-    let found = match request.text("match") {
-        _ if text.is_empty() => records::browse(request, &mut readers).await,
-        "key" => records::search(request, &mut readers, &Wanted::Key(text)).await?,
-        _ => records::search(request, &mut readers, &Wanted::Text(Box::new(Finder::new(text)))).await?,
+    let found = match is_search {
+        true => records::search(request, &mut readers, &wanted).await?,
+        false => records::browse(request, &mut readers, &wanted).await,
     };
     let faults = faults(&chosen, &readers)?;
     // Partitions that cannot be read now stay in the cursor, behind the others.
@@ -166,22 +184,25 @@ async fn results(request: &Request) -> Result<Markup> {
         (!cursor.is_empty()).then(|| request.with(&[("cursor", &cursor), ("total", &total.to_string())]));
     let can_go_on = readers.iter().any(|reader| reader.fault.is_none());
     let searched = total.saturating_sub(offsets_left(&readers)).max(0);
-    let has_tail = text.is_empty() && is_backward && request.given("cursor").is_none();
+    let has_tail = is_backward && request.given("cursor").is_none();
     Ok(html! {
         div #faults { (faults) }
+        div #tools .actions {
+            a.button href=(with_choice(request, "/topics/export", &[])) { "Export" }
+            @if has_tail { button #tail hidden data-url=(tail_url(request, &chosen)) { "Start live tail" } span #skipped .hint {} }
+        }
         div #progress .actions role="status" {
-            @if !text.is_empty() {
+            @if is_search {
                 (html::bar(if total > 0 { searched as f64 / total as f64 } else { 1.0 }, "Progress of the search"))
                 span { @if next.is_none() { "Done. " } "Searched " (number(searched)) " of " (count(total, "offset")) "." }
                 @if let Some(next) = &next {
                     @if can_go_on { a #more .button href=(next) { "Continue" } } @else { a.button href=(next) { "Try the rest again" } }
                 }
             }
-            @if has_tail { button #tail hidden data-url=(tail_url(request, &chosen)) { "Start live tail" } span #skipped .hint {} }
         }
         (html::table("Records", &COLUMNS, &rows(request, &found)))
         @if found.is_empty() { p #none .hint { "No records found." } }
-        @if text.is_empty() && let Some(next) = next {
+        @if !is_search && let Some(next) = next {
             nav.pages aria-label="Pages" { a.button href=(next) rel="next" { @if !can_go_on { "Try the rest again" } @else if is_backward { "Older" } @else { "Newer" } } }
         }
     })
@@ -196,8 +217,7 @@ fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>]) -> Result<Markup> {
     {
         return Err((*denied).clone());
     }
-    let silent: Vec<_> =
-        chosen.leaders.keys().map(|at| at.partition).filter(|it| !chosen.spans.contains_key(it)).collect();
+    let silent: Vec<_> = chosen.silent().collect();
     Ok(html! {
         @if !silent.is_empty() {
             (html::alert(Tone::Warn, &html! { "No leader answers for partition " (html::list(&silent)) ". Those records are missing here." }))
@@ -212,10 +232,15 @@ fn tail_url(request: &Request, chosen: &Chosen<'_>) -> String {
     let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(request.text("cursor")).collect_tree();
     seen.extend(chosen.spans.iter().map(|(partition, (_, has))| (*partition, has.end..has.end)));
     let cursor = write_cursor(seen.into_iter());
-    html::url(
-        "/topics/tail",
-        &[("topic", request.text("topic")), ("partition", request.text("partition")), ("cursor", &cursor)],
-    )
+    with_choice(request, "/topics/tail", &[("cursor", &cursor)])
+}
+
+/// Returns the URL of another page for the same records.
+fn with_choice(request: &Request, path: &str, more: &[(&str, &str)]) -> String {
+    let names = ["topic", "partition", "q", "match", "where", "from", "at"];
+    let kept =
+        names.into_iter().map(|name| (name, request.text(name))).filter(|(_, value)| !value.is_empty());
+    html::url(path, &kept.chain(more.iter().copied()).collect::<Vec<_>>())
 }
 
 /// Returns the newest records since the cursor, one page at most.
@@ -227,7 +252,7 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
         .keys()
         .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
     let mut readers = readers(&chosen, wanted.collect(), true);
-    let found = records::browse(request, &mut readers).await;
+    let found = records::browse(request, &mut readers, &Wanted::of(request)?).await;
     Ok(Reply::Part(html! {
         div #faults { (faults(&chosen, &readers)?) }
         div #tail data-url=(tail_url(request, &chosen)) data-skipped=(offsets_left(&readers)) {}
@@ -246,12 +271,21 @@ pub(crate) fn fate(fate: Fate) -> Markup {
 fn rows(request: &Request, rows: &[Row]) -> Markup {
     html! {
         @for row in rows {
+            @let url = html::record_url(request.text("topic"), row.partition, row.offset);
             tr {
-                td.n { a href=(html::record_url(request.text("topic"), row.partition, row.offset)) { (row.offset) } }
+                td.n { a href=(url) { (row.offset) } }
                 td.n { (row.partition) }
-                td.tight { (html::moment(row.timestamp)) }
-                td.name { (row.key) }
-                td.wide { (fate(row.fate)) " " (row.value) }
+                td.tight { (html::exact_moment(row.timestamp)) }
+                @if let Some([key, value]) = &row.content {
+                    td.short { (key) }
+                    td.long { details data-url={ (url) "&inline=1" } {
+                        summary { (fate(row.fate)) " " (value) }
+                        div { a href=(url) { "Open the record" } }
+                    } }
+                } @else {
+                    td {}
+                    td.long { (html::badge(Tone::Warn, "too large to read")) }
+                }
             }
         }
     }

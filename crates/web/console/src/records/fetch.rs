@@ -2,17 +2,24 @@
 
 use std::ops::Range;
 
-use ottla_client::{Error, FetchOptions, Position, read_records};
+use ottla_client::{Error, FetchOptions, Found, Position, scan_records};
 use ottla_codec::messages::fetch_response::PartitionData;
-use ottla_records::{BatchError, RecordView};
+use ottla_records::{NO_TIMESTAMP, RecordView};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use crate::request::{PageError, Request, Result};
+use crate::{
+    html,
+    request::{PageError, Request, Result},
+};
 
 /// Smallest size of a fetch in bytes.
 const MIN_BYTES: i64 = 16 << 10;
 /// Largest size of a fetch in bytes. A larger batch still comes whole.
-const MAX_BYTES: i64 = 2 << 20;
+const MAX_BYTES: i64 = 1 << 20;
+/// Decompressed bytes before a wanted record in its batch. Beyond them the read fails, because others wait.
+const MAX_EARLIER_BYTES: usize = 256 << 20;
+/// Bytes that each record counts besides its own, so that tiny records reach the limits, too.
+const RECORD_COST: usize = 32;
 /// Longest wait for records that must come from the bucket, in milliseconds.
 const REMOTE_WAIT_MS: i32 = 2500;
 
@@ -35,26 +42,48 @@ pub(crate) struct Source<'a> {
     pub leader: NodeId,
 }
 
-type Each<'a> = dyn FnMut(&RecordView<'_>, Fate) -> bool + 'a;
+/// An offset with a record.
+pub(crate) struct Item<'a> {
+    pub offset: i64,
+    pub timestamp: i64,
+    /// The work that this record has taken, in bytes.
+    pub bytes: usize,
+    pub fate: Fate,
+    /// `None` if the record or its batch is too large. Its fate is unknown then.
+    pub record: Option<RecordView<'a>>,
+}
 
+impl Item<'_> {
+    fn too_large(offset: i64, timestamp: i64, bytes: usize) -> Self {
+        Self { offset, timestamp, bytes, fate: Fate::Committed, record: None }
+    }
+}
+
+type Each<'a> = dyn FnMut(&Item<'_>) -> bool + 'a;
+
+/// All functions but `first` must run on the thread for records.
 impl Source<'_> {
     /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
-    pub(crate) async fn each(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
+    pub(crate) async fn each(&self, offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
+        // The high watermark of a new leader can be below the end that its predecessor has told (KIP-207).
+        self.scan(offsets, each).await?.ok_or_else(|| PageError::busy("The leader has changed. Try again."))
+    }
+
+    /// Same as [`each`](Self::each), but returns `None` if the partition ends first.
+    async fn scan(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<Option<i64>> {
+        debug_assert_eq!(std::thread::current().name(), Some("console-records"));
         while !offsets.is_empty() {
             let bytes = (offsets.end - offsets.start).saturating_mul(1024).clamp(MIN_BYTES, MAX_BYTES);
-            let memory = &self.request.shared.reads;
-            let _share = memory.reserve(bytes as usize).await;
-            let data = self.records(offsets.start, bytes as i32).await?;
             let before = offsets.start;
-            if before >= data.high_watermark {
-                return Ok(offsets.end);
-            }
-            let goes_on = pass(&data, memory.record_limit(), &mut offsets, each).map_err(|error| {
-                PageError::invalid(format!(
-                    "Offset {} cannot be read: {error}. Begin at a later one.",
-                    offsets.start
-                ))
-            })?;
+            let goes_on = match self.records(before, bytes as i32).await {
+                Ok(data) if before >= data.high_watermark => return Ok(None),
+                Ok(data) => self.pass(&data, &mut offsets, each)?,
+                Err(Error::TooLong { bytes }) => {
+                    offsets.start += 1;
+                    each(&Item::too_large(before, NO_TIMESTAMP, bytes))
+                }
+                Err(error) => return Err(explain(error, before)),
+            };
             if !goes_on {
                 break;
             }
@@ -64,32 +93,121 @@ impl Source<'_> {
                 )));
             }
         }
-        Ok(offsets.start.min(offsets.end))
+        Ok(Some(offsets.start.min(offsets.end)))
+    }
+
+    /// Same as [`next`](Self::next), for a page on any thread. The result must be small.
+    pub(crate) async fn first<T: Send + 'static>(
+        &self,
+        from: i64,
+        read: impl Fn(&RecordView<'_>, Fate) -> T + Send + 'static,
+    ) -> Result<Option<T>> {
+        let Self { request, partition, leader, .. } = *self;
+        let topic = self.topic.to_owned();
+        let next = async move |request: &Request| {
+            Source { request, topic: &topic, partition, leader }.next(from, read).await
+        };
+        request.with_records(next).await
     }
 
     /// Returns the first record from an offset on, as `read` converts it.
-    pub(crate) async fn first<T>(
+    pub(crate) async fn next<T>(
         &self,
         from: i64,
         read: impl Fn(&RecordView<'_>, Fate) -> T,
     ) -> Result<Option<T>> {
-        let mut found = None;
-        let mut each = |record: &RecordView<'_>, fate| found.replace(read(record, fate)).is_some();
+        let near = from.saturating_add(4);
         // Markers and compaction leave gaps.
-        if self.each(from..from.saturating_add(4), &mut each).await.map(|_| found.is_none())? {
-            let mut each = |record: &RecordView<'_>, fate| found.replace(read(record, fate)).is_some();
-            self.each(from.saturating_add(4)..i64::MAX, &mut each).await?;
+        for offsets in [from..near, near..i64::MAX] {
+            let mut found = None;
+            let mut each = |item: &Item<'_>| {
+                found = Some(item.record.map(|record| read(&record, item.fate)).ok_or(item.offset));
+                false
+            };
+            if self.scan(offsets, &mut each).await?.is_none() {
+                break;
+            }
+            if let Some(found) = found {
+                return found.map(Some).map_err(|offset| self.too_large(offset));
+            }
         }
-        Ok(found)
+        Ok(None)
+    }
+
+    /// Returns the record with exactly this offset, as `read` converts it.
+    pub(crate) async fn at<T>(&self, offset: i64, read: impl Fn(&RecordView<'_>) -> T) -> Result<T> {
+        let found = self.next(offset, |record, _| (record.offset == offset).then(|| read(record))).await?;
+        found
+            .flatten()
+            .ok_or_else(|| PageError::missing(format!("Offset {offset} has no record. Check the link.")))
+    }
+
+    fn too_large(&self, offset: i64) -> PageError {
+        let limit = html::size(self.request.shared.memory.record_limit as u64);
+        let command = self.request.command("kafka-console-consumer", &["--topic", self.topic]);
+        PageError::invalid(format!(
+            "Offset {offset} or its batch is too large for the console, which reads up to {limit}. Use this \
+             command: {command} --partition {} --offset {offset} --max-messages 1",
+            self.partition
+        ))
+    }
+
+    /// Passes the records of a response, and moves the start of `offsets`. False if `each` ends the read.
+    fn pass(&self, data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool> {
+        let mut earlier = 0;
+        let mut pass = |found: Found<'_>| match found {
+            _ if self.request.is_abandoned() => false,
+            Found::Earlier { bytes } => {
+                earlier += bytes + RECORD_COST;
+                earlier <= MAX_EARLIER_BYTES
+            }
+            Found::TooLarge { offset, timestamp, bytes } => each(&Item::too_large(offset, timestamp, bytes)),
+            Found::Record(one) => {
+                let fate = match one.is_aborted {
+                    true => Fate::Aborted,
+                    false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => {
+                        Fate::Undecided
+                    }
+                    false => Fate::Committed,
+                };
+                let RecordView { offset, timestamp, .. } = one.record;
+                let bytes = one.record.size() + RECORD_COST * (1 + one.record.headers.len());
+                each(&Item { offset, timestamp, bytes, fate, record: Some(one.record) })
+            }
+        };
+        let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
+        let limit = self.request.shared.memory.record_limit;
+        match scan_records(
+            data.records.clone().unwrap_or_default(),
+            aborted,
+            false,
+            limit,
+            offsets,
+            &mut pass,
+        ) {
+            _ if self.request.is_abandoned() => Err(PageError::busy("The connection has ended.")),
+            _ if earlier > MAX_EARLIER_BYTES => Err(self.too_large(offsets.start)),
+            Ok(goes_on) => {
+                // The record that ends a read was used, too.
+                offsets.start += i64::from(!goes_on);
+                Ok(goes_on)
+            }
+            Err(error) => Err(PageError::invalid(format!(
+                "Offset {} cannot be read: {error}. Begin at a later one.",
+                offsets.start
+            ))),
+        }
     }
 
     /// Fetches committed records if there are any, because only such a response lists aborted transactions.
-    async fn records(&self, offset: i64, bytes: i32) -> Result<PartitionData> {
+    async fn records(&self, offset: i64, bytes: i32) -> Result<PartitionData, Error> {
         let data = self.fetch(offset, bytes, true, 0).await?;
         if offset >= data.high_watermark || data.records.as_ref().is_some_and(|records| !records.is_empty()) {
             return Ok(data);
         }
-        self.fetch(offset, bytes, offset < data.last_stable_offset, REMOTE_WAIT_MS).await
+        let is_committed = offset < data.last_stable_offset;
+        drop(data);
+        self.fetch(offset, bytes, is_committed, REMOTE_WAIT_MS).await
     }
 
     async fn fetch(
@@ -98,17 +216,12 @@ impl Source<'_> {
         bytes: i32,
         is_committed: bool,
         wait_ms: i32,
-    ) -> Result<PartitionData> {
+    ) -> Result<PartitionData, Error> {
         let from = vec![Position::new(TopicPartition::new(self.topic, self.partition), offset)];
         let options = FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, is_committed };
-        let Some((_, mut data)) = self.request.client().fetch(self.leader, from, options).await?.pop() else {
-            return Err(PageError::busy("Your quota for reading is used up. Try again in a moment."));
-        };
-        if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
-            return Err(PageError::missing(format!(
-                "The partition has no offset {offset}. Retention may have deleted it."
-            )));
-        }
+        let found = self.request.fetcher().fetch(self.leader, from, options).await?.pop();
+        let (_, mut data) =
+            found.ok_or_else(|| Error::from_code(ErrorCode::THROTTLING_QUOTA_EXCEEDED, None))?;
         Error::check(data.error_code, None)?;
         if !is_committed {
             data.last_stable_offset = -1;
@@ -117,24 +230,14 @@ impl Source<'_> {
     }
 }
 
-/// Passes the records of a response, and moves the start of `offsets`. False if `each` has returned false.
-fn pass(
-    data: &PartitionData,
-    record_limit: usize,
-    offsets: &mut Range<i64>,
-    each: &mut Each<'_>,
-) -> Result<bool, BatchError> {
-    let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
-    let batches = data.records.clone().unwrap_or_default();
-    let goes_on = read_records(batches, aborted, false, record_limit, offsets, &mut |one| {
-        let fate = match one.is_aborted {
-            true => Fate::Aborted,
-            false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => Fate::Undecided,
-            false => Fate::Committed,
-        };
-        each(&one.record, fate)
-    })?;
-    // The record that ends a read was used, too.
-    offsets.start += i64::from(!goes_on);
-    Ok(goes_on)
+fn explain(error: Error, offset: i64) -> PageError {
+    match error.code() {
+        ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
+            PageError::busy("Your quota for reading is used up. Try again in a moment.")
+        }
+        ErrorCode::OFFSET_OUT_OF_RANGE => PageError::missing(format!(
+            "The partition has no offset {offset}. Retention may have deleted it."
+        )),
+        _ => error.into(),
+    }
 }

@@ -1,12 +1,17 @@
-//! Keys and values as text, JSON and hex.
+//! Keys and values as text, JSON and hex. Limits count the printed bytes, because markup inflates.
 
 use std::fmt::Write as _;
 
-use maud::{Markup, Render, html};
-use serde::de::IgnoredAny;
+use maud::{Markup, PreEscaped, Render, html};
+
+use super::json::{self, Kind};
 
 /// Bytes of a key or value that a list shows.
 const PREVIEW_BYTES: usize = 160;
+/// The same limit for binary bytes.
+const PREVIEW_BINARY: usize = 64;
+/// Bytes of a key, value or header that a record's page shows. The rest is only in the download.
+const MAX_SHOWN: usize = 128 << 10;
 /// Deepest indentation of JSON, in levels.
 const MAX_INDENT: usize = 16;
 
@@ -25,13 +30,19 @@ impl Preview {
 impl Render for Preview {
     fn render(&self) -> Markup {
         let Some((bytes, is_cut)) = &self.0 else { return html! { span.hint { "null" } } };
-        html! {
-            @match as_text(bytes, *is_cut) {
-                Some("") => span.hint { "empty" },
-                Some(text) => code { (text) @if *is_cut { "…" } },
-                None => code.hint { "0x" @for byte in bytes.iter().take(24) { (format!("{byte:02x}")) } @if bytes.len() > 24 { "…" } },
+        let mut out = Printer::new(usize::MAX);
+        match as_text(bytes, *is_cut) {
+            Some("") => return html! { span.hint { "empty" } },
+            Some(text) if json::is_likely(bytes) => {
+                json::tokens(text).for_each(|(kind, token)| out.token(kind, token))
+            }
+            Some(text) => out.text(text),
+            None => {
+                let digits = bytes.iter().take(PREVIEW_BINARY).map(|byte| format!("{byte:02x}"));
+                return html! { code.hint { "0x" (digits.collect::<String>()) @if bytes.len() > PREVIEW_BINARY { "…" } } };
             }
         }
+        html! { code.data { (PreEscaped(out.html)) @if *is_cut { "…" } } }
     }
 }
 
@@ -46,49 +57,101 @@ pub(crate) fn as_text(bytes: &[u8], is_cut: bool) -> Option<&str> {
     (!text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace())).then_some(text)
 }
 
-/// Indents JSON. Keys keep their order, and numbers their digits. `None` for another text.
-pub(crate) fn as_json(bytes: &[u8]) -> Option<String> {
-    let text = str::from_utf8(bytes).ok().filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())?;
-    let mut out = String::new();
-    let mut depth = 0;
-    let mut in_string = false;
-    let mut is_escaped = false;
-    let new_line = |out: &mut String, depth: usize| out.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
-    for c in text.chars() {
-        if in_string {
-            in_string = is_escaped || c != '"';
-            is_escaped = !is_escaped && c == '\\';
-            out.push(c);
-            continue;
-        }
-        if matches!(c, '}' | ']') {
-            depth -= 1;
-            out.truncate(out.trim_end().len());
-            if !out.ends_with(['{', '[']) {
-                new_line(&mut out, depth);
-            }
-        }
-        out.extend((!c.is_whitespace()).then_some(c));
-        depth += usize::from(matches!(c, '{' | '['));
-        match c {
-            '{' | '[' | ',' => new_line(&mut out, depth),
-            ':' => out.push(' '),
-            _ => in_string = c == '"',
-        }
-    }
-    Some(out)
+/// A key, value or header on a record's page.
+pub(crate) struct Shown {
+    pub format: &'static str,
+    pub content: Markup,
+    pub is_cut: bool,
 }
 
-/// Returns lines with a position, 16 bytes, and their ASCII characters.
-pub(crate) fn as_hex(bytes: &[u8]) -> String {
-    let mut out = String::new();
-    for (line, bytes) in bytes.chunks(16).enumerate() {
-        let digits: String = bytes.iter().map(|byte| format!("{byte:02x} ")).collect();
-        let letters =
-            bytes.iter().map(|byte| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '.' });
-        let _ = writeln!(out, "{:06x}  {digits:48} {}", line * 16, letters.collect::<String>());
+impl Shown {
+    /// Prints about `room` bytes at most. Chooses the format, unless `wanted` is `text` or `hex`.
+    pub(crate) fn of(all: &[u8], wanted: &str, room: usize) -> Self {
+        let bytes = &all[..all.len().min(MAX_SHOWN)];
+        let is_long = all.len() > MAX_SHOWN;
+        let mut out = Printer::new(room);
+        let format = match (wanted, as_text(bytes, is_long)) {
+            ("text", _) => "text",
+            ("hex", _) | (_, None) => "hex",
+            _ if str::from_utf8(all).is_ok_and(json::is_valid) => "JSON",
+            _ => "text",
+        };
+        match format {
+            "hex" => out.hex(bytes),
+            "JSON" => out.json(&String::from_utf8_lossy(bytes)),
+            _ => out.text(&String::from_utf8_lossy(bytes)),
+        }
+        Self { format, content: PreEscaped(out.html), is_cut: is_long || out.is_cut }
     }
-    out
+}
+
+/// Writes escaped text until its room is used.
+struct Printer {
+    html: String,
+    room: usize,
+    is_cut: bool,
+}
+
+impl Printer {
+    fn new(room: usize) -> Self {
+        Self { html: String::new(), room, is_cut: false }
+    }
+
+    fn text(&mut self, text: &str) {
+        for c in text.chars() {
+            if self.html.len() >= self.room {
+                return self.is_cut = true;
+            }
+            c.render_to(&mut self.html);
+        }
+    }
+
+    /// Writes a token with its colour. Tags without attributes leave more room for the record.
+    fn token(&mut self, kind: Kind, token: &str) {
+        let tag = match kind {
+            Kind::Mark | Kind::Space => return self.text(token),
+            Kind::Name => 'b',
+            Kind::Text => 'i',
+            Kind::Word => 'u',
+        };
+        let _ = write!(self.html, "<{tag}>");
+        self.text(token);
+        let _ = write!(self.html, "</{tag}>");
+    }
+
+    /// Indents JSON. Names keep their order, and numbers their digits.
+    fn json(&mut self, text: &str) {
+        let mut depth = 0usize;
+        let mut last = "";
+        for (kind, token) in json::tokens(text).filter(|(kind, _)| *kind != Kind::Space) {
+            let has_opened = matches!(last, "{" | "[");
+            let closes = matches!(token, "}" | "]");
+            depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+            if has_opened != closes || last == "," {
+                self.html.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
+            } else if last == ":" {
+                self.html.push(' ');
+            }
+            self.token(kind, token);
+            if self.is_cut {
+                break;
+            }
+            last = token;
+        }
+    }
+
+    /// Writes lines with a position, 16 bytes, and their ASCII characters.
+    fn hex(&mut self, bytes: &[u8]) {
+        for (line, bytes) in bytes.chunks(16).enumerate() {
+            let digits: String = bytes.iter().map(|byte| format!("{byte:02x} ")).collect();
+            let letters =
+                bytes.iter().map(|byte| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '.' });
+            self.text(&format!("{:06x}  {digits:48} {}\n", line * 16, letters.collect::<String>()));
+            if self.is_cut {
+                break;
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -97,10 +160,19 @@ mod tests {
 
     #[test]
     fn changes_only_spaces_when_it_indents_json() {
-        let text = r#"{"z" :1.10e400,"a\"[":[ ],"b":[1,{"c":"\\"}]}"#;
-        let shown = "{\n  \"z\": 1.10e400,\n  \"a\\\"[\": [],\n  \"b\": [\n    1,\n    {\n      \"c\": \"\\\\\"\n    }\n  ]\n}";
-        assert_eq!(as_json(text.as_bytes()).as_deref(), Some(shown));
-        assert_eq!([as_json(b"]"), as_json(b"{} x"), as_json(b"")], [None, None, None]);
+        let text = r#"{"z" :1.10e400,"a\"[":[ ],"b":[1,{"c":"<\\"}]}"#;
+        let shown = "{\n  <b>'z'</b>: <u>1.10e400</u>,\n  <b>'a\\'['</b>: [],\n  <b>'b'</b>: [\n    <u>1</u>,\n    \
+                     {\n      <b>'c'</b>: <i>'&lt;\\\\'</i>\n    }\n  ]\n}";
+        assert_eq!(Shown::of(text.as_bytes(), "", 1000).content.0, shown.replace('\'', "&quot;"));
+        assert_eq!(["]", "{} x", ""].map(|text| Shown::of(text.as_bytes(), "", 1000).format), ["text"; 3]);
+    }
+
+    #[test]
+    fn keeps_its_room_when_markup_inflates() {
+        for value in ["\"".repeat(900), "\0".repeat(900), "[".repeat(99_000) + &"]".repeat(99_000)] {
+            let shown = Shown::of(value.as_bytes(), "", 1000);
+            assert!(shown.is_cut && shown.content.0.len() < 1050);
+        }
     }
 
     #[test]

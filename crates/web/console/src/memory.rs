@@ -1,0 +1,165 @@
+//! Divides the console's part of the memory budget (ADR 0066).
+//!
+//! | Sixteenths | Use |
+//! |--:|---|
+//! | 3 | fetched batches |
+//! | 6 | the one batch that is being decompressed |
+//! | 7 | the shares of running pages, and unsent pages |
+
+use std::{
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use axum::body::Body;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{Instant, timeout},
+};
+
+/// Lowest limit for a batch or a record in bytes. Batches of Kafka's default size fit in any budget.
+const MIN_RECORD_LIMIT: usize = 1280 << 10;
+/// Bytes of a page that its connection gets at a time. A shorter page goes there at once.
+const PIECE: usize = 32 << 10;
+/// Time that a browser may read nothing. Later, its page is dropped if another one needs room.
+const GRACE: Duration = Duration::from_secs(3);
+
+struct Unsent {
+    bytes: Vec<u8>,
+    last_read: Instant,
+    _share: Share,
+}
+
+pub(crate) struct Memory {
+    /// Maximum size in bytes of a fetched batch, and of a decompressed record. Pages only name a larger one.
+    pub record_limit: usize,
+    /// Free bytes for fetched batches.
+    pub fetches: Arc<Semaphore>,
+    fetch_limit: usize,
+    page_limit: usize,
+    pages: watch::Sender<usize>,
+    /// Keeps small pages from starving a large one.
+    line: tokio::sync::Mutex<()>,
+    unsent: Mutex<Vec<Weak<Mutex<Option<Unsent>>>>>,
+}
+
+/// Bytes that count until this value is dropped.
+pub(crate) struct Share {
+    bytes: usize,
+    used: watch::Sender<usize>,
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.used.send_modify(|used| *used -= self.bytes);
+    }
+}
+
+impl Memory {
+    pub(crate) fn new(bytes: usize) -> Self {
+        let record_limit = (bytes / 8).max(MIN_RECORD_LIMIT);
+        let fetch_limit = (bytes / 16 * 3).max(record_limit);
+        Self {
+            record_limit,
+            fetches: Semaphore::new(fetch_limit).into(),
+            fetch_limit,
+            page_limit: bytes / 16 * 7,
+            pages: watch::Sender::new(0),
+            line: Default::default(),
+            unsent: Mutex::default(),
+        }
+    }
+
+    /// Returns the bytes of fetched batches and of pages.
+    pub(crate) fn used(&self) -> usize {
+        self.fetch_limit - self.fetches.available_permits() + *self.pages.borrow()
+    }
+
+    /// Waits until a page may use `bytes`. A very large page runs alone. The caller must hold no other share.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Share {
+        let bytes = bytes.min(self.page_limit);
+        let _turn = self.line.lock().await;
+        self.make_room(bytes).await;
+        self.take(bytes)
+    }
+
+    /// Waits until `bytes` are free. Drops the pages of stalled browsers for that.
+    pub(crate) async fn make_room(&self, bytes: usize) {
+        let mut used = self.pages.subscribe();
+        while *used.borrow_and_update() + bytes > self.page_limit {
+            if !self.drop_stalled() {
+                let _ = timeout(GRACE / 8, used.changed()).await;
+            }
+        }
+    }
+
+    /// Drops one page whose reader has stalled. False if there is none.
+    fn drop_stalled(&self) -> bool {
+        let unsent = self.unsent.lock();
+        let mut pages = unsent.iter().filter_map(Weak::upgrade);
+        pages.any(|page| page.lock().take_if(|page| page.last_read.elapsed() >= GRACE).is_some())
+    }
+
+    fn take(&self, bytes: usize) -> Share {
+        self.pages.send_modify(|used| *used += bytes);
+        Share { bytes, used: self.pages.clone() }
+    }
+
+    /// Returns the body for a finished page, which counts until it is sent.
+    pub(crate) fn body(&self, mut page: Vec<u8>) -> Body {
+        page.shrink_to_fit();
+        let length = page.len();
+        if length <= PIECE {
+            return page.into();
+        }
+        let page = Unsent { bytes: page, last_read: Instant::now(), _share: self.take(length) };
+        let page = Arc::new(Mutex::new(Some(page)));
+        let mut unsent = self.unsent.lock();
+        unsent.retain(|page| page.strong_count() > 0);
+        unsent.push(Arc::downgrade(&page));
+        // A slice in the connection's queue would keep the whole page, so pieces are copies.
+        let pieces = (0..length).step_by(PIECE).map(move |at| match &mut *page.lock() {
+            Some(page) => {
+                page.last_read = Instant::now();
+                Ok(Bytes::copy_from_slice(&page.bytes[at..length.min(at + PIECE)]))
+            }
+            None => Err(io::Error::other("the client reads too slowly, and other pages need the memory")),
+        });
+        Body::from_stream(futures::stream::iter(pieces))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::to_bytes;
+    use futures::{FutureExt as _, StreamExt as _};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lets_a_page_wait_when_the_memory_is_used() {
+        let memory = Memory::new(16 << 20);
+        let first = memory.reserve(6 << 20).await;
+        assert!(memory.reserve(2 << 20).now_or_never().is_none());
+        assert_eq!(memory.used(), 6 << 20);
+        drop(first);
+        assert!(memory.reserve(usize::MAX).now_or_never().is_some(), "a large page runs alone");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn drops_only_a_stalled_page_when_room_is_needed() {
+        let memory = Memory::new(16 << 20);
+        let [slow, stalled] = [1, 2].map(|byte| memory.body(vec![byte; 3 << 20]));
+        assert!(memory.reserve(2 << 20).now_or_never().is_none(), "both pages are too young");
+        tokio::time::advance(GRACE).await;
+        let mut slow = slow.into_data_stream();
+        slow.next().await;
+        drop(memory.reserve(2 << 20).await);
+        assert!(to_bytes(stalled, usize::MAX).await.is_err());
+        assert!(slow.all(async |piece| piece.is_ok()).await);
+        assert_eq!(memory.used(), 0);
+    }
+}

@@ -1,0 +1,131 @@
+//! Exports the records of a list as JSON Lines.
+
+use std::io::{self, Cursor, Write};
+
+use base64::{display::Base64Display, prelude::BASE64_STANDARD};
+use ottla_records::RecordView;
+use serde_json::json;
+
+use super::records::{choose, readers, selection, write_cursor};
+use crate::{
+    records::{Fate, Item, MAX_WINDOW_BYTES, Wanted, show::as_text},
+    request::{PageError, Reply, Request, Result},
+};
+
+/// Time in milliseconds after which a file is sent with the records that it has.
+const EXPORT_MS: i64 = 10_000;
+
+/// Returns the maximum bytes of records in a file. The largest value fits in Base64.
+pub(crate) fn file_limit(record_limit: usize) -> usize {
+    record_limit / 2 * 3
+}
+
+pub(crate) async fn file(request: &Request) -> Result<Reply> {
+    let wanted = Wanted::of(request)?;
+    let chosen = choose(request).await?;
+    if let Some(partition) = chosen.silent().next() {
+        let text = format!("No leader answers for partition {partition}. Export another one, or try again.");
+        return Err(PageError::busy(text));
+    }
+    let clock = &request.shared.parts.clock;
+    let end = clock.ticks().plus(EXPORT_MS);
+    let mut file = File::new(file_limit(request.shared.memory.record_limit));
+    let mut left = Vec::new();
+    for reader in readers(&chosen, selection(request, &chosen).await?, false) {
+        let partition = reader.source.partition;
+        let mut offsets = reader.left();
+        while !offsets.is_empty() && !file.is_full && clock.ticks() < end {
+            let mut bytes = 0;
+            let mut add = |item: &Item<'_>| {
+                bytes += item.bytes;
+                if item.record.is_none_or(|record| wanted.matches(&record)) {
+                    file.add(partition, item);
+                }
+                !file.is_full && bytes < MAX_WINDOW_BYTES
+            };
+            offsets.start = reader.source.each(offsets.clone(), &mut add).await? - i64::from(file.is_full);
+        }
+        left.extend((!offsets.is_empty()).then_some((partition, offsets)));
+    }
+    let is_whole = left.is_empty() && !file.omits;
+    let mut bytes = file.finish();
+    let name = format!("{}{}.jsonl", request.text("topic"), if is_whole { "" } else { "-incomplete" });
+    if !left.is_empty() {
+        let next = request.with(&[("cursor", &write_cursor(left.into_iter()))]);
+        let line = format!("{}\n", json!({ "next": format!("{}{next}", request.shared.prefix) }));
+        bytes.reserve_exact(line.len());
+        bytes.extend_from_slice(line.as_bytes());
+    }
+    Ok(Reply::File { name, bytes })
+}
+
+/// Lines in a buffer that cannot grow.
+struct File {
+    out: Cursor<Box<[u8]>>,
+    /// True if the last record must go into the next file.
+    is_full: bool,
+    /// True if a line lacks its record.
+    omits: bool,
+}
+
+impl File {
+    fn new(limit: usize) -> Self {
+        Self { out: Cursor::new(vec![0; limit].into()), is_full: false, omits: false }
+    }
+
+    fn add(&mut self, partition: i32, item: &Item<'_>) {
+        let start = self.out.position();
+        self.omits |= item.record.is_none();
+        if line(&mut self.out, partition, item).is_err() {
+            self.out.set_position(start);
+            self.omits |= start == 0;
+            self.is_full =
+                start > 0 || line(&mut self.out, partition, &Item { record: None, ..*item }).is_err();
+        }
+    }
+
+    fn finish(self) -> Vec<u8> {
+        let length = self.out.position() as usize;
+        let mut bytes = self.out.into_inner().into_vec();
+        bytes.truncate(length);
+        bytes
+    }
+}
+
+fn line(out: &mut dyn Write, partition: i32, item: &Item<'_>) -> io::Result<()> {
+    write!(out, r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, item.offset, item.timestamp)?;
+    match item.fate {
+        Fate::Committed => {}
+        Fate::Aborted => write!(out, r#""transaction":"aborted","#)?,
+        Fate::Undecided => write!(out, r#""transaction":"undecided","#)?,
+    }
+    let Some(RecordView { key, value, headers, .. }) = item.record else {
+        return writeln!(out, r#""omitted":"too large"}}"#);
+    };
+    pair(out, key, value)?;
+    write!(out, r#","headers":["#)?;
+    for (index, header) in headers.enumerate() {
+        out.write_all(if index == 0 { b"{" } else { b",{" })?;
+        pair(out, Some(header.key), header.value)?;
+        out.write_all(b"}")?;
+    }
+    writeln!(out, "]}}")
+}
+
+fn pair(out: &mut dyn Write, key: Option<&[u8]>, value: Option<&[u8]>) -> io::Result<()> {
+    field(out, "key", key)?;
+    out.write_all(b",")?;
+    field(out, "value", value)
+}
+
+fn field(out: &mut dyn Write, name: &str, bytes: Option<&[u8]>) -> io::Result<()> {
+    match (bytes, bytes.and_then(|bytes| as_text(bytes, false))) {
+        (Some(bytes), None) => {
+            write!(out, r#""{name}_base64":"{}""#, Base64Display::new(bytes, &BASE64_STANDARD))
+        }
+        (_, text) => {
+            write!(out, r#""{name}":"#)?;
+            Ok(serde_json::to_writer(out, &text)?)
+        }
+    }
+}

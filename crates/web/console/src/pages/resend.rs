@@ -1,0 +1,227 @@
+//! Counts the dead letters of a queue, and sends them again.
+
+use maud::{Markup, html};
+use ottla_client::dead_letters::{Access, Choice, Count, DeadLetters, Origin, Outcome, ResendError};
+
+use super::record;
+use crate::{
+    change::Change,
+    html::{self, Tone},
+    records::show::Preview,
+    request::{PageError, Reply, Request, Result},
+};
+
+/// Bytes of dead letters that a page counts. Beyond them, it says "at least".
+const COUNTED_BYTES: usize = 8 << 20;
+/// Longest time of a count in milliseconds.
+const COUNT_MS: i64 = 3000;
+/// Time in milliseconds after which a run ends, so that its page comes before the connection's timeout.
+const SEND_MS: i64 = 15_000;
+/// Number of dead letters that the form lists.
+const LISTED: usize = 20;
+
+impl From<ResendError> for PageError {
+    fn from(error: ResendError) -> Self {
+        let text = html::sentence(&error.to_string());
+        match error {
+            ResendError::Failed { cause, .. } => Self { text, ..cause.into() },
+            _ => Self::invalid(text),
+        }
+    }
+}
+
+/// Returns the number of waiting dead letters with the button, for the page of a queue.
+pub(super) async fn summary(request: &Request, group: &str, topic: &str) -> Markup {
+    let choice = Choice { group: group.into(), topic: Some(topic.into()), ..Choice::default() };
+    match request.with_records(async move |request| Ok(survey(request, choice).await?.count)).await {
+        Ok(count) if count.total() == 0 => html! { @if !count.is_complete {
+            p.hint { "Only the oldest records there are checked, and none is a waiting dead letter of this group." }
+        } },
+        Ok(count) => {
+            let url = html::url("/topics/resend", &[("group", group)]);
+            let text = html! { div.actions { strong { (amount(&count)) " waiting." } (html::action(request, "Send again", &url)) } };
+            html::alert(Tone::Warn, &text)
+        }
+        Err(fault) => html! { p.hint { "The dead letters are not counted. " (fault.text) } },
+    }
+}
+
+fn amount(count: &Count) -> String {
+    format!(
+        "{}{}",
+        if count.is_complete { "" } else { "At least " },
+        html::count(count.total(), "dead letter")
+    )
+}
+
+pub(crate) async fn show(request: &Request) -> Result<Reply> {
+    let (group, linked) = linked(request).await?;
+    let picked: Vec<_> = (0..LISTED).filter_map(|row| request.given(&format!("pick{row}"))).collect();
+    let typed = request.given("only").unwrap_or(&linked).trim();
+    let only = if picked.is_empty() { typed.to_owned() } else { picked.join(",") };
+    let choice = choice(request, &group, &only)?;
+    let Survey { topic, ends, count, rows } = survey(request, choice.clone()).await?;
+    // The producer of any topic can name any group in its headers.
+    if request.or("topic", &topic) != topic {
+        let text = format!("The dead letters of group {group} are in {topic}, so this record may be forged.");
+        return Err(PageError::invalid(text + " If you trust it, write a copy."));
+    }
+    let discards = request.is_checked("discard");
+    let change = Change {
+        title: format!("Dead letters of {group}"),
+        action: button(discards),
+        fields: html! {
+            input type="hidden" name="ends" value=(ends);
+            @if !rows.is_empty() { (table(&topic, &rows, &picked)) }
+            (html::field("Only these", "only", typed, "Partitions and offsets, such as 0:5,0:10-19. Empty for all. Checked rows replace this."))
+            (html::check_box(request, "Include dead letters that were sent or discarded before", "again"))
+            (html::check_box(request, "Discard them instead", "discard"))
+        },
+        preview: effects(&topic, &count, discards),
+        command: command(request, &group, &only),
+        confirm: Some(group.clone()),
+        back: html::url("/groups/show", &[("group", &group)]),
+        ..Change::default()
+    };
+    let which = format!("of group {group} from {topic}{}{only}", if only.is_empty() { "" } else { " at " });
+    let make = async {
+        // After a second click, the second run must see the progress of the first.
+        let _turn = request.shared.resends.lock().await;
+        let stops = stops_after(request, SEND_MS);
+        let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
+        if discards {
+            letters.discard().await?;
+            return Ok(format!("Discarded {} {which}.", amount(&count).to_lowercase()));
+        }
+        let outcome = letters.send(&*request.shared.parts.clock, &mut |_| {}).await;
+        request.shared.parts.counts.resent.add(outcome.sent as u64);
+        tell(outcome, &which)
+    };
+    change.offer_and_tell(request, make).await
+}
+
+/// Reads the form. Its hidden `ends` keep out the dead letters that came after the user has seen it.
+fn choice(request: &Request, group: &str, only: &str) -> Result<Choice> {
+    let only = if only.is_empty() { Ok(Default::default()) } else { only.parse() };
+    Ok(Choice {
+        group: group.into(),
+        topic: None,
+        only: only.map_err(|why| PageError::invalid(html::sentence(why)))?,
+        again: request.is_checked("again"),
+        ends: request.given("ends").map(|ends| ends.split('_').map(|end| end.parse().unwrap_or(0)).collect()),
+    })
+}
+
+fn command(request: &Request, group: &str, only: &str) -> String {
+    let mut words = vec!["resend-dead-letters", "--yes"];
+    if !only.is_empty() {
+        words.extend(["--only", only]);
+    }
+    words.extend(request.is_checked("again").then_some("--again"));
+    words.extend(request.is_checked("discard").then_some("--discard"));
+    words.extend(group.starts_with('-').then_some("--"));
+    words.push(group);
+    request.command("cluster", &words)
+}
+
+fn button(discards: bool) -> &'static str {
+    if discards { "Discard" } else { "Send again" }
+}
+
+/// Returns the group and the selection of the link. A record's page links one dead letter.
+async fn linked(request: &Request) -> Result<(String, String)> {
+    let Some(offset) = request.number("offset")? else {
+        return Ok((request.text("group").into(), String::new()));
+    };
+    let source = record::source(request, request.required("partition")?).await?;
+    let group = source.at(offset, |record| Origin::of(record).map(|origin| origin.group.to_owned())).await?;
+    let group = group.filter(|group| !group.is_empty());
+    let group =
+        group.ok_or_else(|| PageError::invalid("This record is no dead letter of a group. Write a copy."))?;
+    Ok((group, format!("{}:{offset}", source.partition)))
+}
+
+struct Survey {
+    topic: String,
+    ends: String,
+    count: Count,
+    /// The partition, the offset and further cells of the first dead letters.
+    rows: Vec<(i32, i64, Markup)>,
+}
+
+async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
+    let stops = stops_after(request, COUNT_MS);
+    let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
+    let mut rows = Vec::new();
+    let count = letters
+        .count(COUNTED_BYTES, &mut |partition, letter, origin| {
+            if rows.len() < LISTED {
+                let cells = html! {
+                    td.tight { (origin.topic) "-" (origin.partition) }
+                    @if origin.copy.is_some() { td.short { (Preview::of(letter.key)) } td.long { (Preview::of(letter.value)) } }
+                    @else { td.hint colspan="2" { "from offset " (origin.offset) " there" } }
+                };
+                rows.push((partition, letter.offset, cells));
+            }
+        })
+        .await?;
+    let ends = letters.ends().iter().map(i64::to_string).collect::<Vec<_>>().join("_");
+    Ok(Survey { topic: letters.topic().into(), ends, count, rows })
+}
+
+fn stops_after(request: &Request, ms: i64) -> impl Fn() -> bool {
+    let clock = &request.shared.parts.clock;
+    let end = clock.ticks().plus(ms);
+    move || request.is_abandoned() || clock.ticks() >= end
+}
+
+fn access<'a>(request: &'a Request, stops: &'a dyn Fn() -> bool) -> Access<'a> {
+    let record_limit = request.shared.memory.record_limit;
+    Access { client: request.client(), fetcher: request.fetcher(), record_limit, stops }
+}
+
+fn table(topic: &str, rows: &[(i32, i64, Markup)], picked: &[&str]) -> Markup {
+    let lines = html! {
+        @for (row, (partition, offset, cells)) in rows.iter().enumerate() {
+            @let id = format!("{partition}:{offset}");
+            tr {
+                td { input type="checkbox" name={ "pick" (row) } value=(id) checked[picked.contains(&&*id)] aria-label={ "Select " (id) }; }
+                td { a href=(html::record_url(topic, *partition, *offset)) { (id) } }
+                (cells)
+            }
+        }
+    };
+    html! {
+        @if rows.len() == LISTED { p.hint { "The first " (LISTED) " dead letters:" } }
+        div.records { (html::table("Dead letters", &["_Select", "Dead letter", "Goes to", "Key", "Value"], &lines)) }
+    }
+}
+
+fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
+    let targets =
+        count.by_topic.iter().map(|(topic, count)| format!("{} to {topic}", html::count(count, "record")));
+    let text = html! {
+        strong data-button=(button(discards)) { (amount(count)) } " in " (html::topic_link(topic)) ". "
+        @if discards { "They no longer count as waiting, and stay in their topic." }
+        @else {
+            @if !count.by_topic.is_empty() {
+                "This writes " @if !count.is_complete { "at least " } (html::list(targets)) ", with keys and headers. "
+                "All groups there get them once more, behind the newer records of their keys. "
+            }
+            @if count.unfit > 0 { "Too large, or for topics that the group does not read: " (html::number(count.unfit)) "." }
+        }
+    };
+    html::harm(&text)
+}
+
+/// Returns the notice for a run. The page of the queue then counts the dead letters that are left.
+fn tell(Outcome { sent, left, obstacles, is_complete, error }: Outcome, which: &str) -> Result<String> {
+    let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));
+    text.extend(obstacles.iter().map(|(why, letters)| format!(" Cannot send {letters}: {why}.")));
+    match error.map(PageError::from) {
+        Some(error) => Err(PageError { text: format!("{text} {}", error.text), ..error }),
+        None if !is_complete => Ok(text + " More are waiting. Send again to continue, or use the command."),
+        None if sent == 0 && left > 0 => Err(PageError::invalid(text)),
+        None => Ok(text),
+    }
+}

@@ -1,0 +1,103 @@
+//! Reads JSON token by token. A tree would take many times the memory, and would lose digits and order.
+
+use std::borrow::Cow;
+
+use serde::de::IgnoredAny;
+
+/// The characters between values.
+pub(super) const MARKS: &[u8] = b"{}[],:";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Mark,
+    Space,
+    /// The name of a field, with its quotation marks.
+    Name,
+    /// A string, with its quotation marks.
+    Text,
+    /// A number, `true`, `false` or `null`.
+    Word,
+}
+
+pub(super) fn is_valid(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// True if the bytes begin like an object or an array.
+pub(super) fn is_likely(bytes: &[u8]) -> bool {
+    matches!(bytes.trim_ascii_start().first(), Some(b'{' | b'['))
+}
+
+/// Splits any text, also JSON that is cut or malformed.
+pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (Kind, &str)> {
+    std::iter::from_fn(move || {
+        let bytes = rest.as_bytes();
+        let (kind, length) = match bytes.first()? {
+            b'"' => {
+                let length = string_length(bytes);
+                let is_name = bytes[length..].trim_ascii_start().starts_with(b":");
+                (if is_name { Kind::Name } else { Kind::Text }, length)
+            }
+            mark if MARKS.contains(mark) => (Kind::Mark, 1),
+            space if space.is_ascii_whitespace() => {
+                (Kind::Space, bytes.len() - bytes.trim_ascii_start().len())
+            }
+            _ => {
+                let end = bytes.iter().position(|byte| MARKS.contains(byte) || byte.is_ascii_whitespace());
+                (Kind::Word, end.unwrap_or(bytes.len()))
+            }
+        };
+        let (token, later) = rest.split_at(length);
+        rest = later;
+        Some((kind, token))
+    })
+}
+
+/// Returns the length of the string at the start, with both quotation marks.
+pub(super) fn string_length(bytes: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(next) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        if bytes[at + next] == b'"' {
+            return at + next + 1;
+        }
+        at += next + 2;
+    }
+    bytes.len()
+}
+
+/// Returns the text that a string stands for.
+pub(super) fn unquoted(token: &str) -> Option<Cow<'_, str>> {
+    match token.contains('\\') {
+        true => serde_json::from_str(token).ok().map(Cow::Owned),
+        false => token.strip_prefix('"')?.strip_suffix('"').map(Cow::Borrowed),
+    }
+}
+
+/// True if a field at a path such as `order.items.price` passes the test. An array stands for its elements.
+pub(super) fn any_field(text: &str, path: &str, test: impl Fn(Kind, &str) -> bool) -> bool {
+    let mut depth = 0usize;
+    // The rest of the path after each enclosing name that has matched.
+    let mut rests = vec![path];
+    for (kind, token) in tokens(text) {
+        match (kind, token) {
+            (Kind::Mark, "{") => depth += 1,
+            (Kind::Mark, "}") => {
+                rests.truncate(depth);
+                depth = depth.saturating_sub(1);
+            }
+            (Kind::Name, _) if depth > 0 && rests.len() >= depth => {
+                rests.truncate(depth);
+                let name = unquoted(token).filter(|name| !name.is_empty());
+                let rest = name.and_then(|name| rests[depth - 1].strip_prefix(&*name));
+                rests.extend(
+                    rest.and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_prefix('.') }),
+                );
+            }
+            (Kind::Text | Kind::Word, _) if rests.get(depth) == Some(&"") && test(kind, token) => {
+                return true;
+            }
+            _ => {}
+        }
+    }
+    false
+}
