@@ -18,7 +18,7 @@ from harness.wire.connection import Connection, Place, Request
 
 pytestmark = [pytest.mark.only("ottla", reason="the requests are Ottla's own"), pytest.mark.xdist_group("private")]
 
-RAFT, ACT_AS, NETWORK = 30_000, 30_001, 30_003
+RAFT, ACT_AS, REPORT, NETWORK = range(30_000, 30_004)
 #: Ottla's tags in requests of nodes, and in requests of tools.
 NODE_TAG, STANDING_TAG, TOOL_TAG = 0x4F54, 0x4F60, 10_000
 DENIED = 31
@@ -139,6 +139,7 @@ def test_refuses_each_addition_when_a_client_lacks_the_acl(new_broker):
     with acls.stranger(node, node.controller_port) as client:
         assert ask_private(client, RAFT, RAFT_BODY) == DENIED
         assert ask_private(client, NETWORK, struct.pack(">ibqb", 2, 1, 0, 0)) == DENIED
+        assert ask_private(client, REPORT, b"\xff" * 4 + b"\0\1\0") == DENIED
         heartbeat = Request("BrokerHeartbeat", 1, {"BrokerId": 1, "_tags": {NODE_TAG: "", STANDING_TAG: ""}})
         for request in (heartbeat, Request("AlterPartition", 3), envelope(creation("never"), "ANONYMOUS")):
             assert client.ask(*request)["ErrorCode"] == DENIED, request.api

@@ -36,7 +36,7 @@ pub struct BrokerRegistration {
     pub id: NodeId,
     /// Broker epoch: the offset of its registration record.
     pub epoch: i64,
-    /// Random id of the process; new with every start.
+    /// Random id of the process; new with every start. It is a key, so never print it (ADR 0065).
     pub incarnation_id: Uuid,
     /// Listeners.
     pub listeners: Vec<Endpoint>,
@@ -80,6 +80,7 @@ pub struct ControllerRegistration {
     /// Node id.
     pub id: NodeId,
     /// Random id of the process; new with every start. Nil after the clean stop of an Ottla controller.
+    /// It is a key, so never print it (ADR 0065).
     pub incarnation_id: Uuid,
     /// Left over from the migration from ZooKeeper. Kept because the record has the field.
     pub zk_migration_ready: bool,

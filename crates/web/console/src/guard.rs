@@ -16,7 +16,7 @@ pub(crate) const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
-/// Checks the web page that has caused a request. The caller must have checked the host name.
+/// Checks the web page that has caused a request. The HTTP layer has checked the host name.
 ///
 /// # Errors
 /// The reason for a refusal, with the remedy.

@@ -72,7 +72,10 @@ impl ConsoleState {
                 return Some(login.user.clone());
             }
             self.sessions.lock().end(session);
-            info!("Logged {:?} out of the console, because the credential has changed", login.user.as_str());
+            info!(
+                "Logged {:?} out of the console, because the login is no longer valid",
+                login.user.as_str()
+            );
         }
         gate.user_without_password(remote)
     }

@@ -1,6 +1,6 @@
 //! Checks the host names and the logins of a [`Site`].
 
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use axum::http::{HeaderMap, header};
 use ottla_config::BrokerConfig;
@@ -14,7 +14,10 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{Entrance, Remote, Site, guesses::Guesses};
+use crate::{
+    Entrance, Remote, Site,
+    guesses::{Guesses, machine},
+};
 
 /// Maximum size in bytes of a password or token. A longer one is wrong. Each login keeps its token in memory.
 const MAX_PASSWORD: usize = 16 << 10;
@@ -47,7 +50,7 @@ pub enum LoginError {
 
 /// Decides which visitors a site serves, and as which users.
 pub struct Gate {
-    site: Site,
+    pub(crate) site: Site,
     configs: watch::Receiver<Arc<BrokerConfig>>,
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
@@ -55,6 +58,9 @@ pub struct Gate {
     guesses: Mutex<Guesses>,
     /// Passwords are checked one by one, so that parallel attempts cannot exceed the limits.
     turn: Arc<Semaphore>,
+    /// Only one attempt of each machine waits for the turn, so a flood delays no other machine. The number of
+    /// connections limits this map.
+    lines: Mutex<BTreeMap<IpAddr, Arc<Semaphore>>>,
 }
 
 impl Gate {
@@ -67,12 +73,21 @@ impl Gate {
         check: CheckPassword,
     ) -> Arc<Self> {
         let turn = Semaphore::new(1).into();
-        Arc::new(Self { site, configs, image, clock, check, guesses: Mutex::default(), turn })
+        Arc::new(Self {
+            site,
+            configs,
+            image,
+            clock,
+            check,
+            guesses: Mutex::default(),
+            turn,
+            lines: Mutex::default(),
+        })
     }
 
     /// True if the request's `Host` belongs to this node. Otherwise a web page may have caused the request,
     /// after its name server has pointed the page's own name at this machine (DNS rebinding).
-    pub fn knows_host(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn knows_host(&self, headers: &HeaderMap) -> bool {
         let host = headers.get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |it| it.0);
         let is_address = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok();
@@ -129,23 +144,28 @@ impl Gate {
         if listeners.is_empty() {
             return Err(LoginError::NoPasswords);
         }
-        if password.len() > MAX_PASSWORD {
-            return Err(LoginError::Wrong);
-        }
-        let from = remote.address.ip();
+        let from = machine(remote.address.ip());
+        let _first_in_line = self.line_of(from).acquire_owned().await;
         let turn = self.turn.clone().acquire_owned().await;
         let delay = self.guesses.lock().delay_ms(&name, from, self.clock.ticks());
         sleep(millis(delay.ok_or(LoginError::TooMany)?)).await;
         // The thread keeps the turn and counts the failure, even if the visitor hangs up.
         let checked = spawn_blocking(move || {
             let _turn = turn;
-            let login = listeners.iter().find_map(|listener| (self.check)(listener, &name, &password));
+            let check = |listener: &String| (self.check)(listener, &name, &password);
+            let login = if password.len() > MAX_PASSWORD { None } else { listeners.iter().find_map(check) };
             if login.is_none() {
                 self.guesses.lock().add_failure(&name, from, self.clock.ticks());
             }
             login
         });
         checked.await.ok().flatten().ok_or(LoginError::Wrong)
+    }
+
+    fn line_of(&self, from: IpAddr) -> Arc<Semaphore> {
+        let mut lines = self.lines.lock();
+        lines.retain(|_, line| Arc::strong_count(line) > 1);
+        lines.entry(from).or_insert_with(|| Semaphore::new(1).into()).clone()
     }
 }
 
@@ -216,6 +236,21 @@ mod tests {
         let attempts: JoinSet<_> = (0..50).map(|_| log_in(gate.clone(), "guess")).collect();
         let results = attempts.join_all().await;
         assert_eq!(results.iter().filter(|it| matches!(it, Err(LoginError::Wrong))).count(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lets_a_visitor_pass_when_another_machine_floods() {
+        let (gate, _) = gate();
+        let guess = async |gate: Arc<Gate>, number: u16| {
+            let from = Remote { address: ([0xfd00, 0, 0, 0, 0, 0, 0, number], 9).into(), certified: None };
+            gate.log_in(&from, number.to_string(), "guess".into()).await.is_ok()
+        };
+        let mut flood: JoinSet<_> = (0..200).map(|number| guess(gate.clone(), number)).collect();
+        // The second guess has to sleep, so all others are waiting by its end.
+        flood.join_next().await;
+        flood.join_next().await;
+        assert!(log_in(gate, "right").await.is_ok());
+        assert!(std::iter::from_fn(|| flood.try_join_next()).count() <= 2);
     }
 
     #[tokio::test]

@@ -51,6 +51,14 @@ impl Guesses {
     }
 }
 
+/// Returns the part of an address that a machine cannot choose freely. In IPv6, that is the first half.
+pub(crate) fn machine(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        address => address,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

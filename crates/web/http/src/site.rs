@@ -65,17 +65,21 @@ impl Site {
         Err(reasons.join(" "))
     }
 
-    /// Advises other listeners. Those without logins are left out, because they would open the site to all.
+    /// Advises other listeners with passwords. Any other kind could let in more visitors than the operator
+    /// expects: everybody, or all holders of certificates for nodes.
     fn alternative(&self, config: &BrokerConfig) -> String {
-        let tried = self.listeners(config);
-        let others = config.listeners.listeners.iter().filter(|it| !tried.contains(it));
-        let with_logins = others.filter(|it| has_logins(config, &it.endpoint.name, it.protocol));
-        let names: Vec<_> = with_logins.map(|it| it.endpoint.name.as_str()).collect();
+        let of_broker = config.listeners.listeners.iter().filter(|it| !it.is_controller);
+        let usable =
+            of_broker.filter(|it| matches!(self.entrance(config, it), Ok(Entrance::Password { .. })));
+        let names: Vec<_> = usable.map(|it| it.endpoint.name.as_str()).collect();
         if names.is_empty() {
             return "For logins with passwords, add a listener with SASL.".into();
         }
         let key = format!("ottla.{}.login.listener", self.name);
-        format!("To accept the users of another listener, set {key} to {}.", names.join(" or "))
+        format!(
+            "To accept all passwords of another listener, also those of nodes, set {key} to {}.",
+            names.join(" or ")
+        )
     }
 
     /// Returns the way in which the users of a listener log in, or the reason why they cannot.

@@ -2,6 +2,7 @@
 
 use crate::{
     broker::BrokerConfig,
+    console::ConsoleConfig,
     key::{Scope, Status},
     placeholders,
     remote::{self, PlugInKey},
@@ -29,7 +30,8 @@ fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
     let rest = name.strip_prefix("listener.name.")?.to_lowercase();
     let open = config.listeners.listeners.iter().map(|listener| &listener.endpoint.name);
     // A broker connects to controllers with the settings of their listener.
-    let mut listeners = open.chain(&config.listeners.controllers);
+    let of_kafka = open.chain(&config.listeners.controllers).map(String::as_str);
+    let mut listeners = of_kafka.chain(config.console.has_tls.then_some(ConsoleConfig::LISTENER));
     if !listeners.any(|listener| rest.starts_with(&format!("{}.", listener.to_lowercase()))) {
         return Some(format!("{name} has no effect: its prefix matches no listener of this node"));
     }
