@@ -7,6 +7,7 @@ import pytest
 from harness import balancing
 from harness.balancing import AGREED, Command, run
 from harness.checks import balance
+from harness.checks.console import commit
 from harness.nodes import sasl, view
 from harness.nodes.acls import acl
 from harness.nodes.certificates import trust_store
@@ -83,3 +84,13 @@ def test_setting_balances_when_brokers_use_tls_and_sasl(cluster):
     view.configure(cluster.brokers[0], view.BROKER_CONFIGS, "", {"ottla.balance.enable": "true"})
     balance.until_even(cluster, {2, 3, 4})
     balance.until_no_throttle(cluster)
+
+
+def test_status_is_not_healthy_when_groups_are_hidden(cluster):
+    eve = as_eve(cluster)
+    allow(cluster, TO_LOOK)
+    commit(cluster.brokers[0], "readers", balancing.TOPIC, {0: 0})
+    hidden = run(cluster, *eve, "status")
+    assert hidden.status == 3 and "may not see some groups" in hidden.text and "readers" not in hidden.text
+    allow(cluster, [("describe", "group", "*")])
+    until("a healthy cluster", lambda: run(cluster, *eve, "status").status == 0)

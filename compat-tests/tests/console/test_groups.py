@@ -24,7 +24,7 @@ def test_leads_to_the_stuck_record_when_a_group_lags(tab, broker):
     idle_members.settle([idle_members.consumer(broker, "billing", "m" * 22, [name])], 3)
     tab.until_shown("The group is behind. Its lag in payments-1")
     assert tab.rows("Partitions")[0][:6] == ["payments-1", "23", "10 min", "17", "40", "the-client"]
-    until("the lag over time", lambda: "L" in tab.main.locator("path.s0").get_attribute("d"))
+    until("the lag over time", lambda: "L" in tab.main.locator("path.s0:not(.partial)").get_attribute("d"))
     tab.inspect("group")
     tab.click("Show the waiting record")
     assert "payment 17" in tab.text

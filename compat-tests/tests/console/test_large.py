@@ -4,6 +4,8 @@ import html
 import re
 import statistics
 import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from bench.system import cpu
@@ -48,6 +50,28 @@ def test_pages_lists_when_there_are_100000_partitions(new_tab, new_broker):
     tab = new_tab(broker)
     tab.open("/brokers/balance")
     tab.until_shown("Nothing needs to move")
+
+
+@pytest.mark.timeout(900)
+def test_judges_in_little_memory_when_2000_groups_lag(new_broker):
+    """No two of the 20,000 offsets are the same, so each needs a look into a log."""
+    broker = new_broker(browser.address()).start()
+    name = create(broker, "wide", 10)
+    with Connection(broker) as connection:
+        connection.ask("FindCoordinator", 3, {"Key": "g"})
+        for index in range(10):
+            connection.ask(*requests.produce(8, name, build_batch([b"x"] * 2000), index, Acks=1))
+        for n in range(2000):
+            topics = [{"Name": name, "Partitions": [{"PartitionIndex": it, "CommittedOffset": n} for it in range(10)]}]
+            commit = lambda: connection.ask("OffsetCommit", 8, {"GroupId": f"g{n}", "Topics": topics})["Topics"][0]
+            until("the commit", lambda: not commit()["Partitions"][0]["ErrorCode"])
+    peak = lambda: int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{broker.pid}/status").read_text())[1]) * 1024
+    before, used = peak(), cpu(broker.pid)
+    with ThreadPoolExecutor(8) as pool:
+        pages = [page for _, _, page in pool.map(lambda _: request(broker, "/groups"), range(8))]
+    print(f"{(cpu(broker.pid) - used) / 8:.2f} s of CPU for each list, {(peak() - before) / 1e6:.0f} MB for eight")
+    assert all("1 to 50 of 2,000" in page and "20,000" in page for page in pages)
+    assert peak() - before < 100_000_000
 
 
 @pytest.mark.parametrize("size", [100, 1000])

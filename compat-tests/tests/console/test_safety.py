@@ -287,3 +287,19 @@ def test_stays_closed_when_only_metrics_are_opened(new_broker, mode):
     assert metrics.get(port, "/")[0] == metrics.get(port, "/topics")[0] == 404
     # Another broker of the tests may have the default port.
     assert ("127.0.0.1:9405" in broker.log) == (mode == "on")
+
+
+def test_answers_a_probe_only_when_its_topic_is_permitted(new_broker):
+    broker = new_broker(acls.PROPERTIES).start()
+    for name in ("open", "classified"):
+        write(broker, create(broker, name), [{"value": "x"}])
+    rules = [acls.acl("describe", "cluster", "kafka-cluster"), acls.acl("describe", "topic", "open")]
+    probes = json.dumps([["open", 0, -(2**63)], ["open", 0, 2**63 - 1], ["open", -1, 0], ["classified", 0, 0]]).encode()
+    frame = struct.pack(">hhihbib", 30002, 0, 1, -1, 0, 0, 0) + bytes([1, 1, 0, len(probes)]) + probes
+    with acls.granted(acls.protect(broker), rules) as grant, acls.stranger(broker) as client:
+        grant()
+        grant()
+        client.write(struct.pack(">i", len(frame)) + frame)
+        answer = bytes(client.receive())
+    logs = json.loads(answer[answer.index(b'{"') : -1])["logs"]
+    assert [log and log["end"] for log in logs] == [1, 1, None, None]

@@ -160,6 +160,8 @@ def test_warns_when_a_member_keeps_a_rebalance_open(new_scene):
     scene = new_scene(2)
     scene.read_from(0)
     scene.join(name="n")
+    scene.shows("note", "rebalancing")
+    scene.write(1)
     scene.shows("warning", "rebalancing", "Reconciling")
 
 
@@ -219,7 +221,9 @@ def test_names_the_limit_when_a_queue_is_full(new_scene, counts_open, words):
     assert scene.shows("warning", "queue full", words) == 200
 
 
-@pytest.mark.parametrize(("ordered", "verdict"), [("false", ("note", "back-off")), ("true", ("warning", "blocked key"))])
+@pytest.mark.parametrize(
+    ("ordered", "verdict"), [("false", ("note", "back-off")), ("true", ("warning", "blocked key"))]
+)
 def test_names_the_wait_when_a_job_has_failed(new_scene, ordered, verdict):
     scene = new_scene(config=BACK_OFF | {"ottla.share.key.order.enable": ordered})
     scene.write(4, key=b"customer-17")
@@ -237,6 +241,17 @@ def test_names_the_transaction_when_a_queue_waits_for_it(new_scene):
     until("the first fetch", lambda: worker.fetch() and scene.group.progress(scene.name)[0] == 0)
     scene.shows("warning", "open transaction", f"writer-of-{scene.name}")
     producer.abort_transaction()
+
+
+def test_warns_when_the_workers_of_a_queue_have_left(new_scene):
+    scene = new_scene()
+    scene.write(1000)
+    with scene.group.consumer(scene.name) as worker:
+        worker.take()
+        worker.member.leave()
+    assert scene.shows("warning", "no members", "Start its workers") == 1000
+    assert scene.group.alter_offsets(scene.name, {0: 400}) == 0
+    assert "<dd>600</dd>" in page(scene.broker, "/groups/show", group=scene.name)
 
 
 def test_prints_no_control_code_when_a_group_id_has_one(broker):
@@ -297,7 +312,7 @@ def test_tells_stuck_from_slow_when_minutes_have_passed(new_scene, broker):
     until("the verdicts", is_decided, 300)
     slow.shows("warning", "falling behind", "more partitions")
     slow_queue.shows("warning", "falling behind", "share the load")
+    stopped.shows("warning", "no members")
     fast.shows("note", "backlog")
     stuck.shows("warning", "stuck", "at offset 0")
     stuck_queue.shows("warning", "stuck", "No member holds a record")
-    stopped.shows("note", "no members")

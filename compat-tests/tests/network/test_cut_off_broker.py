@@ -216,7 +216,8 @@ def test_answers_operators_when_it_has_stepped_aside(new_cluster):
     tool[1:3] = ["kafka-console-consumer", "--topic", "t", "--partition", "0", "--offset", "0", "--max-messages", "1"]
     until("a new leader", lambda: writes.working_leader(cluster, "t", 0))
     assert subprocess.check_output(tool, text=True, timeout=settings.PATIENCE) == "probe\n"
-    assert balancing.run(victim, "status", "--json").json["quorum"]["leader"] != victim.number
+    status = balancing.run(victim, "status", "--json").json
+    assert status["quorum"]["leader"] != victim.number and "fenced" in [one["kind"] for one in status["findings"]]
     tool[1:-2] = ["kafka-topics", "--describe", "--topic", "t"]
     described = subprocess.check_output(tool, text=True, timeout=settings.PATIENCE)
     assert described.count("Leader: ") == 3 and "Leader: 1" not in described

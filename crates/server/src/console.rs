@@ -77,7 +77,7 @@ fn gate(node: &NodeParts, site: Site) -> Arc<Gate> {
 /// Starts the console, and the history that its charts show.
 pub(crate) async fn start(parts: ConsoleParts, exporter: &Arc<Exporter>) -> Option<Console> {
     // The console of another node shows this history, too.
-    exporter.start_history().detach();
+    exporter.start_history();
     Console::start(parts).await
 }
 

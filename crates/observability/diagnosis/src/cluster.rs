@@ -82,7 +82,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
         found.push(hidden("the disks and the quorum", "the cluster"));
     }
     if facts.layout.as_ref().is_some_and(|layout| layout.hides_topics) {
-        found.push(hidden("some topics", "all topics"));
+        found.push(hidden("some topics", "all topics, and DescribeConfigs"));
     }
     found
 }

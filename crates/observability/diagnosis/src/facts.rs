@@ -38,7 +38,7 @@ pub struct Broker {
     pub rack: Option<String>,
     /// True if the controller has taken the broker out of service.
     pub is_fenced: bool,
-    /// True if the broker answers only Kafka's requests. Its report then has nothing but disks.
+    /// True if the broker answers only Kafka's requests. Its report then has disks at most.
     pub is_foreign: bool,
 }
 

@@ -7,7 +7,7 @@ mod words;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cause::Cause;
-use ottla_report::{GroupLag, Queue};
+use ottla_report::{GroupLag, Queue, RESEND_PREFIX, progress::Motion};
 use ottla_types::{CollectTree as _, SharedSort as _};
 pub use position::{Age, Position};
 
@@ -66,9 +66,10 @@ impl Group {
 pub struct Groups<'a> {
     facts: &'a Facts,
     listed: BTreeMap<&'a str, &'a GroupLag>,
-    queues: HashMap<(&'a str, &'a str, i32), &'a Queue>,
-    /// The groups that write dead letters to each topic, or have members that read it.
-    users: HashMap<&'a str, HashSet<&'a str>>,
+    /// Share partitions by group, topic and index. The flag marks those that no leader has reported.
+    queues: HashMap<(&'a str, &'a str, i32), (&'a Queue, bool)>,
+    /// The groups that write dead letters to each topic.
+    writers: HashMap<&'a str, HashSet<&'a str>>,
 }
 
 impl<'a> Groups<'a> {
@@ -77,16 +78,12 @@ impl<'a> Groups<'a> {
     pub fn of(facts: &'a Facts) -> Self {
         let listed = facts.reports.values().flat_map(|report| &report.groups);
         let listed: BTreeMap<_, _> = listed.map(|group| (group.id.as_str(), group)).collect_tree();
-        let mut groups = Self { facts, listed, queues: HashMap::new(), users: HashMap::new() };
-        for queue in facts.stored_queues.iter().chain(facts.reports.values().flat_map(|it| &it.queues)) {
-            groups.queues.insert((&queue.group, &queue.topic, queue.partition), queue);
+        let mut groups = Self { facts, listed, queues: HashMap::new(), writers: HashMap::new() };
+        let loaded = facts.reports.values().flat_map(|it| &it.queues).map(|queue| (queue, false));
+        for (queue, is_stored) in facts.stored_queues.iter().map(|queue| (queue, true)).chain(loaded) {
+            groups.queues.insert((&queue.group, &queue.topic, queue.partition), (queue, is_stored));
             if let Some(topic) = &queue.dead_letter_topic {
-                groups.users.entry(topic).or_default().insert(&queue.group);
-            }
-        }
-        for group in groups.listed.values().filter(|group| group.members > 0) {
-            for (topic, _) in &group.places {
-                groups.users.entry(topic).and_modify(|users| _ = users.insert(&group.id));
+                groups.writers.entry(topic).or_default().insert(&queue.group);
             }
         }
         groups
@@ -105,13 +102,15 @@ impl<'a> Groups<'a> {
             let logs = self.facts.logs.get(topic);
             let is_topic_read = places.iter().any(|place| place.is_assigned);
             for mut place in places.iter().copied() {
-                let queue = self.queues.get(&(group.id.as_str(), topic.as_str(), place.partition)).copied();
+                let found = self.queues.get(&(group.id.as_str(), topic.as_str(), place.partition));
+                let (queue, is_stored) =
+                    found.map_or((None, false), |(queue, is_stored)| (Some(*queue), *is_stored));
                 if let Some(queue) = queue.filter(|queue| queue.load_error.is_none()) {
                     place.offset = queue.start;
                     place.motion = queue.motion;
                 }
                 let log = logs.and_then(|logs| logs.get(&(place.partition, place.offset)));
-                positions.push(Position { topic, place, log, queue, is_topic_read });
+                positions.push(Position { topic, place, log, queue, is_topic_read, is_stored });
             }
         }
         positions
@@ -151,9 +150,16 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Returns one finding for each cause. It describes the partition with the oldest waiting record.
+    /// Returns one finding for each cause. It describes the partition that has waited longest.
     fn of_partitions(&self, group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
-        let weight = |position: &Position<'_>| (position.age().ms, position.lag());
+        let weight = |position: &Position<'_>| {
+            (
+                !position.has_new_record(),
+                position.place.motion == Motion::Still,
+                position.age().ms,
+                position.lag(),
+            )
+        };
         let mut causes = BTreeMap::new();
         for position in positions {
             for cause in Cause::all(group, position) {
@@ -181,13 +187,19 @@ impl<'a> Groups<'a> {
         let topic = positions.iter().find_map(|position| position.queue?.dead_letter_topic.as_deref())?;
         let Some(&waiting) = self.facts.dead_letters.get(&group.id) else {
             let fact = format!("The dead letters in {topic} could not be counted.");
-            let remedy = "Check that topic's leaders, and your permissions for sending dead letters again.";
-            return Some(Finding::new(Unknown, "not counted", fact).remedy(remedy));
+            let remedy = format!(
+                "Check its leaders. You also need Describe on the group {RESEND_PREFIX}{}.",
+                group.id
+            );
+            return Some(Finding::new(Unknown, "not counted", fact).remedy(&remedy));
         };
         let letters = count(waiting, "dead letter");
-        let (severity, fact) = match self.users.get(topic).map_or(0, HashSet::len) {
-            0 | 1 => (Warning, format!("The queue has {letters} in {topic}.")),
-            _ => (Note, format!("The queue has up to {letters} in {topic}, which other groups use, too.")),
+        let (severity, fact) = if self.writers.get(topic).is_some_and(|writers| writers.len() > 1) {
+            let has_own = positions.iter().any(|it| it.queue.is_some_and(|queue| queue.dead_letters > 0));
+            let fact = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
+            (if has_own { Warning } else { Note }, fact)
+        } else {
+            (Warning, format!("The queue has {letters} in {topic}."))
         };
         let finding = Finding::new(severity, "dead letters", fact)
             .remedy("Mend their cause. Then send them again, or discard them.")
@@ -200,6 +212,7 @@ impl<'a> Groups<'a> {
 fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
     let is_idle =
         group.members > 0 && group.has_assignment() && !positions.iter().any(|it| it.place.is_assigned);
+    let is_in_time = positions.iter().all(|it| it.age().is_young());
     let state = match group.state.as_str() {
         "NotReady" => Some(
             Finding::new(
@@ -214,8 +227,12 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
                 .remedy("Check that their topics exist, and that they may describe them.")
         }),
         state => Some(
-            Finding::new(Warning, "rebalancing", format!("The group is rebalancing: its state is {state}."))
-                .remedy("If this lasts, look for members that restart, or poll too rarely."),
+            Finding::new(
+                if is_in_time { Note } else { Warning },
+                "rebalancing",
+                format!("The group is rebalancing: its state is {state}."),
+            )
+            .remedy("If this lasts, look for members that restart, or poll too rarely."),
         ),
     };
     let commits = (group.cannot_commit && group.members > 0).then(|| {
@@ -224,25 +241,19 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
             .remedy("Commits and joins fail. Start the brokers of the missing replicas.")
     });
     let assignment = group.lacks_assignment.then(|| {
-        Finding::new(
-            Unknown,
-            "groups unknown",
-            "The coordinator has not told the group's partitions in time.",
-        )
-        .remedy("It may wait for a replica of __consumer_offsets.")
+        Finding::new(Unknown, "groups unknown", "The coordinator has not told the group's partitions.")
+            .remedy("It is slow, or has too many offsets for one report. Open the group's own page.")
     });
     let hidden = group.hides_topics.then(|| cluster::hidden("some topics of the group", "these topics"));
     [commits, state, assignment, hidden].into_iter().flatten().collect()
 }
 
-/// Finds a lag that keeps growing. A group without members may be stopped on purpose.
+/// Finds a lag that keeps growing.
 fn growth(group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
     let grows = group.grows || positions.iter().any(|it| it.queue.is_some_and(|queue| queue.grows));
-    // The history has one sum, which also grows by a topic that the group has given up.
-    let has_left_topic =
-        group.has_assignment() && positions.iter().any(|it| !it.is_topic_read && it.lag() > Some(0));
-    let is_late = positions.iter().any(|it| it.is_topic_read && it.age().is_old());
-    if !grows || group.members == 0 || (has_left_topic && !is_late) {
+    // Rising traffic also raises the lag of a group that keeps up.
+    let is_read = |it: &&Position<'_>| it.is_topic_read || !group.has_assignment();
+    if !grows || group.members == 0 || positions.iter().filter(is_read).all(|it| it.age().is_young()) {
         return None;
     }
     let fact = format!("The lag has kept growing for minutes, with {}.", count(group.members, "member"));

@@ -17,7 +17,7 @@ pub use cluster::{BrokerState, disk_finding};
 pub use facts::{Broker, Controllers, Facts};
 pub use finding::{Finding, Severity, Step};
 pub use group::{Age, Group, Groups, Position};
-pub use motion::Motions;
+pub use motion::{Motions, grows};
 use ottla_types::SharedSort as _;
 pub use partitions::Placement;
 
@@ -58,7 +58,15 @@ impl Diagnosis {
     pub fn of_groups(facts: &Facts) -> Self {
         let all = Groups::of(facts);
         let mut groups: Vec<_> = all.listed().map(|listed| all.judge(listed)).collect();
-        groups.shared_sort_by_key(|it| (it.verdict().severity.min(Severity::Note), Reverse(it.lag)));
+        groups.shared_sort_by_key(|it| {
+            let verdict = it.verdict();
+            // One offline partition harms many abandoned groups, which must not hide those in use.
+            (
+                !verdict.is_problem(),
+                verdict.is_problem().then_some((it.members == 0, verdict.severity)),
+                Reverse(it.lag),
+            )
+        });
         Self { cluster: cluster::missing_groups(facts), groups }
     }
 

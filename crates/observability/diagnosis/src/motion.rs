@@ -1,7 +1,7 @@
 //! Remembers when the offsets of groups last moved. This tells a stuck group from a slow one.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     time::Duration,
 };
@@ -35,6 +35,23 @@ fn hash(key: Key<'_>) -> u64 {
 
 fn is_recent(seconds: u32, now: Duration) -> bool {
     (now.as_secs() as i64 - i64::from(seconds)) * 1000 < PATIENCE_MS
+}
+
+/// True if a lag keeps growing. `points` has seconds and records, oldest first.
+///
+/// Each commit lowers even a growing lag, so whole minutes count. The lowest lag of the last minute
+/// must exceed the lowest of the minute before, and all values of an earlier minute.
+#[must_use]
+pub fn grows(points: &VecDeque<(u32, f32)>) -> bool {
+    let Some(&(now, _)) = points.back() else { return false };
+    let minute = |back: u32| {
+        let aged = points.iter().rev().map(move |(time, lag)| (now.saturating_sub(*time) / 60, *lag));
+        aged.skip_while(move |it| it.0 < back).take_while(move |it| it.0 == back).map(|it| it.1)
+    };
+    let lowest = minute(0).fold(f32::MAX, f32::min);
+    let is_below = |lag: Option<f32>| lag.is_some_and(|lag| lag < lowest);
+    is_below(minute(1).reduce(f32::min))
+        && [2, 10, 30].into_iter().any(|back| is_below(minute(back).reduce(f32::max)))
 }
 
 impl Motions {

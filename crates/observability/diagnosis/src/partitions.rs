@@ -24,7 +24,7 @@ pub struct Placement<'a> {
     pub in_sync: usize,
     /// True during a reassignment.
     pub is_moving: bool,
-    /// The rack of each replica that stays. Empty if all brokers have the same rack.
+    /// The rack of each replica that stays on a registered broker. Empty if all brokers have the same rack.
     pub racks: &'a [Option<&'a str>],
 }
 
@@ -75,16 +75,19 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 /// Finds the placements that would not survive the loss of a rack.
 pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
     let racks: HashSet<_> = facts.brokers.iter().map(|broker| &broker.rack).collect();
-    let lost = all_with(facts, Condition::InOneRack, Warning, "one rack", "would go offline with one rack");
+    let lost =
+        all_with(facts, Condition::InOneRack, Warning, "one rack", "would go offline if one rack fails");
     // With two racks, no placement of three replicas is better.
     let severity = if racks.len() > 2 { Warning } else { Note };
-    let state = "would fall below min.insync.replicas with one rack";
+    let state = "would fall below min.insync.replicas if one rack fails";
     let weak = all_with(facts, Condition::NeedsRack, severity, "needs a rack", state);
     let found = [
         lost.map(|it| {
             it.remedy("Balance the cluster, with a usable broker in each rack.").step(Step::Balance)
         }),
-        weak.map(|it| it.remedy("They need more replicas than that minimum, spread over three racks.")),
+        weak.map(|it| {
+            it.remedy("They need three racks, and more replicas than that minimum. Then balance the cluster.")
+        }),
     ];
     found.into_iter().flatten().collect()
 }

@@ -97,13 +97,41 @@ fn blames_a_limit_only_when_the_queue_stands() {
 }
 
 #[test]
-fn ignores_growth_when_a_left_topic_explains_it() {
-    let mut facts = facts(aged(0), Motion::Moves);
-    report(&mut facts).groups[0].grows = true;
-    assert_eq!(verdict(&facts), "falling behind");
-    facts.logs.insert("old".into(), facts.logs["t"].clone());
-    report(&mut facts).groups[0].places.push(("old".into(), vec![Place { offset: 5, ..Place::default() }]));
-    assert_eq!(verdict(&facts), "topic left");
+fn ignores_growth_when_the_waiting_records_are_new() {
+    for (age, expected) in [(3000, "keeps up"), (PATIENCE_MS, "falling behind")] {
+        let mut facts = facts(aged(age), Motion::Moves);
+        report(&mut facts).groups[0].grows = true;
+        assert_eq!(verdict(&facts), expected);
+    }
+}
+
+#[test]
+fn sees_growth_when_each_commit_lowers_the_lag() {
+    // Producers write 100 records per second, and the group commits every 30 s.
+    let with_rate = |read: u32| {
+        let lag = |time: u32| (100_000 + 100 * time - read * (time - time % 30)) as f32;
+        grows(&(0..900).step_by(10).map(|time| (time, lag(time))).collect())
+    };
+    assert_eq!([0, 50, 95, 100, 150].map(with_rate), [true, true, true, false, false]);
+    let after_burst =
+        (0..900).step_by(10).map(|time| (time, if time < 600 { 0.0 } else { 9000.0 - time as f32 }));
+    assert!(!grows(&after_burst.collect()));
+}
+
+#[test]
+fn blames_no_transaction_when_the_offset_moves() {
+    for (motion, expected) in [(Motion::Moves, "backlog"), (Motion::Still, "open transaction")] {
+        let mut facts = facts(aged(PATIENCE_MS), motion);
+        facts.logs.values_mut().flat_map(|logs| logs.values_mut()).for_each(|log| log.stable = 5);
+        assert_eq!(verdict(&facts), expected);
+    }
+}
+
+#[test]
+fn knows_no_queue_when_only_its_stored_state_answers() {
+    let mut facts = facts(Next::Nothing, Motion::Moves);
+    facts.stored_queues.push(Queue { group: "g".into(), topic: "t".into(), start: 5, ..Queue::default() });
+    assert_eq!(verdict(&facts), "not loaded");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The last hour of this broker, for the charts of the console.
+//! The last hour of this broker, for the charts of the console and for the diagnosis.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -20,8 +20,6 @@ const MAX_GROUPS: usize = 2000;
 const MAX_ID: usize = 255;
 /// Number of groups above which only every third sample measures the lag.
 const MANY_GROUPS: usize = 100;
-/// Number of measurements in which a lag must grow, before its group counts as falling behind.
-const GROWING: usize = 12;
 
 /// Samples, oldest first.
 #[derive(Default)]
@@ -30,6 +28,7 @@ pub(crate) struct History {
     /// Time and lag of each group.
     pub(crate) lags: HashMap<String, VecDeque<(u32, f32)>>,
     pub(crate) motions: Motions,
+    is_started: bool,
 }
 
 /// Counters at one time.
@@ -42,15 +41,9 @@ struct Counts {
 }
 
 impl History {
-    /// Returns the time from which a group's lag has never shrunk. `None` unless it still keeps growing.
-    pub(crate) fn grows_since(&self, group: &str) -> Option<u32> {
-        let points = self.lags.get(group)?;
-        let pairs = points.iter().rev().zip(points.iter().rev().skip(1));
-        let steps = pairs.take_while(|(later, earlier)| earlier.1 > 0.0 && earlier.1 <= later.1);
-        // Markers of transactions leave a lag that seldom rises.
-        let rises = steps.clone().take(GROWING - 1).filter(|(later, earlier)| earlier.1 < later.1).count();
-        let (count, (_, first)) = steps.enumerate().last()?;
-        (count + 2 >= GROWING && rises >= GROWING / 3).then_some(first.0)
+    /// True if this broker's part of a group's lag keeps growing.
+    pub(crate) fn grows(&self, group: &str) -> bool {
+        self.lags.get(group).is_some_and(ottla_diagnosis::grows)
     }
 
     /// Adds a sample. `lags` has all groups, if they were measured.
@@ -80,9 +73,11 @@ impl History {
 }
 
 impl Exporter {
-    /// Starts to take samples. Has no effect on a node without the broker role.
-    pub fn start_history(self: &Arc<Self>) -> Task {
-        Task::start("metrics-history", self.clone().keep_history())
+    /// Starts to take samples, unless that has happened. Has no effect on a node without the broker role.
+    pub fn start_history(self: &Arc<Self>) {
+        if !std::mem::replace(&mut self.history.lock().is_started, true) {
+            Task::start("metrics-history", self.clone().keep_history()).detach();
+        }
     }
 
     async fn keep_history(self: Arc<Self>) {
@@ -183,19 +178,6 @@ mod tests {
         assert_eq!(history.lags, HashMap::from([("both".to_owned(), VecDeque::from([(3610, 5.0)]))]));
         add(&mut history, 30, None);
         assert_eq!(history.samples.len(), 2, "a clock that goes back drops later samples");
-    }
-
-    #[test]
-    fn reports_growth_only_when_the_lag_never_shrinks() {
-        let mut history = History::default();
-        for step in 0..=12 {
-            assert_eq!(history.grows_since("stuck"), None);
-            let lags =
-                [("stuck", (step + 1) / 2), ("busy", 100 + step - step % 5 * 2), ("idle", 1 + step / 6)];
-            add(&mut history, 10 + 10 * step as u32, Some(&lags));
-        }
-        let since = ["stuck", "busy", "idle", "unknown"].map(|group| history.grows_since(group));
-        assert_eq!(since, [Some(20), None, None, None]);
     }
 
     #[test]

@@ -36,6 +36,8 @@ impl Exporter {
             if wants(part::GROUPS) {
                 let groups = self.add_groups(&mut report, broker, name.as_deref()).await;
                 if wants(part::PLACES) {
+                    // A node without a console takes no samples until the first diagnosis.
+                    self.start_history();
                     groups.add_places(&mut report, broker).await;
                 }
             }
@@ -86,7 +88,7 @@ impl Exporter {
         let history = self.history.lock();
         report.lag_history.extend(name.and_then(|id| history.lags.get(id)).into_iter().flatten());
         for group in report.groups.iter_mut().filter(|group| !group.is_queue()) {
-            group.grows = history.grows_since(&group.id).is_some();
+            group.grows = history.grows(&group.id);
             for (topic, places) in &mut group.places {
                 for place in places {
                     place.motion = history.motions.of((&group.id, topic, place.partition), place.offset, now);
@@ -94,7 +96,7 @@ impl Exporter {
             }
         }
         for queue in &mut report.queues {
-            queue.grows = history.grows_since(&queue.group).is_some();
+            queue.grows = history.grows(&queue.group);
             queue.motion =
                 history.motions.of((&queue.group, &queue.topic, queue.partition), queue.start, now);
         }

@@ -1,23 +1,36 @@
 //! Facts about brokers of Apache Kafka, which give no reports.
 
 use ottla_balancer_core::{Cluster, Dir, Topic};
-use ottla_diagnosis::{Facts, Placement};
+use ottla_diagnosis::{Broker, Facts, Placement};
 use ottla_report::{Disk, Report, TopicState};
+
+/// Lets the brokers that the metadata knows as Kafka's count as running.
+pub(crate) fn mark(facts: &mut Facts) {
+    let Some(layout) = &facts.layout else { return };
+    for broker in facts.brokers.iter_mut().filter(|broker| layout.foreign.contains(&broker.id)) {
+        broker.is_foreign = true;
+        facts.reports.entry(broker.id).or_default();
+    }
+}
 
 /// Fills the gaps in the facts from the answers to Kafka's admin requests.
 pub fn add_foreign(facts: &mut Facts, cluster: &Cluster) {
     for broker in facts.brokers.iter_mut().filter(|broker| !broker.is_fenced) {
         // Only Ottla tells its view of the network.
-        let is_own =
-            facts.reports.contains_key(&broker.id) || facts.network.iter().any(|it| it.id == broker.id);
-        if let Some(known) = cluster.broker(broker.id).filter(|known| known.running && !is_own) {
+        let is_own = facts.network.iter().any(|it| it.id == broker.id);
+        if is_own || (facts.reports.contains_key(&broker.id) && !broker.is_foreign) {
+            continue;
+        }
+        facts.reports.remove(&broker.id);
+        if let Some(known) = cluster.broker(broker.id).filter(|known| known.running) {
             broker.is_foreign = true;
             let disks = known.dirs.iter().map(disk).collect();
             facts.reports.insert(broker.id, Report { disks, ..Report::default() });
         }
     }
+    let brokers = &facts.brokers;
     facts.layout.get_or_insert_with(|| Report {
-        states: cluster.topics.iter().map(|topic| state(cluster, topic)).collect(),
+        states: cluster.topics.iter().map(|topic| state(cluster, brokers, topic)).collect(),
         shares: cluster.loads().iter().map(|load| (load.broker, load.replicas, load.leaders)).collect(),
         has_throttle: cluster.has_own_throttle(),
         ..Report::default()
@@ -34,11 +47,12 @@ fn disk(dir: &Dir) -> Disk {
     }
 }
 
-fn state(cluster: &Cluster, topic: &Topic) -> TopicState {
-    let has_racks = cluster.brokers.windows(2).any(|pair| pair[0].rack != pair[1].rack);
+fn state(cluster: &Cluster, brokers: &[Broker], topic: &Topic) -> TopicState {
+    let has_racks = brokers.windows(2).any(|pair| pair[0].rack != pair[1].rack);
     let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };
     for partition in &topic.partitions {
-        let racks: Vec<_> = partition.target().map(|id| cluster.broker(id)?.rack.as_deref()).collect();
+        let registered = partition.target().filter_map(|id| brokers.iter().find(|it| it.id == id));
+        let racks: Vec<_> = registered.map(|broker| broker.rack.as_deref()).collect();
         let replicas = || partition.replicas.iter();
         let placement = Placement {
             has_leader: cluster.runs(partition.leader),

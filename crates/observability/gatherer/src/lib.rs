@@ -56,11 +56,15 @@ pub fn gather<'a>(
             facts.layout = layout(client, &facts).await;
         }
         if parts & part::PLACES != 0 {
-            queues::add_stored(client, &mut facts).await;
+            queues::add_stored(client, &mut facts, name.is_some()).await;
             logs::add(client, &mut facts).await;
+            if name.is_some() && queues::drop_outdated(&mut facts) {
+                logs::add(client, &mut facts).await;
+            }
             logs::name_transactions(client, &mut facts).await;
             queues::count_dead_letters(client, &mut facts).await;
         }
+        foreign::mark(&mut facts);
         Ok((nodes, facts))
     })
 }

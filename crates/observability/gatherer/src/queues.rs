@@ -10,14 +10,18 @@ use tokio::time::timeout;
 
 use crate::STEP_TIMEOUT;
 
-/// Adds the stored progress of share partitions that their leaders have not loaded, such as after a reset.
-pub(crate) async fn add_stored(client: &Client, facts: &mut Facts) {
+/// Adds the stored progress of share partitions that their leaders have not loaded.
+///
+/// A leader notices a reset only within a minute. So a named group without members is always asked.
+pub(crate) async fn add_stored(client: &Client, facts: &mut Facts, is_named: bool) {
     let groups = Groups::of(facts);
+    let may_be_reset = is_named && groups.listed().all(|group| group.members == 0);
     let unloaded = groups.listed().filter(|group| group.is_queue()).filter(|group| {
-        groups
-            .positions(group)
-            .iter()
-            .any(|it| it.queue.is_none() && facts.reports.contains_key(&it.place.leader))
+        may_be_reset
+            || groups
+                .positions(group)
+                .iter()
+                .any(|it| it.queue.is_none() && facts.reports.contains_key(&it.place.leader))
     });
     let mut stored = Vec::new();
     // A client has one connection for coordinators, so the questions follow each other.
@@ -37,6 +41,21 @@ pub(crate) async fn add_stored(client: &Client, facts: &mut Facts) {
     };
     _ = timeout(STEP_TIMEOUT, asked).await;
     facts.stored_queues = stored;
+}
+
+/// Removes the leaders' reports on queues whose stored start differs. True if there were any.
+pub(crate) fn drop_outdated(facts: &mut Facts) -> bool {
+    if facts.reports.values().flat_map(|report| &report.groups).any(|group| group.members > 0) {
+        return false;
+    }
+    let starts: HashMap<_, _> =
+        facts.stored_queues.iter().map(|it| ((&*it.topic, it.partition), it.start)).collect();
+    let is_outdated = |queue: &mut Queue| {
+        let log = facts.logs.get(&queue.topic).and_then(|logs| logs.get(&(queue.partition, queue.start)));
+        let stored = starts.get(&(&*queue.topic, queue.partition));
+        stored.zip(log).is_some_and(|(stored, log)| log.start.max(*stored) != queue.start)
+    };
+    facts.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
 }
 
 /// Counts the dead letters of each queue. Only topics with records need questions for each group.

@@ -14,6 +14,9 @@ pub const SAMPLE_SECONDS: u32 = 10;
 /// Seconds for which samples are kept.
 pub const HISTORY_SECONDS: u32 = 3600;
 
+/// Beginning of the ids of the groups that remember which dead letters were sent again.
+pub const RESEND_PREFIX: &str = "ottla-resend.";
+
 /// The parts of a report, as bits.
 pub mod part {
     /// [`Report::samples`](super::Report::samples).
@@ -66,6 +69,8 @@ pub struct Report {
     pub logs: Vec<Option<Log>>,
     /// True if a partition of `__consumer_offsets` has no leader.
     pub lacks_coordinator: bool,
+    /// The brokers that run Apache Kafka.
+    pub foreign: Vec<i32>,
     /// True if a topic or broker has a throttle of the balancer.
     pub has_throttle: bool,
     /// True if `states` lacks topics, because the user may not describe them.
@@ -182,7 +187,7 @@ pub struct GroupLag {
     pub hides_topics: bool,
     /// The partitions with an offset, and all partitions of the topics that members read, by topic.
     pub places: Vec<(String, Vec<Place>)>,
-    /// True if the coordinator has not told the members' partitions.
+    /// True if the coordinator has not told the members' partitions, or the report has no room for them.
     pub lacks_assignment: bool,
     /// True if the members have a protocol of their own, so only they know their partitions.
     pub is_opaque: bool,

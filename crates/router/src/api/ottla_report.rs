@@ -63,7 +63,8 @@ impl Handler for OttlaReport {
     }
 }
 
-/// Reads the probes. Those of hidden topics lose their names. ListOffsets tells timestamps with Describe, too.
+/// Reads the probes. Those of hidden topics lose their names.
+/// ListOffsets tells timestamps with Describe, too.
 fn probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
     let mut probes: Vec<Probe> = match json.len() {
         0 => Vec::new(),
@@ -139,12 +140,13 @@ fn hide_states(ctx: &RequestContext, report: &mut Report) {
         report.shares.clear();
         report.hides_shares = true;
         report.has_throttle = false;
+        report.states.iter_mut().for_each(|topic| _ = topic.conditions.remove(&Condition::Moving));
     }
     report.hides_topics = removes(&mut report.states, |topic| denies(Operation::Describe, &topic.name));
     for topic in &mut report.states {
-        // The difference shows `min.insync.replicas`.
-        if !topic.with(Condition::BelowMinimum).is_empty() && denies(Operation::DescribeConfigs, &topic.name)
-        {
+        // These two conditions show `min.insync.replicas`.
+        if !topic.conditions.is_empty() && denies(Operation::DescribeConfigs, &topic.name) {
+            report.hides_topics |= topic.conditions.remove(&Condition::NeedsRack).is_some();
             let blocked = topic.conditions.remove(&Condition::BelowMinimum).unwrap_or_default();
             let behind = topic.conditions.entry(Condition::OutOfSync).or_default();
             behind.extend(blocked);

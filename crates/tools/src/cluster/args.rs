@@ -45,7 +45,7 @@ pub(super) struct Args {
 pub(super) enum Command {
     /// Shows the problems of the cluster and its groups, with brokers, disks and running moves
     Status {
-        /// Judges only nodes, disks and replicas, and ignores groups and racks. Suits the wait after a restart
+        /// Ignores groups and racks. Suits the wait after a restart
         #[arg(long)]
         brokers_only: bool,
     },

@@ -23,6 +23,7 @@ pub(super) enum Cause {
     Behind,
     RecordsLost,
     SilentLeader,
+    NotLoaded,
     NoOffset,
     AgeUnknown,
     NoMembers,
@@ -40,6 +41,7 @@ impl Cause {
             Some(_) if group.members > 0 && group.has_assignment() && !position.is_topic_read => {
                 [(position.lag() != Some(0)).then_some(Self::LeftTopic), None]
             }
+            Some(log) if position.is_stored => [of_log(position, log), Some(Self::NotLoaded)],
             Some(log) => {
                 let fault = position.queue.and_then(fault_of_queue);
                 [of_log(position, log), fault.or_else(|| of_lag(group, position, log))]
@@ -78,12 +80,14 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &Log) -> Option<Cause>
     let motion = position.place.motion;
     let is_late = age.is_old() || (!age.is_exact && motion == Motion::Still);
     let reads_committed = position.queue.is_none_or(|queue| queue.undecided_from.is_some());
-    if is_late && reads_committed && position.waiting() == Some(log.stable) {
+    // Timestamps can be old although the records are new, so an offset that moves is never held.
+    let stands = is_late && motion != Motion::Moves;
+    if stands && reads_committed && position.waiting() == Some(log.stable) {
         return Some(Cause::Transaction);
     }
-    let of_queue = position.queue.and_then(|queue| of_queue(queue, is_late && motion != Motion::Moves));
+    let of_queue = position.queue.and_then(|queue| of_queue(queue, stands));
     of_queue.or(match motion {
-        _ if age.is_exact && !is_late => None,
+        _ if age.is_young() => None,
         Motion::Moves => Some(Cause::Backlog),
         Motion::Still => Some(Cause::Stuck),
         Motion::Unknown if is_late => Some(Cause::Behind),

@@ -24,6 +24,10 @@ impl Age {
         Self { ms: self.ms.max(other.ms), is_exact: self.is_exact && other.is_exact }
     }
 
+    pub(super) fn is_young(self) -> bool {
+        self.is_exact && !self.is_old()
+    }
+
     pub(super) fn is_old(self) -> bool {
         self.ms >= PATIENCE_MS
     }
@@ -52,6 +56,8 @@ pub struct Position<'a> {
     pub queue: Option<&'a Queue>,
     /// True if a member has any partition of the topic.
     pub(super) is_topic_read: bool,
+    /// True if `queue` has only the stored start and lag.
+    pub(super) is_stored: bool,
 }
 
 impl Position<'_> {
@@ -81,6 +87,11 @@ impl Position<'_> {
         let Some(waiting) = self.waiting() else { return Some(0) };
         let lag = end.saturating_sub(waiting).min(self.queue.map_or(i64::MAX, |queue| queue.lag));
         (self.place.offset >= 0).then_some(lag.max(0))
+    }
+
+    /// True if that record is young, even if the group has no offset.
+    pub(super) fn has_new_record(&self) -> bool {
+        self.log.is_some_and(|log| matches!(log.next, Next::Record { age_ms: Some(..PATIENCE_MS), .. }))
     }
 
     /// Returns the age of that record.

@@ -1,15 +1,15 @@
 //! The severity, the evidence and the remedy of each cause.
 
 use ottla_report::{
-    GroupLag, Queue, QueueLimit,
-    progress::{Log, Next},
+    GroupLag, Queue, QueueLimit, RESEND_PREFIX,
+    progress::{Log, Motion, Next},
 };
 use ottla_types::TopicPartition;
 
 use super::{Position, cause::Cause};
 use crate::{
     Facts, Finding, PATIENCE_MS,
-    Severity::{Fault, Note, Unknown, Warning},
+    Severity::{self, Fault, Note, Unknown, Warning},
     Step,
     text::{count, duration, number, sentence},
 };
@@ -44,6 +44,7 @@ pub(super) fn finding(cause: Cause, position: &Position<'_>, group: &GroupLag, f
         Cause::Stuck => evidence.stuck(),
         Cause::Behind => evidence.behind(),
         Cause::Backlog => evidence.backlog(),
+        Cause::NotLoaded => evidence.not_loaded(),
         Cause::NoOffset => evidence.no_offset(),
         Cause::AgeUnknown => evidence.age_unknown(),
         Cause::NoMembers => evidence.no_members(),
@@ -57,6 +58,11 @@ impl Evidence<'_> {
             step: self.position.waiting().map(|offset| Step::Record(self.at.clone(), offset)),
             ..finding
         }
+    }
+
+    /// Gives members time for a new partition, and for their first commit.
+    fn unless_new(&self, severity: Severity) -> Severity {
+        if self.position.has_new_record() { Note } else { severity }
     }
 
     /// Returns a sentence with the lag.
@@ -112,8 +118,14 @@ impl Evidence<'_> {
     fn records_lost(&self) -> Finding {
         let lost = number(self.log.start - self.position.place.offset);
         let fact = format!("Up to {lost} records of {} were deleted before the group read them.", self.at);
-        Finding::new(if self.group.members > 0 { Warning } else { Note }, "records deleted", fact)
-            .remedy("Unless a purge was intended, read sooner or keep records longer.")
+        // Kafka Streams commits and then purges, which can happen between two questions of the diagnosis.
+        let keeps_up = self.position.place.motion == Motion::Moves && self.position.age().is_young();
+        Finding::new(
+            if self.group.members > 0 && !keeps_up { Warning } else { Note },
+            "records deleted",
+            fact,
+        )
+        .remedy("Unless a purge was intended, read sooner or keep records longer.")
     }
 
     fn transaction(&self, facts: &Facts) -> Finding {
@@ -133,8 +145,14 @@ impl Evidence<'_> {
     }
 
     fn unassigned(&self) -> Finding {
-        Finding::new(Warning, "unassigned", format!("No member has {}, although it has records.", self.at))
-            .remedy("Clients find new partitions within metadata.max.age.ms. If this lasts, check their assignor.")
+        Finding::new(
+            self.unless_new(Warning),
+            "unassigned",
+            format!("No member has {}, although it has records.", self.at),
+        )
+        .remedy(
+            "Clients find new partitions within metadata.max.age.ms. If this lasts, check their assignor.",
+        )
     }
 
     fn queue_full(&self) -> Finding {
@@ -176,10 +194,10 @@ impl Evidence<'_> {
 
     fn back_off(&self) -> Finding {
         let records = count(self.queue.waiting_for_retry, "failed record");
-        let fact = format!("The queue delays the next attempt for {records} of {}.", self.at);
-        self.with_record(
-            Finding::new(Note, "back-off", fact).remedy("The members' logs may tell why jobs fail."),
-        )
+        let fact = format!("The queue delays the next attempt for {records}. {}", self.lag());
+        let severity = if self.position.place.motion == Motion::Still { Warning } else { Note };
+        let remedy = "The members' logs may tell why jobs fail, and why the oldest one is not finished.";
+        self.with_record(Finding::new(severity, "back-off", fact).remedy(remedy))
     }
 
     fn stuck(&self) -> Finding {
@@ -200,9 +218,7 @@ impl Evidence<'_> {
 
     fn behind(&self) -> Finding {
         let finding = Finding::new(Warning, "behind", format!("The group is behind. {}", self.lag()));
-        self.with_record(
-            finding.remedy("The broker has seen no progress there yet. Check the members' logs."),
-        )
+        self.with_record(finding.remedy("It may be stuck or only slow. The broker can tell within minutes."))
     }
 
     fn backlog(&self) -> Finding {
@@ -214,10 +230,10 @@ impl Evidence<'_> {
         let records = count(self.log.end.saturating_sub(self.log.start), "record");
         let fact =
             format!("The group has no offset in {}, so its lag there is unknown: up to {records}.", self.at);
-        self.with_record(Finding::new(Unknown, "no offset", fact).remedy(match self.group.is_queue() {
+        self.with_record(Finding::new(self.unless_new(Unknown), "no offset", fact).remedy(match self.group.is_queue() {
             true => "The first fetch sets it. Check that the members poll.",
             false => {
-                "Its member fails at the first record, does not commit, or began at the end. Check its log."
+                "Its member may fail at the first record: check its log. If it began at the end, let it commit once."
             }
         }))
     }
@@ -228,11 +244,24 @@ impl Evidence<'_> {
     }
 
     fn no_members(&self) -> Finding {
+        if let Some(queue) = self.group.id.strip_prefix(RESEND_PREFIX) {
+            let fact = format!("The group only remembers which dead letters of {queue} were sent again.");
+            return Finding::new(Note, "no members", fact);
+        }
+        let is_missed = !self.position.age().is_young() && (self.group.is_queue() || self.group.grows);
         let fact = format!("The group has no members. {}", self.lag());
-        self.with_record(Finding::new(Note, "no members", fact).remedy(match self.group.is_queue() {
-            true => "Start its workers.",
-            false => "Start its consumers, unless they assign partitions themselves.",
+        let finding = Finding::new(if is_missed { Warning } else { Note }, "no members", fact);
+        self.with_record(finding.remedy(match self.group.is_queue() {
+            true => "Start its workers. If it is out of use, delete it.",
+            false => "Start its consumers, unless they assign partitions themselves. If it is out of use, delete it.",
         }))
+    }
+
+    fn not_loaded(&self) -> Finding {
+        let fact = format!("The leader of {} has not reported the queue's state.", self.at);
+        Finding::new(Unknown, "not loaded", fact).remedy(
+            "That takes up to a minute after a reset or an election. If it lasts, check the leader's log.",
+        )
     }
 
     fn left_topic(&self) -> Finding {

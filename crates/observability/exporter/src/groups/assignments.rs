@@ -1,7 +1,7 @@
 //! Asks a coordinator for the partitions of a group's members, in one form for all four types.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashSet},
     sync::Arc,
 };
 
@@ -16,16 +16,15 @@ use ottla_types::TopicPartitionId;
 
 use crate::Broker;
 
-/// The partitions that concern a group, by topic. The value is true if a member has the partition.
+/// The topics that concern a group, each with the partitions that members have.
 #[derive(Default)]
-pub(super) struct Assignment(pub(super) BTreeMap<Arc<str>, HashMap<i32, bool>>);
+pub(super) struct Assignment(pub(super) BTreeMap<Arc<str>, HashSet<i32>>);
 
 impl Assignment {
-    /// Notes a member's partition. All others of its topic then concern the group, too.
     fn assign(&mut self, image: &Image, topic: &str, partition: i32) {
-        let Some(topic) = image.topic(topic) else { return };
-        let all = || topic.iter().map(|(index, _)| (index, false)).collect();
-        self.0.entry(topic.name.clone()).or_insert_with(all).entry(partition).and_modify(|it| *it = true);
+        if let Some(topic) = image.topic(topic).filter(|topic| topic.partition(partition).is_some()) {
+            self.0.entry(topic.name.clone()).or_default().insert(partition);
+        }
     }
 
     fn assign_ids<'a>(&mut self, image: &Image, ids: impl Iterator<Item = &'a TopicPartitionId>) {
@@ -81,8 +80,7 @@ pub(super) async fn ask(broker: &Broker, image: &Image, group: &ListedGroup) -> 
     if group.group_type == GroupType::Share {
         let topics = groups.submit(id, InitializedPartitions(id.clone())).outcome().await.ok()?;
         for topic in topics.into_values() {
-            let unassigned = || topic.partitions.iter().map(|index| (*index, false)).collect();
-            found.0.entry(topic.name.clone()).or_insert_with(unassigned);
+            found.0.entry(topic.name).or_default();
         }
     }
     Some(found)

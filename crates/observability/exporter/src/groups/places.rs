@@ -17,6 +17,9 @@ use super::{
 };
 use crate::{Broker, report::is_below_minimum};
 
+/// Maximum number of places in a report. Up to four brokers share it. Further groups stay unknown.
+const MAX_PLACES: usize = 100_000;
+
 impl Groups {
     /// Completes the groups of a report, which must come from [`lags`](Self::lags).
     pub(crate) async fn add_places(&self, report: &mut Report, broker: &Broker) {
@@ -26,14 +29,25 @@ impl Groups {
             asked.push(timeout(TIMEOUT, assignments::ask(broker, &image, &group.listed)));
         }
         let answers = join_all(asked).await.into_iter().map(|answer| answer.ok().flatten());
-        block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
-            for ((group, shown), assignment) in self.groups.iter().zip(&mut report.groups).zip(answers) {
+        let all = self.groups.iter().zip(&mut report.groups).zip(answers);
+        let (active, idle): (Vec<_>, Vec<_>) = all.partition(|((group, _), _)| group.listed.members > 0);
+        let brokers = if self.groups.len() > 1 { image.alive_brokers().count() } else { 1 };
+        let mut room = MAX_PLACES / brokers.clamp(1, 4);
+        block_in_place_if(offset_count(&self.groups) + image.topics.partition_count() > MANY_OFFSETS, || {
+            for ((group, shown), assignment) in active.into_iter().chain(idle) {
                 let home = TopicPartition::new(OFFSETS_TOPIC, broker.groups.partition_of(&shown.id));
                 shown.cannot_commit =
                     broker.replicas.by_name(&home).is_some_and(|it| is_below_minimum(&image, &it));
                 shown.is_opaque = assignments::is_opaque(&group.listed);
                 shown.lacks_assignment = assignment.is_none();
-                shown.places = places(group, &assignment.unwrap_or_default(), &image);
+                let assignment = assignment.unwrap_or_default();
+                match room.checked_sub(place_count(group, &assignment, &image)) {
+                    Some(rest) => {
+                        room = rest;
+                        shown.places = places(group, &assignment, &image);
+                    }
+                    None => shown.lacks_assignment = true,
+                }
             }
         });
         let homes = image.topic(OFFSETS_TOPIC);
@@ -67,12 +81,19 @@ impl Groups {
     }
 }
 
+fn place_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
+    let read = assignment.0.keys().filter_map(|name| image.topic(name)).map(|topic| topic.partitions.len());
+    let others = group.topics.iter().filter(|topic| !assignment.0.contains_key(&topic.name));
+    read.chain(others.map(|topic| topic.offsets.len())).sum()
+}
+
 /// Joins the offsets and the assignment of a group. Omits partitions that do not exist.
 fn places(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(String, Vec<Place>)> {
     let mut topics: BTreeMap<&str, BTreeMap<i32, Place>> = BTreeMap::new();
     for (topic, partitions) in &assignment.0 {
         let places = topics.entry(topic).or_default();
-        for (&partition, &is_assigned) in partitions {
+        for partition in 0..image.topic(topic).map_or(0, |topic| topic.partition_count()) {
+            let is_assigned = partitions.contains(&partition);
             places.insert(partition, Place { offset: -1, is_assigned, ..Place::default() });
         }
     }

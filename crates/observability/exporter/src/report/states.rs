@@ -27,7 +27,7 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Runn
             if has_racks {
                 let staying =
                     partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id));
-                racks.extend(staying.map(|id| image.broker(*id)?.rack.as_deref()));
+                racks.extend(staying.filter_map(|id| image.broker(*id)).map(|broker| broker.rack.as_deref()));
             }
             let placement = Placement {
                 has_leader: !running.is_offline(partition),
@@ -46,6 +46,7 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Runn
     }
     report.states.sort_by(|one, other| one.name.cmp(&other.name));
     report.shares.extend(shares.into_iter().map(|(id, (replicas, leaders))| (id, replicas, leaders)));
+    report.foreign.extend(image.alive_brokers().filter(|it| !it.runs_ottla()).map(|it| it.id));
     report.has_throttle = has_throttle(&image);
 }
 

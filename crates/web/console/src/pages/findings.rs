@@ -2,11 +2,15 @@
 
 use maud::{Markup, html};
 use ottla_diagnosis::{Finding, Group, Severity, Step};
+use tokio::sync::Semaphore;
 
 use crate::{
     html::{self, Tone},
     request::Request,
 };
+
+/// Limits the pages that hold the offsets of all groups at a time. Further ones wait.
+pub(crate) static ALL_GROUPS: Semaphore = Semaphore::const_new(2);
 
 pub(crate) fn tone(severity: Severity) -> Tone {
     match severity {

@@ -29,6 +29,7 @@ pub(crate) fn table(groups: &[Group]) -> Markup {
 }
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let _turn = findings::ALL_GROUPS.acquire().await;
     let (nodes, facts) = gather(request.client(), ottla_gatherer::GROUPS, None).await?;
     let Diagnosis { cluster: gaps, mut groups } = Diagnosis::of_groups(&facts);
     let reports = Answers { nodes, by_node: facts.reports };

@@ -1,7 +1,7 @@
 //! The first page: problems, charts, lagging groups, and the controller's decisions.
 
 use maud::{Markup, html};
-use ottla_diagnosis::Diagnosis;
+use ottla_diagnosis::{Diagnosis, Severity};
 use ottla_gatherer::{CLUSTER, GROUPS, controllers, gather};
 use ottla_report::{TopicState, part};
 use ottla_types::is_protected_topic;
@@ -18,6 +18,7 @@ const SHOWN_GROUPS: usize = 5;
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
+    let _turn = findings::ALL_GROUPS.acquire().await;
     let (nodes, mut facts) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
     // Answers of one connection come in order, so the questions that may wait for a controller come last.
     let (quorum, decisions) =
@@ -51,10 +52,14 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
 fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
     let (problems, notes) =
         diagnosis.cluster.split_at(diagnosis.cluster.partition_point(|it| it.is_problem()));
+    let noted = diagnosis.groups.iter().filter(|it| it.verdict().severity == Severity::Note).count();
     let further = diagnosis.troubled().skip(SHOWN_GROUPS).count();
     html! {
         @if diagnosis.is_healthy() {
-            (html::alert(Tone::Good, &html! { strong { "The cluster is healthy." } " All brokers run, and all replicas are in sync." }))
+            (html::alert(Tone::Good, &html! {
+                strong { "The cluster is healthy." } " All brokers run, and all replicas are in sync."
+                @if noted > 0 { " There are notes on " a href="/groups" { (count(noted, "group")) } "." }
+            }))
         }
         (findings::all(request, problems, None))
         @for group in diagnosis.troubled().take(SHOWN_GROUPS) { (findings::of_group(group)) }

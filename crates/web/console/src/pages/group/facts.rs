@@ -51,7 +51,8 @@ impl Facts {
         let Some(listed) = groups.listed().next() else {
             // This request tells whether the user may see the group, and whether its coordinator runs.
             client.committed(id).await?;
-            if facts.reports.values().any(|report| report.lacks_groups) {
+            let mut running = nodes.iter().filter(|node| !node.fenced);
+            if running.any(|node| facts.reports.get(&node.id).is_none_or(|report| report.lacks_groups)) {
                 return Err(PageError::busy(
                     "A coordinator does not answer. Try again, or look at the overview.",
                 ));
