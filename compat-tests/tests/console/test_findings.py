@@ -50,6 +50,8 @@ def test_follows_a_broker_when_it_is_drained_and_stopped(new_tab, new_cluster):
         assert status["healthy"] and "out of sync" not in kinds(status)
         tab.open("/brokers")
         assert tab.rows("Brokers")[0][1] == "cordoned"
+        tab.open("/topics/show", topic="orders")
+        assert "moving to broker 4" in tab.text and "out of sync" not in tab.text
     partitions = [{"PartitionIndex": index, "Replicas": None} for index in range(balancing.PARTITIONS)]
     balance.ask(node, "AlterPartitionReassignments", 0, {"Topics": [{"Name": "orders", "Partitions": partitions}]})
     until_findings(node, ("note", "throttle left", "throttle"))

@@ -135,6 +135,12 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let used = uses(&reports).remove(name);
     // Without an active controller, the metadata still has dead brokers as leaders and in sync.
     let runs = |id| reports.by_node.contains_key(id);
+    // Moves need the same permission as the sizes.
+    let image = (!reports.denies(part::TOPICS)).then(|| request.shared.parts.image.get());
+    let is_new = |index, id| {
+        let known = image.as_ref().and_then(|image| image.partition(name, index));
+        known.is_some_and(|it| it.newcomers().any(|new| new == id))
+    };
     let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
     let rows = html! {
         @for one in &topic.partitions[shown] {
@@ -144,6 +150,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
                 td.tight { @if !runs(&one.leader) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
                 td { @for id in &one.replicas {
                     @if runs(id) && one.isr.contains(id) { (html::badge(Tone::Plain, &id.to_string())) }
+                    @else if runs(id) && is_new(one.index, *id) { (html::badge(Tone::Plain, &format!("moving to broker {id}"))) }
                     @else { (html::badge(Tone::Warn, &format!("broker {id} out of sync"))) }
                     " "
                 } }
