@@ -131,6 +131,9 @@ def test_balance_pauses_when_a_broker_goes_down(cluster):
         # The running move may go on, or wait for the dead broker. It no longer keeps the next move from starting.
         copied = lambda name: 4 in balance.layout(cluster)[name].isr
         command.until("the running copy", lambda: all(map(copied, running)))
+        # A move that removes the dead broker ends a moment later, after a sync.
+        ending = [name for name, move in running.items() if 3 in move["RemovingReplicas"]]
+        command.until("the end of that move", lambda: all(3 not in balance.places(cluster)[name] for name in ending))
         balance.stays_still(cluster)
         assert balance.moves(cluster).keys() <= running.keys() and len(watch.copies) < 4
         start_again(cluster.nodes[3])
