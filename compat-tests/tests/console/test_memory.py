@@ -99,6 +99,14 @@ def test_adds_under_100_mb_when_eight_pages_run(start, kind):
     until("the free memory", lambda: used(broker) == 0)
 
 
+@pytest.mark.long
+def test_adds_under_100_mb_when_many_threads_search_a_time(start):
+    """Each search may run on another thread of the leader."""
+    broker = start("quotes")
+    with within_limit(broker):
+        assert at_once(broker, ["/topics/records?topic=quotes&from=time&at=2020-01-01"] * 64) == {200}
+
+
 def test_adds_under_100_mb_when_different_pages_run(start):
     kinds = ("quotes", "huge-snappy-block", "huge-stored-20")
     broker = start(*kinds)
@@ -186,6 +194,7 @@ def test_shows_the_other_records_when_some_are_too_large(start):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_stays_within_memory_and_log_for_each_page(tmp_path):
     costs = [cost for of_page in pages.run(tmp_path) for cost in of_page]
     print(table.by_api(costs))

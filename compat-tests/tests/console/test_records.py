@@ -196,6 +196,7 @@ def test_exports_the_matches_when_a_list_is_filtered(tab, payments):
     assert (second["offset"], download.value.suggested_filename) == (11, "payments.jsonl")
 
 
+@pytest.mark.long
 def test_links_the_next_file_when_an_export_is_full(new_broker):
     broker = new_broker(browser.address() | {"ottla.memory.bytes": str(128 << 20)}).start()
     write(broker, create(broker, "long", 2), [{"value": f"{n:0300000}", "partition": n // 7} for n in range(9)])
@@ -205,6 +206,7 @@ def test_links_the_next_file_when_an_export_is_full(new_broker):
     assert [int(it["value"][-1]) for it in lines] == list(range(9)) and "incomplete" in headers["Content-Disposition"]
 
 
+@pytest.mark.long
 def test_keeps_binary_parts_when_a_copy_is_written(tab, broker, payments):
     name, first = create(broker, "copies", **{"cleanup.policy": "compact"}), payment(3)
     tab.open("/topics/record", topic=payments, partition=0, offset=3)

@@ -149,6 +149,7 @@ def test_sends_nothing_when_a_permission_is_missing(tmp_path):
         assert queue.values() == ["job"]
 
 
+@pytest.mark.long
 def test_counts_and_sends_letters_when_the_button_is_pressed(tab, broker, new_queue):
     queue = new_queue()
     jobs = [json.dumps({"job": n}) for n in range(6)]

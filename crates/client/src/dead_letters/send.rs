@@ -16,6 +16,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Milliseconds that a record may seem newer than its dead letter. A newer one is another record, for
 /// example in a topic that was made anew.
 const CLOCK_SKEW_MS: i64 = 60_000;
+/// Bytes of a record that topics take by default. A larger record is always compressed.
+const PLAIN_BYTES: usize = 1 << 20;
 const OPTIONS: ProduceOptions = ProduceOptions { acks_all: true, timeout_ms: 10_000, topic_id: None };
 /// Errors that refuse a batch for its content. Nothing was written then.
 const REFUSALS: [ErrorCode; 3] =
@@ -224,10 +226,11 @@ impl Run<'_, '_> {
             match &letters[0].content {
                 Content::Left(why) => self.leave(at, &letters[0], *why),
                 Content::Wanted(..) => unreachable!("a chunk ends before the first missing record"),
-                Content::Ready(to, _) => {
+                Content::Ready(to, first) => {
+                    let is_plain = first.bytes.len() <= PLAIN_BYTES;
                     let handled = self.letters.with(at, offsets.start..end)?;
                     // The producer may have compressed a record, so that it fits.
-                    if self.write(to, letters, Codec::None).await?
+                    if (is_plain && self.write(to, letters, Codec::None).await?)
                         || (letters.len() == 1 && self.write(to, letters, Codec::Gzip).await?)
                     {
                         self.outcome.sent += letters.len();

@@ -5,13 +5,13 @@
 //! larger windows than 8 MiB are decompressed in one piece instead, into a buffer that grows with the real
 //! size.
 
-use std::{cell::RefCell, fmt};
+use std::{cell::RefCell, fmt, sync::Mutex};
 
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 use super::{Buffer, DecompressError, memory::Kept, pool::CHUNK};
 
-/// Maximum size of a kept context in bytes. Larger contexts are freed.
+/// Maximum size in bytes of a context that a thread keeps. Larger contexts are shared or freed.
 const KEEP: usize = 4 << 20;
 /// Maximum window of a frame that is streamed, in bytes and as a power of two. Others are decompressed in one
 /// piece.
@@ -26,6 +26,12 @@ const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const OUTPUT_TOO_SMALL: usize = 70usize.wrapping_neg();
 
 const CORRUPT: DecompressError = DecompressError::Corrupt("the zstd bytes are malformed");
+
+/// Number of larger decoders that all threads share. Further ones are freed.
+const SHARED_MAX: usize = 2;
+
+/// glibc would keep a freed window in the arena of each thread that ever had one.
+static LARGE_DECODERS: Mutex<Vec<Kept<DCtx<'static>>>> = Mutex::new(Vec::new());
 
 thread_local! {
     static DECODER: RefCell<Option<Kept<DCtx<'static>>>> = const { RefCell::new(None) };
@@ -70,6 +76,9 @@ impl<'a> Decoder<'a> {
                     }
                     continue;
                 }
+                if window(self.input) > KEEP as u64 / 2 {
+                    self.take_large_context();
+                }
             }
             let context = self.context.as_mut().expect("present until drop");
             let mut source = InBuffer::around(self.input);
@@ -86,6 +95,15 @@ impl<'a> Decoder<'a> {
             if read == 0 && !self.at_boundary {
                 return Err(DecompressError::Truncated);
             }
+        }
+    }
+
+    fn take_large_context(&mut self) {
+        if self.context.as_ref().is_some_and(|own| own.sizeof() <= KEEP)
+            && let Some(kept) = LARGE_DECODERS.lock().ok().and_then(|mut shared| shared.pop())
+        {
+            // Its last user may have stopped within a frame.
+            let _ = self.context.insert(kept.into_value()).reset(ResetDirective::SessionOnly);
         }
     }
 
@@ -130,9 +148,14 @@ fn window(input: &[u8]) -> u64 {
 
 impl Drop for Decoder<'_> {
     fn drop(&mut self) {
-        if let Some(context) = self.context.take_if(|context| context.sizeof() <= KEEP) {
-            let size = context.sizeof();
+        let Some(context) = self.context.take() else { return };
+        let size = context.sizeof();
+        if size <= KEEP {
             let _ = DECODER.try_with(|slot| *slot.borrow_mut() = Kept::new(context, size));
+        } else if let Ok(mut shared) = LARGE_DECODERS.lock()
+            && shared.len() < SHARED_MAX
+        {
+            shared.extend(Kept::new(context, size));
         }
     }
 }

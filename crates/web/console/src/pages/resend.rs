@@ -39,7 +39,7 @@ pub(super) async fn summary(request: &Request, group: &str, topic: &str) -> Mark
         } },
         Ok(count) => {
             let url = html::url("/topics/resend", &[("group", group)]);
-            let text = html! { div.actions { strong { (amount(&count)) " waiting." } (html::action(request, "Send again", &url)) } };
+            let text = html! { div.actions { strong { (amount(&count)) " waiting." } "Other records in that topic do not count here." (html::action(request, "Send again", &url)) } };
             html::alert(Tone::Warn, &text)
         }
         Err(fault) => html! { p.hint { "The dead letters are not counted. " (fault.text) } },
