@@ -103,8 +103,8 @@ impl Oracle {
         if !self.variant.balances {
             return Ok(());
         }
-        unless("throttles-end", self.balance.throttle(&self.image))?;
         self.balance.check_placement(&self.image, &self.variant)?;
+        unless("throttles-end", self.balance.throttle(&self.image))?;
         let busy = self.balance.last.filter(|(_, at)| now < at.plus(QUIET_MS));
         unless("balancer-stops", busy.map(|(host, at)| format!("node {host} still sent requests at {at:?}")))
     }
