@@ -63,7 +63,9 @@ impl ShareGroup {
         if member.joins() && self.join_must_wait(turn, id) {
             self.hold(turn, from, id);
         } else {
-            self.answer_member(turn, from, id, beat.topics.is_some());
+            // A late request, whose answer nobody reads, may have got the assignment of the present epoch.
+            let is_behind = member.member_epoch != self.current(id).epoch;
+            self.answer_member(turn, from, id, beat.topics.is_some() || is_behind);
         }
         Ok(())
     }
@@ -154,7 +156,7 @@ impl ShareGroup {
         }
     }
 
-    /// Gives the member its target, and answers. `is_full` is true if the heartbeat has named the topics.
+    /// Gives the member its target, and answers. `is_full` is true if the member needs its assignment.
     fn answer_member(&mut self, turn: &mut Turn<'_, '_>, to: Token, id: &Arc<str>, is_full: bool) {
         self.assign_for(turn, id);
         // A deleted topic leaves the member's assignment even while the next target must wait.
