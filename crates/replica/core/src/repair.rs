@@ -59,12 +59,12 @@ impl Facts<'_> {
         self.leader != NO_LEADER && absent.next() == Some(&self.node) && absent.next().is_some()
     }
 
-    /// Returns a broker that may have a healthy log. A leader tries the others in turn, because its damage
-    /// blocks consumers and new followers.
-    fn source(&self, attempt: u32) -> Option<NodeId> {
+    /// Returns a broker that may have a healthy log, after `tried` others had none. A leader tries all,
+    /// because its damage blocks consumers and new followers.
+    fn source(&self, tried: usize) -> Option<NodeId> {
         match self.leader == self.node {
-            true => self.others().nth((attempt as usize).checked_rem(self.others().count())?),
-            false => self.can_spare().then_some(self.leader),
+            true => self.others().nth(tried),
+            false => (tried == 0 && self.can_spare()).then_some(self.leader),
         }
     }
 }
@@ -121,6 +121,10 @@ pub struct Repair {
     withdraws: bool,
     has_resigned: bool,
     failures: u32,
+    /// Number of sources that this attempt has found unhealthy.
+    tried: usize,
+    /// The leader at the last step, if the replica was withdrawn then.
+    last_leader: Option<NodeId>,
     /// Time at which a leader that was not healthy is read again.
     reread: Millis,
     /// End of the wait for the return of another replica.
@@ -140,6 +144,7 @@ impl Repair {
 
     /// Returns the next step.
     pub fn next(&mut self, now: Millis, facts: &Facts<'_>) -> Step {
+        self.watch_leader(now, facts);
         let poll = Step::Wait(now.plus(POLL_MS));
         match self.stage {
             Stage::Copying(at) if now < at => Step::Wait(at),
@@ -159,7 +164,7 @@ impl Repair {
             Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
             Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
             // Metadata from before the last return must not count for the next withdrawal.
-            Stage::Unrepairable => match facts.source(self.failures) {
+            Stage::Unrepairable => match facts.source(self.tried) {
                 Some(source) if self.withdraws || !facts.is_withdrawn => Step::ReadSource(source),
                 _ => self.fail(now),
             },
@@ -204,8 +209,20 @@ impl Repair {
         }
     }
 
+    /// Gives each new leader the whole time to hand over. If a damaged replica returned earlier, it could be
+    /// elected again before any healthy one.
+    fn watch_leader(&mut self, now: Millis, facts: &Facts<'_>) {
+        let last = std::mem::replace(&mut self.last_leader, facts.is_withdrawn.then_some(facts.leader));
+        if let Stage::Leaving(_, since) = &mut self.stage
+            && last.is_some_and(|last| last != facts.leader)
+        {
+            *since = now;
+        }
+    }
+
     /// Notes the result of [`Step::Copy`].
     pub fn copied(&mut self, now: Millis, copied: Copied) {
+        self.tried = 0;
         match copied {
             Copied::All => self.stage = Stage::Done,
             Copied::OtherBytes => self.stage = Stage::Unrepairable,
@@ -222,7 +239,7 @@ impl Repair {
         } else if matches!(self.stage, Stage::Leaving(..)) {
             self.reread = self.after_pause(now);
         } else {
-            self.fail(now);
+            self.tried += 1;
         }
     }
 
@@ -334,6 +351,27 @@ mod tests {
                 repair.next(Millis(if is_healthy { 60_000 } else { 0 }), &Facts { leader, ..WITHDRAWN });
             assert!(matches!(step, Step::Wait(_)) && !repair.withdraws());
         }
+    }
+
+    #[test]
+    fn leader_tries_all_sources_before_it_pauses() {
+        let mut repair = with_other_bytes(&LEADS);
+        for source in [2, 3] {
+            assert_eq!(repair.next(NOW, &LEADS), Step::ReadSource(source));
+            repair.source_read(NOW, source, false);
+        }
+        assert_eq!(repair.next(NOW, &LEADS), Step::Wait(Millis(1000)));
+    }
+
+    #[test]
+    fn stays_withdrawn_while_damaged_leaders_hand_over() {
+        let mut repair = with_other_bytes(&LEADS);
+        repair.source_read(NOW, 4, true);
+        let stays = [(0, 2), (30_000, 3), (89_000, 3), (90_000, 3)].map(|(ms, leader)| {
+            repair.next(Millis(ms), &Facts { leader, ..WITHDRAWN });
+            repair.withdraws()
+        });
+        assert_eq!(stays, [true, true, true, false]);
     }
 
     #[test]
