@@ -107,9 +107,12 @@ fn lost_head(
     segments: &Segments,
     partition: &Partition,
 ) -> Result<Option<(RemoteHead, Arc<Object>)>, ErrorCode> {
+    if !partition.lacks_first_files() {
+        return Ok(None);
+    }
     let log = partition.lineage();
     let whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
-    let Some(last) = segment_before(&log, &whole).filter(|_| partition.lacks_first_files()) else {
+    let Some(last) = segment_before(&log, &whole) else {
         return Ok(None);
     };
     let object = env.remote.get(env.rng, last.id)?;

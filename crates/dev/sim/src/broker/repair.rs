@@ -106,7 +106,10 @@ impl Broker {
     /// `ottla-replica-manager`.
     pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         let awaited = self.replicas.values().filter_map(|it| Some((it.tp, it.partition.awaited_scrub()?)));
-        for (tp, leader_epoch) in awaited.filter(|_| env.rng.permille(100)).collect::<Vec<_>>() {
+        for (tp, leader_epoch) in awaited.collect::<Vec<_>>() {
+            if !env.rng.permille(100) {
+                continue;
+            }
             self.with_replica(env, disk, tp, |replica, env, log, done| {
                 log.damage.values_mut().for_each(|damage| damage.is_found = true);
                 if log.damage.is_empty() {

@@ -94,7 +94,10 @@ impl Held {
     #[must_use]
     pub fn attach_head(&self, head: &RemoteHead) -> Option<()> {
         self.change(|owned, effects| {
-            let log = owned.log.as_mut().filter(|_| owned.partition.local_start() == head.local_start)?;
+            if owned.partition.local_start() != head.local_start {
+                return None;
+            }
+            let log = owned.log.as_mut()?;
             self.replica.on_disk(|| log.attach_head(head))?;
             let producers = self.replica.replay(log, &mut owned.lacks_producers);
             owned.partition.head_attached(head, producers, effects);
