@@ -71,6 +71,11 @@ impl Durability {
         self.hits.retain(|hit| hit.node != node || !hit.offsets.is_empty());
     }
 
+    /// True if `node` has lost the file with the record at `offset`.
+    pub(super) fn has_lost_file(&self, node: NodeId, offset: Offset) -> bool {
+        self.hits_at(offset).any(|hit| hit.node == node && hit.cause == Cause::LostFiles)
+    }
+
     /// True if a node has lost files, and still lacks their records.
     pub(super) fn lacks_files(&self) -> bool {
         self.hits.iter().any(|hit| hit.cause == Cause::LostFiles)

@@ -19,7 +19,7 @@ pub(super) struct History {
     pub(super) committed: Vec<(Entry, LeaderEpoch)>,
     /// All batches that any leader has committed, also the lost ones.
     pub(super) batches: Vec<Batch>,
-    leaders: BTreeMap<LeaderEpoch, NodeId>,
+    pub(super) leaders: BTreeMap<LeaderEpoch, NodeId>,
     high_watermarks: BTreeMap<LeaderEpoch, Offset>,
     /// The end of the last batch of each producer id, and the next sequence number.
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,

@@ -91,6 +91,29 @@ impl History {
         self.lacks(log, 0, Offset::MAX).unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }
 
+    /// True if no election can know that the record at `offset` beats the newer one in `elected`. A still
+    /// later leader has committed it, and has lost its disk or stays away. No `due` replica has a trace of
+    /// that leader.
+    fn is_untraceable(
+        &self,
+        tp: TopicPartitionId,
+        offset: Offset,
+        elected: &Log,
+        due: &[NodeId],
+        disks: &Disks<'_>,
+    ) -> bool {
+        let (entry, epoch) = self.committed[usize::try_from(offset).expect("not negative")];
+        let is_between = |rival: Entry| entry.leader_epoch < rival.leader_epoch && rival.leader_epoch < epoch;
+        let is_gone = |node: &NodeId| !due.contains(node) || self.durability.has_lost_file(*node, offset);
+        let has_trace = |log: &Log| {
+            log.history.iter().any(|(led, _)| *led == epoch)
+                || log.entry(log.end() - 1).is_some_and(|last| last.leader_epoch >= epoch)
+        };
+        elected.entry(offset).is_some_and(is_between)
+            && self.leaders.get(&epoch).is_some_and(is_gone)
+            && !due.iter().filter_map(|node| disks.log(*node, tp)).any(has_trace)
+    }
+
     /// True if replicas may differ at `offset`. A leader with a gap there was elected without a comparison of
     /// all logs. Its followers keep their records in the gap, or copy the gap. Either kind may lead later.
     pub(super) fn may_differ(&self, offset: Offset) -> bool {
@@ -187,7 +210,9 @@ impl Oracle {
             let kept = history.kept_by(Some(log));
             if !election.allowed && kept < history.end() {
                 let has_more = |other: &&NodeId| history.kept_by(disks.log(**other, tp)) > kept;
-                if let Some(other) = election.due.iter().find(has_more) {
+                if let Some(other) = election.due.iter().find(has_more)
+                    && !history.is_untraceable(tp, kept, log, &election.due, disks)
+                {
                     let what =
                         format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
                     return wrong("most-complete-leads", what);
