@@ -59,6 +59,7 @@ mod synonyms;
 pub mod table;
 mod tls;
 mod topic;
+mod unit;
 mod validate;
 mod value;
 
@@ -110,6 +111,7 @@ pub use settings::{Layers, Origin, Overrides, Setting, Settings};
 pub use spelling::closest;
 pub use synonyms::{of_broker_key, of_topic_key};
 pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};
+pub use unit::Unit;
 pub use validate::{
     BrokerResource, validate_broker_overrides, validate_group_overrides, validate_topic_change,
     validate_topic_override, validate_topic_overrides,

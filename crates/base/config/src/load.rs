@@ -207,34 +207,9 @@ fn remedy(key: &Key, text: &str) -> String {
 
 /// Converts a value like `7d` or `64MB` to the unit of the key.
 fn in_unit(key: &Key, text: &str) -> Option<String> {
-    let text = text.trim();
-    let split = text.find(|c: char| !c.is_ascii_digit()).filter(|at| *at > 0)?;
-    let (number, unit) = text.split_at(split);
-    let number: i64 = number.parse().ok()?;
-    let unit = unit.trim().to_ascii_lowercase();
-    let ms = match unit.as_str() {
-        "ms" => 1,
-        "s" | "sec" => 1_000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => 0,
-    };
-    let bytes = match unit.trim_end_matches('b').trim_end_matches('i') {
-        "k" => 1 << 10,
-        "m" => 1 << 20,
-        "g" => 1 << 30,
-        _ => 0,
-    };
-    let suffix = key.name.rsplit('.').next()?;
-    let value = match suffix {
-        "ms" if ms > 0 => number.checked_mul(ms)?,
-        "minutes" if ms >= 60_000 => number.checked_mul(ms)? / 60_000,
-        "hours" if ms >= 3_600_000 => number.checked_mul(ms)? / 3_600_000,
-        "bytes" if bytes > 0 => number.checked_mul(bytes)?,
-        _ => return None,
-    };
-    Some(format!("write it in {suffix}: {}={value}", key.name))
+    let unit = crate::Unit::of(key.name)?;
+    let name = if matches!(unit, crate::Unit::Time(_)) { key.name.rsplit('.').next()? } else { "bytes" };
+    Some(format!("write it in {name}: {}={}", key.name, unit.read(text.trim())?))
 }
 
 mod warnings;

@@ -244,8 +244,8 @@ fn names_key_value_place_and_remedy_when_value_is_invalid() {
              write it in hours: log.retention.hours=168",
         ),
         (
-            "log.segment.bytes=64MB",
-            "server.properties:7: log.segment.bytes=\"64MB\": Not a number of type INT; \
+            "log.segment.bytes=64MiB",
+            "server.properties:7: log.segment.bytes=\"64MiB\": Not a number of type INT; \
              write it in bytes: log.segment.bytes=67108864",
         ),
         (
