@@ -59,5 +59,8 @@ def test_lists_no_internal_topic_when_changes_are_shown(tab, broker):
     commit(broker, "readers", create(broker, "orders"), {0: 0})
     tab.open("/")
     what, who, when = tab.rows("Changes")[0]
-    assert (what, who) == ("Created topic orders (partitions 1, replication factor 1)", "ANONYMOUS")
+    assert (what, who.splitlines()[0]) == (
+        "Created topic orders (partitions 1, replication factor 1)",
+        "User:ANONYMOUS",
+    )
     assert when.endswith(" ago") and "Created topic __consumer_offsets" in broker.log

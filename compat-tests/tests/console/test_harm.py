@@ -64,13 +64,16 @@ def test_asks_when_a_topics_setting_does_harm(broker, admin, unique, before, key
     assert setting(admin, "topic", name, key) == old
 
 
-def test_counts_inheriting_topics_when_a_default_drops(new_broker):
+def test_counts_inheriting_topics_when_a_default_drops(new_broker, new_tab):
     broker = new_broker(browser.address()).start()
     filled(broker, "inherits")
     filled(broker, "own", **{"retention.ms": "-1"})
     for everywhere in ("", "on"):
         page = refused(broker, "/brokers/configs", broker="1", key="log.retention.ms", value="1h", all=everywhere)
-        assert "1 topic without an own value: inherits. Older than 1 h now: 30 of 40 records" in page
+        assert "1 such topic: inherits. Older than 1 h now: 30 of 40 records" in page
+    tab = new_tab(broker)
+    tab.open("/brokers/configs", broker="1", key="log.retention.ms")
+    assert "log.retention.ms=2592000000" in tab.change(value="30d", all=True)
 
 
 def test_asks_when_keys_would_lose_their_order(tab, broker, admin, unique):

@@ -158,9 +158,16 @@ impl<M: Machine> Effects<M> {
             Output::Send(messages) => self.transport.send(messages),
             Output::Committed(state) => (self.publish)(state),
             Output::Audited(line) if line.is_internal && !line.is_warning => {}
-            Output::Audited(AuditLine { is_warning, message, change, principal, .. }) => {
+            Output::Audited(AuditLine { is_warning, message, change, principal, through, .. }) => {
                 let time = self.clock.wall().0;
-                self.metrics.decisions.add(Decision { time, is_warning, message, change, principal });
+                self.metrics.decisions.add(Decision {
+                    time,
+                    is_warning,
+                    message,
+                    change,
+                    principal,
+                    through,
+                });
             }
             Output::Addresses(addresses) => self.transport.addresses(addresses),
             // The caller may have dropped the future.

@@ -24,6 +24,8 @@ pub struct Decision {
     pub change: String,
     /// The sender's principal, or the part of the node that asked.
     pub principal: String,
+    /// The true senders, if they have passed on the request in that name.
+    pub through: Option<String>,
 }
 
 /// The latest decisions of this controller.

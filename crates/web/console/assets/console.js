@@ -63,7 +63,8 @@ function keepPreview(form) {
     if (own !== latest) return;
     const body = new URLSearchParams([["preview", ""], ...new FormData(form)]);
     const page = await load(form.getAttribute("action"), { method: "POST", body });
-    if (page && own === latest) byId("preview").replaceChildren(...page.body.childNodes);
+    // The effects of the earlier values would mislead.
+    if (own === latest) byId("preview").replaceChildren(...(page?.body.childNodes ?? ["The effect is unknown."]));
     const name = form.querySelector("[data-button]")?.dataset.button;
     if (name) form.querySelector("button.primary").textContent = name;
   });

@@ -157,6 +157,13 @@ impl Change {
     }
 }
 
+/// False if the form will not be shown. An urgent change then need not wait for brokers that hang.
+pub(crate) fn needs_preview(request: &Request, name: &str) -> bool {
+    let is_confirmed =
+        request.is_post && request.given("preview").is_none() && request.text("confirm") == name;
+    request.may_change() && !is_confirmed
+}
+
 /// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
 fn audit(request: &Request, event: &str, outcome: &str, done: &str) {
     let principal = request.user.as_ref().map_or("", Principal::as_str);

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+use maud::{Markup, html};
 use ottla_client::{Client, Spec, Topic};
 use ottla_report::Report;
 use ottla_types::{CollectTree as _, TopicPartition};
@@ -67,4 +68,14 @@ pub(crate) fn readers<'a>(reports: &'a Answers<Report>, topic: &str) -> BTreeMap
         *lags.entry(queue.group.as_str()).or_default() += queue.lag;
     }
     lags
+}
+
+/// Returns a warning if the [`readers`] of a topic may be incomplete.
+pub(crate) fn unknown_readers(reports: &Answers<Report>, topic: &str) -> Markup {
+    let lacks = |report: &Report| {
+        report.lacks_groups || report.queues.iter().any(|it| it.topic == topic && it.load_error.is_some())
+    };
+    let text =
+        html! { "The progress of some groups is unknown at the moment. They may have unread records." };
+    html! { (reports.warning()) @if reports.all().any(lacks) { (html::alert(html::Tone::Warn, &text)) } }
 }

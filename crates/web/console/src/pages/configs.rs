@@ -3,18 +3,19 @@
 mod harm;
 mod preview;
 
+use futures::future::join_all;
 use maud::{Markup, html};
 use ottla_client::{ConfigScope, Resource, text};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
-use ottla_config::{Key, Scope, Update, java_trim, table};
+use ottla_config::{Key, Scope, Unit, Update, java_trim, table};
 use ottla_types::SharedSort as _;
 
 use super::{group, topics};
 use crate::{
-    change::Change,
+    change::{Change, needs_preview},
     html::{self, Tone},
     request::{PageError, Reply, Request, Result},
-    units::{self, Unit},
+    units,
 };
 
 /// Kafka's number for the source of a dynamic value of one broker.
@@ -164,9 +165,10 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
     let source = if for_all { ALL_BROKERS } else { owner.source };
     let new = value.clone().map(|value| value.unwrap_or_else(|| inherited(entry, source)));
     let key = topic_key(name);
-    // Each broker's file can have another value.
-    let old = if for_all { None } else { entry.value.as_deref() };
-    let harms = new.as_ref().map(|new| harm::of(key, old, new)).unwrap_or_default();
+    let old = present_values(request, entry, for_all).await;
+    let harms = new.iter().flat_map(|new| old.iter().map(|old| harm::of(key, old.as_deref(), new)));
+    let harms = harms.max_by_key(Vec::len).unwrap_or_default();
+    let confirm = if owner.scope == Scope::Broker { name } else { &resource.name };
     let shown = if entry.is_sensitive { "SECRET" } else { new.as_deref().unwrap_or("VALUE") };
     let change = Change {
         title: format!("Change {name} of {} {}", owner.noun, owner.resource.name),
@@ -175,10 +177,11 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
         preview: html! {
             @if let Err(fault) = &new { p.hint { (fault.text) } }
             @else if let Some(new) = units::with_unit(name, shown) { p { "New value: " strong { (new) } } }
-            (preview::describe(request, &resource, key, &harms).await)
+            @if old.contains(&None) && !harms.is_empty() { p { "A broker does not tell its present value. The change may have this effect:" } }
+            @if needs_preview(request, confirm) { (preview::describe(request, &resource, key, &harms).await) }
         },
         command: command(request, owner, for_all, name, (!removes).then_some(shown)),
-        confirm: Some(if owner.scope == Scope::Broker { name } else { &resource.name }.into()),
+        confirm: Some(confirm.into()),
         is_harmless: harms.is_empty(),
         done: format!("{} {name} of {subject}.", if removes { "Removed" } else { "Set" }),
         back: owner.url(request, None),
@@ -186,6 +189,24 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
     };
     let alter = async { Ok(request.client().alter_configs(&resource, &[(name.to_owned(), value?)]).await?) };
     change.offer(request, alter).await
+}
+
+/// Returns the values that a change replaces. Each broker's file can have another one. `None` is unknown.
+async fn present_values(request: &Request, entry: &Entry, for_all: bool) -> Vec<Option<String>> {
+    // `log.retention.ms` has no value while only `log.retention.hours` is set.
+    let value = |entry: &Entry| entry.value.as_deref().map_or_else(|| inherited(entry, -1), str::to_owned);
+    if !for_all {
+        return vec![Some(value(entry))];
+    }
+    let Ok(cluster) = request.client().cluster_with_fenced().await else { return vec![None] };
+    let asked = cluster.nodes.iter().map(async |node| {
+        let broker = (!node.fenced).then(|| Resource::new(ConfigScope::Broker, node.id.to_string()))?;
+        let configs = request.client().describe_configs(&[broker], Some(&[&entry.name]), true).await;
+        let mut entries = configs.ok()?.pop()?.ok()?.0;
+        add_own_keys(&mut entries, Scope::Broker);
+        entries.iter().find(|it| it.name == entry.name).map(value)
+    });
+    join_all(asked).await
 }
 
 /// Returns the topic key whose default a broker key sets, or else the key itself.

@@ -17,11 +17,12 @@ pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
                 td.fill { details {
                     summary {
                         @if decision.is_warning { (html::badge(Tone::Warn, "warning")) " " }
-                        (summary(&decision.change))
+                        // An older controller sends only the whole line.
+                        (summary(if decision.change.is_empty() { &decision.message } else { &decision.change }))
                     }
                     p.hint { (html::moment(decision.time)) " UTC: " (decision.message) }
                 } }
-                td.who { (decision.principal.strip_prefix("User:").unwrap_or(&decision.principal)) }
+                td.who { (decision.principal) @if let Some(through) = &decision.through { div.hint { "through " (through) } } }
                 td.n { (html::duration(now_ms.saturating_sub(decision.time))) " ago" }
             }
         }

@@ -119,6 +119,10 @@ async fn plan(request: &Request, facts: &Facts) -> Result<BTreeMap<TopicPartitio
 
 fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
     let changes = facts.positions.iter().filter_map(|position| Some((position, *plan.get(&position.at)?)));
+    let steps = changes.clone().filter_map(|(position, new)| Some(new - position.next?));
+    let total = |sign: i64| {
+        count(steps.clone().map(|step| (sign * step).max(0)).fold(0, i64::saturating_add), "record")
+    };
     let rows = html! {
         @for (position, new) in changes.take(ROWS) {
             tr {
@@ -136,15 +140,14 @@ fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
     };
     html! {
         (html::table("Preview", &["Partition", "#Now", "#New", "Effect"], &rows))
-        @if plan.len() > ROWS { p.hint { "And " (count(plan.len() - ROWS, "further partition")) "." } }
+        @if plan.len() > ROWS { p { "With " (count(plan.len() - ROWS, "further partition")) ", the group skips " (total(1)) " and repeats " (total(-1)) "." } }
     }
 }
 
 fn command(request: &Request, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> String {
     let at = request.text("at").replace(',', "");
     let partition = request.text("partition").trim();
-    let time =
-        html::parse_moment(&at).map_or("TIME".into(), |ms| html::moment(ms).replace(' ', "T") + ".000");
+    let time = html::parse_moment(&at).map_or("TIME".into(), |ms| html::exact_moment(ms).replace(' ', "T"));
     let topics = by_topic(plan.keys())
         .into_keys()
         .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });

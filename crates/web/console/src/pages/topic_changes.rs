@@ -8,9 +8,9 @@ use ottla_types::ErrorCode;
 use serde_json::json;
 
 use crate::{
-    change::Change,
+    change::{Change, needs_preview},
     cluster,
-    contents::{Contents, readers},
+    contents::{Contents, readers, unknown_readers},
     html::{self, count, field},
     request::{PageError, Reply, Request, Result},
     units,
@@ -47,7 +47,7 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
                 span.hint { "One on each line. You can change them later." }
             }
         },
-        preview: html! { @for (key, value) in settings.iter().flatten() {
+        preview: html! { @if let Err(fault) = &settings { p.hint { (fault.text) } } @for (key, value) in settings.iter().flatten() {
             @if let Some(value) = units::with_unit(key, value) { p { code { (key) } ": " strong { (value) } } }
         } },
         command: request.command("kafka-topics", &words),
@@ -124,6 +124,9 @@ fn moved_percent(old: usize, new: usize) -> usize {
 
 /// Describes the loss of all records of a topic.
 async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
+    if !needs_preview(request, &topic.name) {
+        return Ok(html! {});
+    }
     let client = request.client();
     let (contents, reports) =
         futures::join!(Contents::of(client, [topic]), cluster::reports(client, part::GROUPS, None));
@@ -132,10 +135,10 @@ async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
     unread.retain(|_, lag| *lag > 0);
     let groups = html::list(unread.iter().map(|(id, lag)| format!("{id} ({})", html::number(lag))));
     let text = html! {
-        strong { "This deletes " (contents.records()) " for good." }
-        @if !unread.is_empty() { " These groups have not finished some of them: " (groups) "." }
+        strong { "This deletes " (contents.records()) "." }
+        @if !unread.is_empty() { " Of the groups that you may see, these have not finished some of them: " (groups) "." }
     };
-    Ok(html! { (html::harm(&text)) (reports.warning()) })
+    Ok(html! { (html::harm(&text)) (unknown_readers(&reports, &topic.name)) })
 }
 
 /// Returns the pattern for one topic. `kafka-topics` reads names as regular expressions.
@@ -154,7 +157,7 @@ pub(crate) async fn purge(request: &Request) -> Result<Reply> {
     let change = Change {
         title: format!("Purge {name}"),
         action: "Delete all records",
-        fields: html! { p { "The topic, its settings and its offsets stay." } },
+        fields: html! { p { "This cannot be undone. The topic, its settings and its offsets stay." } },
         preview: loss(request, &topic).await?,
         command: format!(
             "echo {file} | {}",
@@ -188,7 +191,10 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
     let change = Change {
         title: format!("Delete {name}"),
         action: "Delete topic",
-        fields: html! { p { "The topic goes with its " (count(topic.partitions.len(), "partition")) ", its settings, and the offsets of its groups." } },
+        fields: html! {
+            p { "The topic goes with its " (count(topic.partitions.len(), "partition")) ", its settings, and the offsets of its groups." }
+            p { "Only tiered records can come back, with " code { "ottla remote undelete" } ". The bucket keeps them for " code { "ottla.remote.delete.grace.ms" } "." }
+        },
         preview: loss(request, &topic).await?,
         command: request.command("kafka-topics", &["--delete", "--topic", &pattern(name)]),
         confirm: Some(name.into()),

@@ -9,7 +9,7 @@ use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
     cluster::{self, Answers},
-    contents::{Contents, readers},
+    contents::{Contents, readers, unknown_readers},
     html::{self, Tone, UNKNOWN, number},
     request::{Reply, Request, Result},
     units,
@@ -126,10 +126,11 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let topic = cluster::topic(client, name).await?;
     let (shown, pages) = html::pages(request, topic.partitions.len());
     let resource = [Resource::new(ConfigScope::Topic, name)];
-    let (reports, contents, config) = futures::join!(
+    let (reports, contents, config, states) = futures::join!(
         cluster::reports(client, part::TOPICS, Some(name)),
         Contents::of(client, [&topic]),
         client.configs(&resource, false),
+        cluster::any_report(client, part::STATES),
     );
     let reports = reports?;
     let used = uses(&reports).remove(name);
@@ -141,6 +142,13 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         let known = image.as_ref().and_then(|image| image.partition(name, index));
         known.is_some_and(|it| it.newcomers().any(|new| new == id))
     };
+    let state = states?.states.into_iter().find(|state| state.name == name).unwrap_or_default();
+    let has = |condition, index: i32| state.with(condition).contains(&index);
+    let only_moves = |index| {
+        has(Condition::Moving, index)
+            && !has(Condition::OutOfSync, index)
+            && !has(Condition::BelowMinimum, index)
+    };
     let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
     let rows = html! {
         @for one in &topic.partitions[shown] {
@@ -151,6 +159,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
                 td { @for id in &one.replicas {
                     @if runs(id) && one.isr.contains(id) { (html::badge(Tone::Plain, &id.to_string())) }
                     @else if runs(id) && is_new(one.index, *id) { (html::badge(Tone::Plain, &format!("moving to broker {id}"))) }
+                    @else if runs(id) && only_moves(one.index) { (html::badge(Tone::Plain, &format!("moving to broker {id}"))) }
                     @else { (html::badge(Tone::Warn, &format!("broker {id} out of sync"))) }
                     " "
                 } }
@@ -203,7 +212,7 @@ pub(crate) async fn groups(request: &Request) -> Result<Reply> {
         }
     };
     let live = html! {
-        (reports.warning())
+        (unknown_readers(&reports, name))
         @if groups.is_empty() { (html::empty("No group that you may see has offsets in this topic.")) }
         @else { (html::table("Groups", &["Group", "#Lag here", "_Action"], &rows)) (pages) }
     };

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use ottla_client::{Config, ConfigScope, Resource, Topic};
-use ottla_config::ConfigSource;
+use ottla_config::{ConfigSource, Unit};
 use ottla_report::part;
 use ottla_types::is_protected_topic;
 
@@ -12,8 +12,10 @@ use crate::{
     contents::Contents,
     html::{self, count},
     request::{Request, Result},
-    units::Unit,
 };
+
+/// Number of partitions above which the records are not counted, because each input renews the preview.
+const MAX_PARTITIONS: usize = 2000;
 
 /// Describes the harms of a change of `key` in `resource`.
 pub(super) async fn describe(request: &Request, resource: &Resource, key: &str, harms: &[Harm]) -> Markup {
@@ -47,17 +49,25 @@ async fn measure(request: &Request, resource: &Resource, key: &str, harm: Harm) 
     let mut topics = affected(request, resource, key).await?;
     if matches!(harm, Harm::Age(_) | Harm::Size(_)) {
         topics.retain(|(_, config)| config.value("cleanup.policy").is_none_or(|it| it.contains("delete")));
-        if topics.is_empty() {
-            return Ok("That begins when a topic with this value has delete in its cleanup.policy.".into());
+        if topics.is_empty() && resource.kind == ConfigScope::Topic {
+            return Ok("That begins when the topic has delete in its cleanup.policy.".into());
         }
     }
-    let contents = Contents::of(request.client(), topics.iter().map(|(topic, _)| topic)).await;
     let mut sentences = Vec::new();
     if resource.kind != ConfigScope::Topic {
+        sentences.push(
+            "This applies to all topics without an own value, also to those that you may not see.".into(),
+        );
+        if topics.is_empty() {
+            return Ok(sentences.join(" "));
+        }
         let names = html::list(topics.iter().map(|(topic, _)| &topic.name));
-        sentences
-            .push(format!("This applies to {} without an own value: {names}.", count(topics.len(), "topic")));
+        sentences.push(format!("You see {}: {names}.", count(topics.len(), "such topic")));
     }
+    if topics.iter().map(|(topic, _)| topic.partitions.len()).sum::<usize>() > MAX_PARTITIONS {
+        return Ok(sentences.join(" ") + " There are too many partitions to count their records.");
+    }
+    let contents = Contents::of(request.client(), topics.iter().map(|(topic, _)| topic)).await;
     match (harm, &topics[..]) {
         (Harm::Age(ms), _) => sentences.push(by_age(request, &contents, ms).await),
         (Harm::Size(bytes), [(topic, _)]) => sentences.push(by_size(request, topic, bytes).await?),
