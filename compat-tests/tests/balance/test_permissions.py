@@ -2,9 +2,12 @@
 
 import re
 
+import shlex
+import subprocess
+
 import pytest
 
-from harness import balancing
+from harness import balancing, settings
 from harness.balancing import AGREED, Command, run
 from harness.checks import balance
 from harness.checks.console import commit
@@ -94,3 +97,12 @@ def test_status_is_not_healthy_when_groups_are_hidden(cluster):
     assert hidden.status == 3 and "may not see some groups" in hidden.text and "readers" not in hidden.text
     allow(cluster, [("describe", "group", "*")])
     until("a healthy cluster", lambda: run(cluster, *eve, "status").status == 0)
+
+
+def test_status_suggests_a_command_that_can_log_in(cluster):
+    allow(cluster, TO_LOOK)
+    balancing.cordon(cluster.nodes[2], "*")
+    [finding] = until("the cordon", lambda: run(cluster, *as_eve(cluster), "status", "--json").json["findings"])
+    _, *words = shlex.split(finding["remedy"].partition("Command: ")[2])
+    assert words[-2:] == ["drain", "2"]
+    subprocess.run([settings.OTTLA_BIN, *words, "--dry-run", *AGREED], check=True, timeout=settings.PATIENCE)

@@ -91,3 +91,16 @@ def test_lower_factor_keeps_in_sync_when_a_broker_is_dead(cluster):
     assert places(cluster) == [{2, 3}] * 2
     assert run(cluster, "drain", "4", "--unregister", *AGREED).status == 0
     balancing.check_records(cluster)
+
+
+@pytest.mark.long
+def test_lowers_the_factor_when_a_new_replica_has_died(cluster):
+    make_topic_at(cluster, "small", {0: [2, 4]}, min_insync_replicas="1")
+    balancing.fill(cluster, "small")
+    with Command(cluster, SET, "small", "3", *AGREED, *CRAWL) as command:
+        command.until("a throttled move", lambda: balance.moves(cluster) and balance.throttles(cluster))
+        command.process.kill()
+    cluster.nodes[3].kill()
+    done = run(cluster, SET, "small", "2", "--json", *AGREED)
+    assert done.status == 0 and [move["to"] for move in done.json["plan"]["moves"]] == [[2, 4]]
+    assert not balance.moves(cluster)

@@ -88,6 +88,12 @@ impl Cluster {
             && failing().any(|id| !partition.removing.contains(&id))
     }
 
+    /// True if a reassignment cannot end: it is parked, or a broker of its target is down.
+    pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
+        self.is_parked(partition)
+            || (partition.is_reassigned() && partition.target().any(|id| !self.runs(id)))
+    }
+
     /// Returns a fault for which moves wait, unless they are urgent. Faults that only moves can end do not
     /// count: lost replicas, those on leaving brokers, and those in log dirs that are cordoned or above their
     /// limit. A partition without a leader does not count either, because a pause cannot help it.

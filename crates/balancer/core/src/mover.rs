@@ -278,7 +278,7 @@ impl Mover {
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
                 return self.give_up(End::Outdated);
             }
-            let supersedes = planned.reason == Reason::Factor && cluster.is_parked(partition);
+            let supersedes = planned.reason == Reason::Factor && cluster.is_blocked(partition);
             let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
             if is_taken || (is_unchanged && !slots.fit(&planned)) {
                 self.waiting.push_back(planned);

@@ -18,7 +18,7 @@ pub use act::act;
 pub use check::{check_plan, is_reached};
 pub use continuous::{BalancerParts, start};
 pub use counts::BalancerCounts;
-pub use quorum::quorum;
+pub use quorum::{quorum, watch_voters};
 pub use run::{Operator, Outcome, Run, RunError, Watch};
 pub use survey::Survey;
 

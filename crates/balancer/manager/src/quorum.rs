@@ -11,24 +11,33 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(100);
 /// Number of requests after which a voter counts as down or behind.
 const POLLS: usize = 30;
+/// Milliseconds for which a voter may have been behind. Beyond them, no caller waits for that voter.
+const SILENCE_MS: i64 = 5000;
 
-/// Returns the metadata quorum, or `None` if no active controller answers. A voter is current if it catches
-/// up during this call. So one that has just stopped does not count, and delays the answer by 3 s.
+/// Returns the metadata quorum, or `None` if no active controller answers. See [`watch_voters`].
 ///
 /// # Errors
 /// The user lacks a permission, or the login has failed.
 pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
-    match watch(client).await.map_err(Error::retriable_if_temporary) {
+    let watched = async { watch_voters(client, client.quorum().await?).await };
+    match watched.await.map_err(Error::retriable_if_temporary) {
         Err(error) if error.is_retriable() => Ok(None),
         found => found.map(Some),
     }
 }
 
-async fn watch(client: &Client) -> Result<Quorum, Error> {
-    let first = client.quorum().await?;
+/// Judges the voters. One is current if it catches up after the answer `first`. So one that has just stopped
+/// does not count, and delays the result by 3 s.
+///
+/// # Errors
+/// The active controller no longer answers.
+pub async fn watch_voters(client: &Client, first: ottla_client::Quorum) -> Result<Quorum, Error> {
+    let since = first.leader.last_caught_up_timestamp.saturating_sub(SILENCE_MS);
+    let silent = first.state.current_voters.iter().filter(|voter| voter.last_caught_up_timestamp < since);
+    let silent: Vec<_> = silent.map(|voter| voter.replica_id.0).collect();
     let mut quorum = compare(&first, &first);
     for _ in 0..POLLS {
-        if quorum.voters.iter().all(|voter| voter.current) {
+        if quorum.voters.iter().all(|voter| voter.current || silent.contains(&voter.id)) {
             break;
         }
         sleep(POLL).await;

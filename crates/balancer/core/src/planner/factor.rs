@@ -24,7 +24,7 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: 
     let topic = &cluster.topics[at];
     let differs = |one: &&Partition| match one.is_moving() {
         true => {
-            cluster.is_parked(one)
+            cluster.is_blocked(one)
                 && cluster.copies(one) >= factor.replicas
                 && one.target().count() > factor.replicas
         }
