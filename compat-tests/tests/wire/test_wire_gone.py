@@ -55,7 +55,4 @@ def test_producer_continues_after_its_topic_was_deleted(broker, topic):
     assert is_written("old")
     delete(broker, name)
     until("the producer to write again", lambda: is_written("new"))
-    # A new replica takes writes a moment before Metadata lists its topic.
-    lister = admin(broker.bootstrap)
-    until("the new topic", lambda: name in lister.list_topics(timeout=settings.PATIENCE).topics)
     assert b"new" in [message.value() for message in read_all(broker.bootstrap, name)]

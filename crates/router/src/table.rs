@@ -346,6 +346,10 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| list_offsets::ListOffsets { replicas: s.replicas.clone(), image: s.image.clone() }),
         line(|s| metadata::Metadata {
             image: s.image.clone(),
+            is_hosted: {
+                let replicas = s.replicas.clone();
+                Arc::new(move |topic| topic.hosted(&replicas).is_some())
+            },
             controllers: s.controllers.clone(),
             losses: s.losses.clone(),
             deleted_topics: s.deleted_topics.clone(),

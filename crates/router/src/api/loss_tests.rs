@@ -1,4 +1,4 @@
-//! Tests the responses of Metadata and FindCoordinator after a broker was lost.
+//! Tests the responses of Metadata and FindCoordinator that wait for a newer image.
 
 use std::{sync::Arc, time::Duration};
 
@@ -92,6 +92,7 @@ fn broker() -> Broker {
     Broker {
         metadata: Metadata {
             image: image.clone(),
+            is_hosted: Arc::new(|_| false),
             controllers: controllers.clone(),
             losses: losses.clone(),
             deleted_topics: Arc::default(),
@@ -254,4 +255,16 @@ async fn creates_no_topic_without_a_key() {
             broker.coordinator.handle(&on(api::FIND_COORDINATOR, version), FindCoordinatorRequest::default());
         assert!(matches!(reply, Reply::Now(response) if response.coordinators.is_empty()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_for_a_topic_when_its_replicas_are_open() {
+    let mut broker = broker();
+    broker.image.publish(Arc::new(Image::new()));
+    assert!(matches!(broker.ask(topic("foo")), Reply::Now(_)));
+    broker.metadata.is_hosted = Arc::new(|_| true);
+    let mut waiting = Box::pin(answer(broker.ask(topic("foo"))));
+    assert!(timeout(MOMENT, &mut waiting).await.is_err());
+    broker.image.publish(image(1, false));
+    assert_eq!(leader(&waiting.await), 1);
 }

@@ -53,8 +53,12 @@ const FEW_PARTITIONS: usize = 2048;
 /// Directory id of a lost log dir: the largest of the three reserved ids.
 const LOST_DIR: u128 = 2;
 
+/// True if this broker has opened replicas of a topic.
+type IsHosted = dyn Fn(TopicRef<'_>) -> bool + Send + Sync;
+
 pub(crate) struct Metadata {
     pub(crate) image: Arc<ImageCell>,
+    pub(crate) is_hosted: Arc<IsHosted>,
     pub(crate) controllers: Arc<Controllers>,
     pub(crate) losses: Arc<Losses>,
     pub(crate) deleted_topics: Arc<DeletedTopics>,
@@ -98,18 +102,25 @@ impl Handler for Metadata {
         let (deleted, new): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_deleted);
         let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), losses: self.losses.clone() };
         let controllers = self.controllers.clone();
-        if new.is_empty() && !self.losses.is_in_doubt(|broker| request.names_leader(&image, broker)) {
+        if new.is_empty()
+            && !request.names_unlisted(&image, &*self.is_hosted)
+            && !self.losses.is_in_doubt(|broker| request.names_leader(&image, broker))
+        {
             let answer = request.answer(&image, ctx, &cluster, &forbidden);
             controllers.create_later(deleted, ctx, CREATION_WAIT);
             return Reply::Now(answer);
         }
         let cell = self.image.clone();
+        let is_hosted = self.is_hosted.clone();
         let ctx = ctx.clone();
         Reply::later(async move {
             let mut refused = forbidden;
             if !new.is_empty() {
                 refused.extend(controllers.auto_create(new, &ctx, CREATION_WAIT).await);
             }
+            // After the wait, the client gets an error that it retries.
+            let is_listed = |image: &Image| !request.names_unlisted(image, &*is_hosted);
+            let _ = tokio::time::timeout(CREATION_WAIT, cell.watch().until(is_listed)).await;
             cluster.losses.verified(|image, broker| request.names_leader(image, broker)).await;
             let answer = request.answer(&cell.get(), &ctx, &cluster, &refused);
             controllers.create_later(deleted, &ctx, CREATION_WAIT);
@@ -147,8 +158,12 @@ fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
 
 /// Finds a requested topic by its id or name.
 fn find<'a>(image: &'a Image, asked: &MetadataRequestTopic) -> Option<&'a Arc<Topic>> {
+    topic_ref(asked).find(image).ok()
+}
+
+fn topic_ref(asked: &MetadataRequestTopic) -> TopicRef<'_> {
     let name = asked.name.as_ref().map_or("", |name| name.as_str());
-    TopicRef::new(!asked.topic_id.is_nil(), TopicId(asked.topic_id), name).find(image).ok()
+    TopicRef::new(!asked.topic_id.is_nil(), TopicId(asked.topic_id), name)
 }
 
 fn is_by_id(topic: &MetadataRequestTopic) -> bool {
@@ -238,6 +253,12 @@ impl Wanted {
         missing.sort_unstable();
         missing.dedup();
         missing
+    }
+
+    /// True if the request names a topic that the image lacks, but whose replicas are open. They open a
+    /// moment before their image is published, and may have acknowledged a write of this client.
+    fn names_unlisted(&self, image: &Image, is_hosted: &IsHosted) -> bool {
+        self.topics.iter().flatten().any(|asked| find(image, asked).is_none() && is_hosted(topic_ref(asked)))
     }
 
     /// True if the response would name the broker as a leader.
