@@ -15,6 +15,10 @@ use parking_lot::Mutex;
 /// Bytes that a read may have even if less of the budget is left. Shorter reads would waste disk operations.
 pub(crate) const MIN_READ: usize = 1 << 20;
 
+/// Bytes that a read may have while twice the budget is in use. Many consumers would otherwise evict each
+/// other's pages. Cloud disks count this size as one operation.
+const CROWDED_READ: usize = 256 << 10;
+
 /// Time after the budget was used up, during which no bytes are read before a client asks for them.
 const SCARCE_FOR: Duration = Duration::from_secs(10);
 
@@ -41,7 +45,7 @@ impl ReadAhead {
         Arc::new(Self { limit, used: AtomicUsize::new(0), scarce_until: Mutex::default() })
     }
 
-    /// Returns the leased bytes. Each response can exceed the limit by 1 MiB.
+    /// Returns the leased bytes. Each response can exceed the limit by up to 1 MiB.
     #[must_use]
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
@@ -58,7 +62,8 @@ impl ReadAhead {
     ) -> Option<Lease> {
         let granted = |used: usize| {
             let left = self.limit.min(most).saturating_sub(used);
-            (left > 0 || must_advance).then(|| wanted.min(left.max(MIN_READ)))
+            let least = if used / 2 > self.limit { CROWDED_READ } else { MIN_READ };
+            (left > 0 || must_advance).then(|| wanted.min(left.max(least)))
         };
         let add = |used| Some(used + granted(used)?);
         let (Ok(used) | Err(used)) = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
@@ -107,5 +112,13 @@ mod tests {
         assert!(budget.is_scarce(NOW) && !budget.is_scarce(NOW + SCARCE_FOR));
         drop((first, second, third));
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn grants_short_reads_when_consumers_are_many() {
+        let budget = ReadAhead::new(8 * MIB);
+        let leases: Vec<_> = (0..40).filter_map(|_| budget.lease(MIB, usize::MAX, true, NOW)).collect();
+        assert_eq!(leases.len(), 40);
+        assert!(budget.used() < 24 * MIB);
     }
 }
