@@ -186,7 +186,8 @@ impl Running {
             partition.replicas.iter().any(|it| partition.removing.contains(&it.broker) && !cluster.works(it));
         let is_useless =
             if is_stuck { partition.is_reassigned() && !has_copy && !restores } else { must_leave };
-        let must_end = is_useless || (stops && !(restores && has_copy));
+        let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.works(it));
+        let must_end = is_useless || (stops && !(lacks_old && has_copy));
         if must_end && self.may_cancel(cluster, goals, topic, partition) {
             self.cancel(cluster, goals, partition, actions);
         } else if stops {

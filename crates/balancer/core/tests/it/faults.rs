@@ -51,6 +51,17 @@ fn counts_the_harm_when_a_drain_gives_up_racks() {
 }
 
 #[test]
+fn prefers_a_healthy_broker_when_another_has_a_failed_dir() {
+    for (degraded, healthy) in [(2, 3), (3, 2)] {
+        let mut cluster = racked(&[0; 4], &[&[0, 1]], 1);
+        cluster.brokers[degraded] = broker(degraded as i32, Some(0), 2);
+        cluster.brokers[degraded].dirs[0].offline = true;
+        let goals = Goals { leaving: [0].into(), only_leaving: true, ..Goals::default() };
+        assert!(plan(&cluster, &goals).moves[0].adding().eq([healthy]));
+    }
+}
+
+#[test]
 fn keeps_all_racks_when_there_is_no_consent() {
     let mut refusals = 0;
     for_seeds(|dice| {
