@@ -1,7 +1,9 @@
 """The command and the button send the dead letters of a queue again."""
 
 import json
+import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -9,13 +11,16 @@ from confluent_kafka import TopicPartition
 from harness import settings
 from harness.checks.console import create, offsets, write
 from harness.clients.browser import request
-from harness.clients.rdkafka import read_all, values
+from harness.clients.rdkafka import producer, read_all, values
 from harness.clients.worker import Worker
 from harness.costs import state
 from harness.nodes import acls
+from harness.nodes.mixed import rearrange
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.dead_letters import COPY, SUITABLE, TOPIC, idle_group
+from harness.wire.group_log import OFFSETS
+from harness.wire.share import coordinator
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no such command"), pytest.mark.xdist_group("console-resend")]
 
@@ -104,7 +109,7 @@ def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue
     for sent in (4, 0):
         result = queue.resend("--yes", code=1)
         named = [error.removeprefix("cannot send ").split(": ")[0] for error in result["errors"]]
-        assert (result["sent"], named) == (sent, ["0:0, 0:1, 0:2", "0:3, 0:5, 0:11", "0:7"])
+        assert (result["sent"], named) == (sent, ["0:0, 0:1, 0:2", "0:3, 0:5", "0:11", "0:7"])
     assert queue.resend("--yes", "--discard")["discarded"] == 7
     assert queue.resend()["found"] == 0
     assert queue.values() == ["kept", "kept", "small", "z" * 1000, "last"] and offsets(broker, victim) == (0, 0)
@@ -116,6 +121,63 @@ def test_keeps_the_partitions_when_letters_are_mixed(broker, new_queue):
     assert queue.resend("--yes")["sent"] == 9
     found = values(broker.bootstrap, queue.name, 3)
     assert ["".join(found[index]) for index in range(3)] == ["036", "147", "258"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stop", ["terminate", "kill"])
+def test_sends_each_letter_once_when_its_leaders_change(new_cluster, stop):
+    """Node 3 leads the jobs, the dead letters and the progress. Each letter needs a request of its own."""
+    cluster, count = new_cluster("3", overrides={"offsets.topic.num.partitions": "1"}).start(), 2000
+    node = cluster.nodes[1]
+    with Connection(node) as connection:
+        coordinator(connection, "jobs")
+    rearrange(cluster, OFFSETS, {0: [1, 2, 3]})
+    queue = Queue(node, "jobs", partitions=2)
+    queue.add(queue.letter(f"{n:01000}", partition=n % 2) for n in range(count))
+    for topic, partitions in ((queue.name, 2), (queue.letters, 1), (OFFSETS, 1)):
+        rearrange(cluster, topic, {index: [3, 1, 2] for index in range(partitions)})
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(queue.resend, "--yes")
+        until("the first job", lambda: offsets(node, queue.name)[1] > 0)
+        assert not run.done()
+        getattr(cluster.nodes[3], stop)()
+        assert run.result()["sent"] == count
+    found = values(node.bootstrap, queue.name, 2)
+    assert [list(map(int, found[index])) for index in (0, 1)] == [list(range(index, count, 2)) for index in (0, 1)]
+    assert queue.resend()["found"] == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("again", [False, True])
+def test_sends_each_letter_once_when_a_run_is_continued(broker, new_queue, again):
+    queue, count = new_queue(partitions=2), 2000
+    queue.add(queue.letter(str(n), partition=n % 2) for n in range(count))
+    line = [settings.OTTLA_BIN, "cluster", "--bootstrap-server", broker.bootstrap, "resend-dead-letters", queue.name]
+    if again:
+        queue.resend("--yes", "--discard")
+        line.append("--again")
+    with subprocess.Popen([*line, "--yes"], stderr=subprocess.PIPE, text=True) as run:
+        until("the first job", lambda: offsets(broker, queue.name)[1] > 0)
+        run.send_signal(signal.SIGINT)
+        options = run.stderr.read().partition("Continue with: ")[2].split()
+    assert run.returncode == 130
+    assert 0 < queue.resend("--yes", *options)["sent"] < count
+    found = values(broker.bootstrap, queue.name, 2)
+    assert sorted(map(int, found[0] + found[1])) == list(range(count))
+
+
+@pytest.mark.long
+def test_discards_nothing_when_a_transaction_hides_letters(broker, new_queue):
+    queue = new_queue()
+    client = producer(broker.bootstrap, **{"transactional.id": queue.name})
+    client.init_transactions()
+    client.begin_transaction()
+    client.produce(queue.letters, "open")
+    client.flush()
+    queue.add([queue.letter("hidden")])
+    assert "nothing was discarded" in queue.resend("--yes", "--discard", code=1)["error"]
+    client.abort_transaction()
+    until("the dead letter", lambda: queue.resend("--dry-run")["found"] == 1)
 
 
 def test_refuses_a_letter_when_it_is_in_another_topic(broker, new_queue):
@@ -172,14 +234,15 @@ def test_counts_and_sends_letters_when_the_button_is_pressed(tab, broker, new_qu
 def test_names_the_letter_when_the_button_cannot_send_it(tab, new_queue):
     queue = new_queue()
     queue.add([queue.letter("good"), queue.letter("forged", topic="other"), queue.letter("x", group="other")])
-    until("the count", lambda: tab.open("/groups/show", group=queue.name) and "2 dead letters waiting" in tab.text)
+    until("the count", lambda: tab.open("/groups/show", group=queue.name) and "3 dead letters in" in tab.text)
     tab.inspect("queue-dead-letters")
     tab.click("Send again")
+    assert "2 dead letters in" in tab.text, "only the form reads the records, and so knows their groups"
     tab.change(confirm=queue.name)
-    assert "Cannot send 0:1" in tab.text and "1 dead letter waiting" in tab.text
+    assert "Cannot send 0:1" in tab.text and "has 1 dead letter in" in tab.text
     tab.click("Send again")
     tab.submit(confirm=queue.name)
     assert "Sent 0 dead letters" in tab.text and "Cannot send 0:1" in tab.text
     tab.inspect("resend-failed")
     tab.change(discard=True, confirm=queue.name)
-    assert "letter waiting" not in tab.text and queue.values() == ["good"]
+    assert "The queue has" not in tab.text and queue.values() == ["good"]

@@ -1,6 +1,6 @@
 //! Sets of offsets: those that a user selects, and those that no longer wait.
 
-use std::{ops::Range, str::FromStr};
+use std::{fmt, ops::Range, str::FromStr};
 
 use ottla_types::SharedSort as _;
 
@@ -9,7 +9,7 @@ const MAX_NOTE: usize = 4096;
 
 /// Offsets of a topic, written as `0:5,0:10-19,2:100-,3`. The empty selection has all offsets.
 #[derive(Clone, Debug, Default)]
-pub struct Selection(Vec<(i32, Range<i64>)>);
+pub struct Selection(pub(super) Vec<(i32, Range<i64>)>);
 
 impl FromStr for Selection {
     type Err = &'static str;
@@ -24,6 +24,13 @@ impl FromStr for Selection {
         };
         let entries = text.split(',').map(str::trim).map(entry).collect::<Option<_>>();
         entries.map(Self).ok_or("write partitions with their offsets, such as 0:5,0:10-19,2:100-,3")
+    }
+}
+
+impl fmt::Display for Selection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entries = self.0.iter().map(|(index, at)| format!("{index}:{}-{}", at.start, at.end - 1));
+        f.write_str(&entries.collect::<Vec<_>>().join(","))
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use ottla_records::{Batch, BatchBuilder, Codec, RecordView};
 use ottla_types::{Clock, ErrorCode, FirstFew, TopicPartition};
 
-use super::{DeadLetters, Origin, ResendError, Seen, cannot};
+use super::{DeadLetters, Origin, ResendError, Seen, Selection, cannot};
 use crate::{ProduceOptions, Producer};
 
 /// Bytes of records after which a chunk ends. After a crash, one chunk may be sent twice.
@@ -31,6 +31,11 @@ pub enum Obstacle {
     Foreign,
     #[error("the dead letter has no whole copy, and its topic no longer has the record")]
     Gone,
+    #[error(
+        "the record at the old offset is newer than its dead letter: the topic was made anew, or the \
+         producer's clock is ahead. If it is the right record, write a copy in the console"
+    )]
+    Newer,
     #[error("the record is too large to read. The command reads up to 128 MiB")]
     TooLarge,
     #[error("the topic refuses the record. Check its max.message.bytes and cleanup.policy")]
@@ -46,8 +51,9 @@ pub struct Outcome {
     pub left: usize,
     /// The first of those for each reason, as `partition:offset`.
     pub obstacles: BTreeMap<Obstacle, FirstFew>,
-    /// False if the run has ended early. Another run continues.
-    pub is_complete: bool,
+    /// The offsets that the run has not reached, if it has ended early. After a run with `again`, the stored
+    /// progress does not show them.
+    pub rest: Option<Selection>,
     /// The error that has ended the run.
     pub error: Option<ResendError>,
 }
@@ -77,38 +83,51 @@ struct Run<'a, 'r> {
     clock: &'r dyn Clock,
     producers: BTreeMap<TopicPartition, Producer<'a>>,
     outcome: Outcome,
+    /// The partition and offset after the last dead letter that the run has sent or left.
+    next: (i32, i64),
 }
 
 impl DeadLetters<'_> {
     /// Sends the records in the order of their dead letters. `progress` is called after each chunk.
     pub async fn send(self, clock: &dyn Clock, progress: &mut dyn FnMut(&Outcome)) -> Outcome {
-        let mut run = Run { letters: self, clock, producers: BTreeMap::new(), outcome: Outcome::default() };
-        match Box::pin(run.send_all(progress)).await {
-            Ok(is_complete) => Outcome { is_complete, ..run.outcome },
-            Err(error) => Outcome { error: Some(error), ..run.outcome },
-        }
+        let mut run = Run {
+            letters: self,
+            clock,
+            producers: BTreeMap::new(),
+            outcome: Outcome::default(),
+            next: (0, 0),
+        };
+        let error = Box::pin(run.send_all(progress)).await.err();
+        Outcome { rest: run.rest(), error, ..run.outcome }
     }
 }
 
 impl Run<'_, '_> {
-    /// False if the run has ended early.
-    async fn send_all(&mut self, progress: &mut dyn FnMut(&Outcome)) -> Result<bool, ResendError> {
-        let chosen = std::mem::take(&mut self.letters.chosen);
+    fn rest(&self) -> Option<Selection> {
+        let open = self.letters.chosen.iter().filter(|(at, offsets)| (at.partition, offsets.end) > self.next);
+        let open = open.map(|(at, offsets)| {
+            let (partition, start) = self.next.max((at.partition, offsets.start));
+            (partition, start..offsets.end)
+        });
+        Some(Selection(open.collect())).filter(|rest| !rest.0.is_empty())
+    }
+
+    async fn send_all(&mut self, progress: &mut dyn FnMut(&Outcome)) -> Result<(), ResendError> {
         // A user who cannot store the progress must fail before the first record.
         self.letters.store_all().await?;
-        for (at, mut offsets) in chosen {
+        for (at, mut offsets) in self.letters.chosen.clone() {
             while !offsets.is_empty() {
                 let start = offsets.start;
-                let Some(chunk) = self.read_chunk(&at, &mut offsets).await? else { return Ok(false) };
+                let Some(chunk) = self.read_chunk(&at, &mut offsets).await? else { return Ok(()) };
                 let sent = self.send_chunk(&at, start..offsets.start, &chunk).await;
                 self.letters.store(&at).await?;
                 progress(&self.outcome);
                 if !sent? {
-                    return Ok(false);
+                    return Ok(());
                 }
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Returns the next dead letters of the group with their records, or `None` if the run must end.
@@ -193,7 +212,7 @@ impl Run<'_, '_> {
                 *bytes += seen.bytes;
                 let latest = letters[index].timestamp.saturating_add(CLOCK_SKEW_MS);
                 letters[index].content = match seen.record {
-                    Some(record) if record.timestamp > latest => Content::Left(Obstacle::Gone),
+                    Some(record) if record.timestamp > latest => Content::Left(Obstacle::Newer),
                     Some(record) => Content::Ready(at.clone(), owned(&record)),
                     None => Content::Left(Obstacle::TooLarge),
                 };
@@ -244,7 +263,9 @@ impl Run<'_, '_> {
                 }
             }
             offsets.start = end;
+            self.next = (at.partition, end);
         }
+        self.next = (at.partition, offsets.end);
         self.letters.handled.insert(at.clone(), self.letters.with(at, offsets)?);
         Ok(true)
     }

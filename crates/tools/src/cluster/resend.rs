@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use indicatif::{ProgressBar, ProgressFinish};
 use ottla_client::{
     Client,
@@ -62,6 +62,10 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
         return Ok(0);
     }
     if args.discard {
+        ensure!(
+            found.is_complete,
+            "nothing was discarded. Wait for the end of the transaction, or use --only"
+        );
         ask("Discard them?", args.yes)?;
         letters.discard().await?;
         output.line(format_args!("Discarded {}. --again can still send them.", count(total, "dead letter")));
@@ -74,10 +78,10 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
     let mut progress = move |so_far: &Outcome| bar.set_position((so_far.sent + so_far.left) as u64);
     let outcome = letters.send(&SystemClock::new(), &mut progress).await;
     drop(progress);
-    report(&outcome, total, output);
-    Ok(match outcome.is_complete {
-        true if outcome.left == 0 => 0,
-        false if stops() => INTERRUPTED,
+    report(&outcome, total, args.again, output);
+    Ok(match outcome.rest {
+        None if outcome.left == 0 && outcome.error.is_none() => 0,
+        Some(_) if stops() => INTERRUPTED,
         _ => FAILED,
     })
 }
@@ -96,14 +100,16 @@ fn describe(found: &Count, args: &Args, topic: &str, output: &mut Output) {
     }
 }
 
-fn report(outcome: &Outcome, total: usize, output: &mut Output) {
+fn report(outcome: &Outcome, total: usize, again: bool, output: &mut Output) {
     output.say(format_args!("Sent {} again.", count(outcome.sent, "record")));
     let obstacles = outcome.obstacles.iter().map(|(why, letters)| format!("cannot send {letters}: {why}"));
     let errors: Vec<_> = obstacles.chain(outcome.error.iter().map(ToString::to_string)).collect();
     for error in &errors {
         console::error(&format!("error: {error}\n"));
     }
-    if !outcome.is_complete {
+    if again && let Some(rest) = &outcome.rest {
+        console::error(&format!("The run has ended early. Continue with: --again --only {rest}\n"));
+    } else if outcome.rest.is_some() {
         console::error("Further dead letters wait. Run the command again to continue.\n");
     } else if outcome.left > 0 {
         console::error("These dead letters keep waiting. If the cause cannot be mended, add --discard.\n");
@@ -111,7 +117,7 @@ fn report(outcome: &Outcome, total: usize, output: &mut Output) {
     output.object(|| {
         json!({
             "found": total, "sent": outcome.sent, "left": outcome.left,
-            "complete": outcome.is_complete, "errors": Value::from(errors),
+            "complete": outcome.rest.is_none(), "errors": Value::from(errors),
         })
     });
 }

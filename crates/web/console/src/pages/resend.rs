@@ -6,7 +6,7 @@ use ottla_client::dead_letters::{Access, Choice, Count, DeadLetters, Origin, Out
 use super::record;
 use crate::{
     change::Change,
-    html::{self, Tone},
+    html,
     records::show::Preview,
     request::{PageError, Reply, Request, Result},
 };
@@ -27,22 +27,6 @@ impl From<ResendError> for PageError {
             ResendError::Failed { cause, .. } => Self { text, ..cause.into() },
             _ => Self::invalid(text),
         }
-    }
-}
-
-/// Returns the number of waiting dead letters with the button, for the page of a queue.
-pub(super) async fn summary(request: &Request, group: &str, topic: &str) -> Markup {
-    let choice = Choice { group: group.into(), topic: Some(topic.into()), ..Choice::default() };
-    match request.with_records(async move |request| Ok(survey(request, choice).await?.count)).await {
-        Ok(count) if count.total() == 0 => html! { @if !count.is_complete {
-            p.hint { "Only the oldest records there are checked, and none is a waiting dead letter of this group." }
-        } },
-        Ok(count) => {
-            let url = html::url("/topics/resend", &[("group", group)]);
-            let text = html! { div.actions { strong { (amount(&count)) " waiting." } "Other records in that topic do not count here." (html::action(request, "Send again", &url)) } };
-            html::alert(Tone::Warn, &text)
-        }
-        Err(fault) => html! { p.hint { "The dead letters are not counted. " (fault.text) } },
     }
 }
 
@@ -95,7 +79,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         }
         let outcome = letters.send(&*request.shared.parts.clock, &mut |_| {}).await;
         request.shared.parts.counts.resent.add(outcome.sent as u64);
-        tell(outcome, &which)
+        tell(outcome, &which, request.is_checked("again"))
     };
     change.offer_and_tell(request, make).await
 }
@@ -215,13 +199,17 @@ fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
 }
 
 /// Returns the notice for a run. The page of the queue then counts the dead letters that are left.
-fn tell(Outcome { sent, left, obstacles, is_complete, error }: Outcome, which: &str) -> Result<String> {
+fn tell(Outcome { sent, left, obstacles, rest, error }: Outcome, which: &str, again: bool) -> Result<String> {
     let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));
     text.extend(obstacles.iter().map(|(why, letters)| format!(" Cannot send {letters}: {why}.")));
+    match &rest {
+        Some(rest) if again => text += &format!(" To continue, include sent ones again, and select {rest}."),
+        Some(_) => text += " More are waiting. Send again to continue, or use the command.",
+        None => {}
+    }
     match error.map(PageError::from) {
         Some(error) => Err(PageError { text: format!("{text} {}", error.text), ..error }),
-        None if !is_complete => Ok(text + " More are waiting. Send again to continue, or use the command."),
-        None if sent == 0 && left > 0 => Err(PageError::invalid(text)),
+        None if rest.is_none() && sent == 0 && left > 0 => Err(PageError::invalid(text)),
         None => Ok(text),
     }
 }
