@@ -1,7 +1,6 @@
 """`ottla cluster` and the continuous balancer work with TLS and SASL, and ACLs apply to them."""
 
 import re
-
 import shlex
 import subprocess
 

@@ -41,7 +41,7 @@ pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)
         Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 2),
         Err(help) => return print(&help.to_string(), "", 0),
     };
-    let mut output = Output { console: Console::default(), json: args.json };
+    let mut output = Output { console: Console::default(), json: args.json, program: args.program() };
     let code = wait(execute(&args, &mut output)).unwrap_or_else(|error| {
         let text = format!("{error:#}");
         output.object(|| json!({ "error": text }));
@@ -136,6 +136,8 @@ fn size(bytes: u64) -> String {
 struct Output {
     console: Console,
     json: bool,
+    /// The beginning of suggested commands, with the user's options for the connection.
+    program: String,
 }
 
 impl Output {

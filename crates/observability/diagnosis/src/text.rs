@@ -1,4 +1,4 @@
-//! Numbers and durations as texts.
+//! Numbers, durations and words of commands as texts.
 
 use std::fmt::Display;
 
@@ -29,4 +29,19 @@ pub fn duration(ms: i64) -> String {
 pub fn sentence(text: &str) -> String {
     let mut letters = text.trim_end_matches('.').chars();
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
+}
+
+/// Returns one word for a shell. A pasted control character could run a command, so it becomes an escape.
+pub fn quoted(word: &str) -> String {
+    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:,/=@+".contains(c)) {
+        return word.to_owned();
+    }
+    if !word.contains(char::is_control) {
+        return format!("'{}'", word.replace('\'', r"'\''"));
+    }
+    let escaped = word.bytes().map(|byte| match byte {
+        b' '..=b'~' if !br"'\".contains(&byte) => char::from(byte).to_string(),
+        _ => format!(r"\x{byte:02x}"),
+    });
+    format!("$'{}'", escaped.collect::<String>())
 }

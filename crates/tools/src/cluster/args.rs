@@ -3,10 +3,13 @@
 use bytesize::ByteSize;
 use clap::{Parser, Subcommand, value_parser};
 use clap_complete::Shell;
+use ottla_diagnosis::text::quoted;
 use ottla_types::NodeId;
 
 /// Lowest throttle in bytes per second. A smaller number most likely lacks its unit.
 const MIN_THROTTLE: u64 = 1000;
+/// The address of a node without a configuration.
+const DEFAULT_SERVER: &str = "localhost:9092";
 
 // Scripts for completion need the whole command line, from the program's name on.
 #[derive(Debug, Parser)]
@@ -29,7 +32,7 @@ pub(super) enum Program {
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Brokers to connect to first, separated by commas
-    #[arg(long, global = true, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    #[arg(long, global = true, value_name = "HOST:PORT", default_value = DEFAULT_SERVER)]
     pub bootstrap_server: String,
     /// File with settings for TLS and SASL, as for Kafka's tools
     #[arg(long, global = true, value_name = "FILE")]
@@ -39,6 +42,20 @@ pub(super) struct Args {
     pub json: bool,
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl Args {
+    /// Returns the beginning of a further command for the same cluster, as a shell needs it.
+    pub(super) fn program(&self) -> String {
+        let mut line = String::from("ottla cluster");
+        if self.bootstrap_server != DEFAULT_SERVER {
+            line += &format!(" --bootstrap-server {}", quoted(&self.bootstrap_server));
+        }
+        if let Some(file) = &self.command_config {
+            line += &format!(" --command-config {}", quoted(file));
+        }
+        line
+    }
 }
 
 #[derive(Debug, Subcommand)]

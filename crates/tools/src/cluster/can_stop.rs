@@ -15,7 +15,7 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
     if survey.cluster.broker(id).is_none() && !may_vote {
         return Err(unknown(&survey, id));
     }
-    let reasons = reasons(&survey, quorum.as_ref(), id);
+    let reasons = reasons(&survey, quorum.as_ref(), id, &output.program);
     output.object(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
     if reasons.is_empty() {
         output.line(format_args!("Node {id} can stop now."));
@@ -27,7 +27,7 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
 }
 
 /// Returns the reasons why a node must not stop.
-fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId) -> Vec<String> {
+fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId, program: &str) -> Vec<String> {
     let hit = survey.cluster.depending_on(id);
     let effects = [(&hit.offline, "go offline"), (&hit.below_minimum, "fall below min.insync.replicas")];
     let effects = effects.into_iter().filter(|(names, _)| !names.is_empty()).map(|(names, effect)| {
@@ -41,7 +41,7 @@ fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId) -> Vec<String> 
     let lasting: Vec<_> = hit.offline.iter().chain(&hit.below_minimum).filter(has_no_spare).collect();
     if !lasting.is_empty() {
         reasons.push(format!(
-            "Waiting does not help {}: there is no spare replica. Add replicas, or run: ottla cluster drain {id}",
+            "Waiting does not help {}: there is no spare replica. Add replicas, or run: {program} drain {id}",
             few(lasting)
         ));
     }

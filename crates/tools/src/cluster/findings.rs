@@ -1,6 +1,6 @@
 //! The findings of the diagnosis as lines and as JSON. All rules are in `ottla-diagnosis`.
 
-use ottla_diagnosis::{Diagnosis, Finding, Group, Step};
+use ottla_diagnosis::{Diagnosis, Finding, Group, Step, text::quoted};
 use serde_json::{Value, json};
 
 use super::{Output, count};
@@ -9,14 +9,15 @@ use super::{Output, count};
 const SHOWN_GROUPS: usize = 20;
 
 /// Returns one text for each problem, those of groups last.
-pub(super) fn problems(diagnosis: &Diagnosis) -> Vec<String> {
-    let of_cluster = diagnosis.cluster.iter().filter(|it| it.is_problem()).map(|it| line("", it));
-    let of_group = |it: &Group| line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict());
+pub(super) fn problems(diagnosis: &Diagnosis, program: &str) -> Vec<String> {
+    let of_cluster = diagnosis.cluster.iter().filter(|it| it.is_problem()).map(|it| line("", it, program));
+    let of_group =
+        |it: &Group| line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict(), program);
     of_cluster.chain(diagnosis.troubled().map(of_group)).collect()
 }
 
 pub(super) fn print(cluster: &str, diagnosis: &Diagnosis, output: &mut Output) {
-    let problems = problems(diagnosis);
+    let problems = problems(diagnosis, &output.program);
     match diagnosis.is_healthy() {
         true => output.line(format_args!("Cluster {cluster} is healthy.")),
         false => output.line(format_args!("Cluster {cluster} has {}:", count(problems.len(), "problem"))),
@@ -29,11 +30,11 @@ pub(super) fn print(cluster: &str, diagnosis: &Diagnosis, output: &mut Output) {
         output.line(format_args!("  - --json shows {} with a problem.", count(further, "more group")));
     }
     for note in diagnosis.cluster.iter().filter(|it| !it.is_problem()) {
-        output.line(format_args!("  - {}", line("", note)));
+        output.line(format!("  - {}", line("", note, &output.program)));
     }
 }
 
-/// Returns the number of groups with each verdict, such as `1 stuck, 12 finished`.
+/// Returns the number of groups with each verdict, such as `13 (stuck: 1, finished: 12)`.
 pub(super) fn tally(groups: &[Group]) -> String {
     let mut kinds: Vec<(&str, usize)> = Vec::new();
     for kind in groups.iter().map(|group| group.verdict().kind) {
@@ -42,36 +43,44 @@ pub(super) fn tally(groups: &[Group]) -> String {
             None => kinds.push((kind, 1)),
         }
     }
-    Vec::from_iter(kinds.iter().map(|(kind, groups)| format!("{groups} {kind}"))).join(", ")
+    let counts = Vec::from_iter(kinds.iter().map(|(kind, groups)| format!("{kind}: {groups}")));
+    format!("{} ({})", groups.len(), counts.join(", "))
 }
 
-pub(super) fn objects(findings: &[Finding]) -> Value {
+pub(super) fn objects(findings: &[Finding], program: &str) -> Value {
     Value::from_iter(findings.iter().map(|it| {
-        json!({ "severity": it.severity.name(), "kind": it.kind, "fact": it.fact, "remedy": remedy(it) })
+        let remedy = remedy(it, program);
+        json!({ "severity": it.severity.name(), "kind": it.kind, "fact": it.fact, "remedy": remedy })
     }))
 }
 
-pub(super) fn group_object(group: &Group) -> Value {
+pub(super) fn group_object(group: &Group, program: &str) -> Value {
     json!({
         "id": group.id, "type": group.kind, "members": group.members, "verdict": group.verdict().kind,
         "lag": group.is_lag_whole.then_some(group.lag), "lag_ms": group.age.is_exact.then_some(group.age.ms),
-        "findings": objects(group.findings()),
+        "findings": objects(group.findings(), program),
     })
 }
 
 /// Clients choose the names in a finding, so control characters must not reach the terminal.
-fn line(subject: &str, finding: &Finding) -> String {
-    let text = format!("{}: {subject}{} {}", finding.severity.name(), finding.fact, remedy(finding));
+fn line(subject: &str, finding: &Finding, program: &str) -> String {
+    let text = format!("{}: {subject}{} {}", finding.severity.name(), finding.fact, remedy(finding, program));
     text.replace(char::is_control, "?")
 }
 
-fn remedy(finding: &Finding) -> String {
+fn remedy(finding: &Finding, program: &str) -> String {
     let command = match &finding.step {
         Some(Step::Drain(id)) => format!("drain {id}"),
         Some(Step::Unregister(id)) => format!("drain {id} --unregister"),
         Some(Step::Balance) => "balance".into(),
-        Some(Step::Resend(group)) => format!("resend-dead-letters '{}'", group.replace('\'', r"'\''")),
+        Some(Step::Resend(group)) => {
+            format!(
+                "resend-dead-letters {}{}",
+                if group.starts_with('-') { "-- " } else { "" },
+                quoted(group)
+            )
+        }
         Some(Step::Topic(_) | Step::Record(..) | Step::Transactions) | None => return finding.remedy.clone(),
     };
-    format!("{} Command: ottla cluster {command}", finding.remedy)
+    format!("{} Command: {program} {command}", finding.remedy)
 }

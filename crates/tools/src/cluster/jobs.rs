@@ -86,7 +86,10 @@ pub(super) async fn drain(
     for id in &goals.leaving {
         let advice = match voters.iter().any(|voter| voter.id == *id) {
             true => {
-                format!("It is a voter of the quorum, so ask before you stop it: ottla cluster can-stop {id}")
+                format!(
+                    "It is a voter of the quorum, so ask before you stop it: {} can-stop {id}",
+                    output.program
+                )
             }
             false => "It may be stopped now.".to_owned(),
         };

@@ -34,7 +34,8 @@ pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output
     add_foreign(&mut facts, &survey.cluster);
     let diagnosis = if brokers_only { Diagnosis::of_service(&facts) } else { Diagnosis::of(&facts) };
     let status = Status { loads: survey.cluster.loads(), survey, quorum, facts, diagnosis };
-    output.object(|| status.object());
+    let program = output.program.clone();
+    output.object(|| status.object(&program));
     status.print(output);
     Ok(if status.diagnosis.is_healthy() { 0 } else { UNHEALTHY })
 }
@@ -137,7 +138,7 @@ impl Status {
         }
     }
 
-    fn object(&self) -> Value {
+    fn object(&self, program: &str) -> Value {
         let brokers = self.brokers().map(|(broker, load)| {
             let dirs = broker.dirs.iter().map(|dir| {
                 let Dir { path, total_bytes, free_bytes, .. } = dir;
@@ -163,8 +164,9 @@ impl Status {
         );
         json!({
             "cluster_id": self.survey.id, "healthy": self.diagnosis.is_healthy(),
-            "problems": findings::problems(&self.diagnosis), "findings": findings::objects(&self.diagnosis.cluster),
-            "groups": Value::from_iter(self.diagnosis.groups.iter().map(findings::group_object)),
+            "problems": findings::problems(&self.diagnosis, program),
+            "findings": findings::objects(&self.diagnosis.cluster, program),
+            "groups": Value::from_iter(self.diagnosis.groups.iter().map(|it| findings::group_object(it, program))),
             "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
             "network": Value::from_iter(network),
             "partitions": {

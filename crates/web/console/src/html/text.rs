@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-pub(crate) use ottla_diagnosis::text::{count, duration, number, sentence};
+pub(crate) use ottla_diagnosis::text::{count, duration, number, quoted, sentence};
 use time::{Date, Month, OffsetDateTime};
 
 use crate::request::{PageError, Result};
@@ -66,21 +66,6 @@ pub(crate) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 
 pub(crate) fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// Returns one word for a shell. A pasted control character could run a command, so it becomes an escape.
-pub(crate) fn quoted(word: &str) -> String {
-    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:,/=@+".contains(c)) {
-        return word.to_owned();
-    }
-    if !word.contains(char::is_control) {
-        return format!("'{}'", word.replace('\'', r"'\''"));
-    }
-    let escaped = word.bytes().map(|byte| match byte {
-        b' '..=b'~' if !br"'\".contains(&byte) => char::from(byte).to_string(),
-        _ => format!(r"\x{byte:02x}"),
-    });
-    format!("$'{}'", escaped.collect::<String>())
 }
 
 #[cfg(test)]
