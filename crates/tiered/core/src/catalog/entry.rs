@@ -76,6 +76,16 @@ impl Entry {
         self.details = Some(Box::new(Details { epochs, custom: Some(Bytes::copy_from_slice(custom)) }));
     }
 
+    /// Returns the first offset at which the segment can stand for the records of `log`.
+    ///
+    /// Its epochs begin at the log start of the leader that has copied it. That leader had forgotten the
+    /// aborted transactions before that offset. Another replica may not have heard of the deletion.
+    pub(super) fn usable_start(&self, log: &Lineage) -> Offset {
+        let first = |epochs: &[(LeaderEpoch, Offset)]| epochs.first().map(|(_, start)| *start);
+        let needed = first(log.epochs.entries()).unwrap_or(0).max(log.log_start).max(self.offsets.start);
+        self.with_epochs(first).filter(|start| *start > needed).unwrap_or(self.offsets.start)
+    }
+
     /// See [`RemoteSegment::shared_end`].
     pub(super) fn shared_end(&self, log: &Lineage) -> Offset {
         self.with_epochs(|epochs| shared_end(epochs, &self.offsets, log))

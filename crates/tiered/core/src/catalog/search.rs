@@ -34,7 +34,7 @@ impl Segments {
     }
 
     fn link_at(&self, log: &Lineage, offset: Offset) -> Option<Link<'_>> {
-        self.entries_after(offset).filter(|entry| entry.offsets.start <= offset).find_map(|entry| {
+        self.entries_after(offset).filter(|entry| entry.usable_start(log) <= offset).find_map(|entry| {
             let offsets = offset..entry.shared_end(log);
             (!offsets.is_empty()).then_some(Link { entry, offsets })
         })
@@ -67,8 +67,8 @@ impl Segments {
             self.link_at(log, offset).or_else(|| {
                 let later = self
                     .entries_after(offset)
-                    .filter(|entry| entry.shared_end(log) > offset.max(entry.offsets.start));
-                self.link_at(log, later.map(|entry| entry.offsets.start).min()?)
+                    .filter(|entry| entry.shared_end(log) > offset.max(entry.usable_start(log)));
+                self.link_at(log, later.map(|entry| entry.usable_start(log)).min()?)
             })
         };
         std::iter::successors(first_from(from), move |link| first_from(link.offsets.end))
@@ -91,7 +91,7 @@ impl Segments {
     pub fn copied_end(&self, log: &Lineage) -> Offset {
         let mut end = log.local_start;
         for entry in self.entries_after(log.local_start) {
-            if entry.offsets.start <= end && entry.shared_end(log) == entry.offsets.end {
+            if entry.usable_start(log) <= end && entry.shared_end(log) == entry.offsets.end {
                 end = entry.offsets.end;
             }
         }

@@ -69,6 +69,17 @@ fn relies_on_a_copy_only_when_it_is_finished() {
 }
 
 #[test]
+fn ignores_records_when_their_copier_had_deleted_them() {
+    let segments = remote(&[(0..10, &[(1, 4)], &[CopyFinished])]);
+    let unaware = log(0, 10, &[(1, 0)]);
+    assert_eq!(segments.find(&unaware, 3), None, "the copy lacks the aborted transactions there");
+    assert_eq!(segments.chain(&unaware, 0).next().map(|found| found.offsets), Some(4..10));
+    assert_eq!(segments.copied_end(&log(0, 0, &[(1, 0)])), 0, "this log keeps its own records");
+    assert_eq!(segments.copied_end(&log(4, 4, &[(1, 0)])), 10, "until it hears of the deletion");
+    assert_eq!(segments.copied_end(&log(0, 0, &[(1, 4)])), 10, "a log may begin without epochs");
+}
+
+#[test]
 fn ends_copied_records_when_a_segment_is_missing() {
     let segments = remote(&[(0..10, &[(1, 0)], &[CopyFinished]), (11..30, &[(1, 11)], &[CopyFinished])]);
     assert_eq!(segments.copied_end(&log(0, 0, &[(1, 0)])), 10);
