@@ -88,6 +88,14 @@ impl<C: Core> Leader<C> {
         if !decision.records.is_empty() {
             self.waiting.append(&mut self.unconfirmed);
         }
+        debug_assert!(
+            self.waiting.back().is_none_or(|last| last.position <= position),
+            "answers wait in the order of the log"
+        );
+        debug_assert!(
+            self.unconfirmed.front().is_none_or(|first| first.position == position + 1),
+            "only the next record confirms a read"
+        );
         let answers = decision.answers.into_iter();
         self.waiting.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
     }

@@ -342,6 +342,7 @@ impl<C: Coordinator> Shard<C> {
     /// Notes that the first `position` accepted records are durable.
     pub fn commit(&mut self, position: u64) {
         if let Stage::Leading(leader) = &mut self.stage {
+            debug_assert!(position <= leader.accepted(), "only accepted records become durable");
             leader.commit(position);
             self.stalled &= !leader.is_committed();
         }

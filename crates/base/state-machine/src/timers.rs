@@ -35,6 +35,7 @@ impl<K: Hash + Eq + Clone> TimerQueue<K> {
         self.heap.push(Reverse((at, id)));
         self.by_key.insert(key.clone(), (at, id));
         self.by_id.insert(id, key);
+        debug_assert_eq!(self.by_id.len(), self.by_key.len(), "each key has one live timer");
         if self.heap.len() > 64 && self.heap.len() > 4 * self.by_key.len() {
             let live = &self.by_id;
             self.heap.retain(|Reverse((_, id))| live.contains_key(id));

@@ -59,6 +59,7 @@ impl Image {
 
     /// Applies a record that is not held back.
     fn apply_record(&mut self, record: &MetadataRecord) {
+        debug_assert!(self.open_transaction.is_none(), "nothing takes effect inside a transaction");
         match record {
             MetadataRecord::Topic(record) => {
                 let id = TopicId(record.topic_id);

@@ -55,6 +55,8 @@ impl RemovedTopics {
                 self.by_id.remove(&old.id);
             }
         }
+        debug_assert!(self.by_id.len() < 2 * KEPT, "the evidence is bounded");
+        debug_assert_eq!(self.get(id), Some(epoch), "the newest deletion is never forgotten");
     }
 
     /// Forgets the deletion of a topic that exists again.

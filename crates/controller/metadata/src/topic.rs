@@ -92,6 +92,8 @@ impl Topics {
         let topic = self.by_id.remove(&id)?;
         self.by_name.remove(&topic.name);
         self.partitions -= topic.partitions.len();
+        debug_assert!(self.by_name.len() <= self.by_id.len(), "no name outlives its topic");
+        debug_assert!(!self.is_empty() || self.partitions == 0, "no partition outlives its topic");
         Some(topic)
     }
 
@@ -100,6 +102,7 @@ impl Topics {
     pub(crate) fn update(&mut self, id: TopicId, change: impl FnOnce(&mut Topic)) -> bool {
         let Some(mut topic) = self.remove(id) else { return false };
         change(Arc::make_mut(&mut topic));
+        debug_assert_eq!(topic.id, id, "a topic keeps its id");
         self.partitions += topic.partitions.len();
         self.by_name.insert(Arc::clone(&topic.name), Arc::clone(&topic));
         self.by_id.insert(id, topic);

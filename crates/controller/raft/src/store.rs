@@ -257,6 +257,13 @@ impl RaftStore {
         sync: bool,
     ) -> Result<(), RaftError> {
         if let Some(hard_state) = hard_state {
+            let HardState { term, vote, .. } = self.hard_state;
+            debug_assert!(hard_state.term >= term, "the term never falls");
+            debug_assert!(
+                hard_state.term > term || vote == 0 || hard_state.vote == vote,
+                "a member votes once in a term"
+            );
+            debug_assert!(sync || (hard_state.term, hard_state.vote) == (term, vote), "votes are synced");
             self.hard_state = hard_state.clone();
         }
         if entries.is_empty() && !sync {

@@ -58,6 +58,7 @@ impl<M: Machine> Core<M> {
         let id = self.options.node_id;
         let term = self.raw.raft.term;
         tracing::info!("[RaftManager id={id}] Became leader of the metadata quorum in epoch {term}");
+        debug_assert!(self.leads() && !self.machine.is_active(), "only a leader starts to decide, and once");
         self.machine.lead(now);
     }
 

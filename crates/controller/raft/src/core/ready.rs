@@ -35,6 +35,7 @@ impl<M: Machine> Core<M> {
         let committed = ready.take_committed_entries();
         self.apply(committed, now, out)?;
         let entries = ready.take_entries();
+        debug_assert!(entries.iter().all(|it| it.index > self.applied.0), "no applied entry is replaced");
         let sync = ready.must_sync();
         let hard_state = ready.hs().cloned();
         self.raw.mut_store().persist(entries, hard_state.as_ref(), sync)?;
@@ -53,6 +54,8 @@ impl<M: Machine> Core<M> {
     /// Applies committed entries to the machine, and appends their batches to the metadata log.
     fn apply(&mut self, entries: Vec<Entry>, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         let Some(last) = entries.last().map(|entry| (entry.index, entry.term)) else { return Ok(()) };
+        debug_assert!(last.0 > self.applied.0, "no entry is applied twice");
+        debug_assert!(last.0 <= self.raw.raft.raft_log.committed, "only committed entries are applied");
         let mut stamped = Vec::new();
         let mut offset = self.log.end();
         let mut opened = false;

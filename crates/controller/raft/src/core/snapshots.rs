@@ -66,6 +66,7 @@ impl<M: Machine> Core<M> {
             self.write_snapshot(ctx)?;
         }
         if let Some(cut) = self.compaction_points.take_due() {
+            debug_assert!(cut.index <= self.applied.0, "only applied entries are deleted");
             // After raft's log is shortened, the metadata log has the only copy of the removed entries. This
             // copy must survive a power cut.
             self.log.sync()?;
