@@ -78,7 +78,7 @@ pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;
 pub use reassign::list_reassignments;
 pub use releases::{DIRECT_CLIENTS_NEED, ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS};
-pub use settings::{Settings, bootstrap_features, supported_features};
+pub use settings::{Settings, bootstrap_features, registration_request, supported_features};
 pub use topics::{MAX_PARTITIONS_PER_REQUEST, check_topic_name};
 
 /// Hard state: the committed metadata and this node's constants.

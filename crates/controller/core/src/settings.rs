@@ -2,10 +2,15 @@
 
 use std::sync::Arc;
 
-use ottla_codec::persisted::metadata::MetadataRecord;
+use ottla_codec::{
+    messages::{BrokerId, BrokerRegistrationRequest, broker_registration_request::Feature},
+    persisted::metadata::MetadataRecord,
+    text::wire,
+};
 use ottla_config::BrokerConfig;
 use ottla_metadata::{FeatureRange, feature};
 use ottla_types::NodeId;
+use uuid::Uuid;
 
 use crate::{LATEST, RELEASES};
 
@@ -47,6 +52,21 @@ pub fn supported_features() -> Vec<FeatureRange> {
     ]
     .map(|(name, min, max)| FeatureRange { name: name.into(), min, max })
     .to_vec()
+}
+
+/// Returns the request with which a broker of this version registers, without its listeners and log dirs.
+pub fn registration_request(node: NodeId, cluster_id: &str, incarnation: Uuid) -> BrokerRegistrationRequest {
+    let features = supported_features().into_iter().map(|feature| {
+        Feature::default()
+            .with_name(wire(&feature.name))
+            .with_min_supported_version(feature.min)
+            .with_max_supported_version(feature.max)
+    });
+    BrokerRegistrationRequest::default()
+        .with_broker_id(BrokerId(node))
+        .with_cluster_id(wire(cluster_id))
+        .with_incarnation_id(incarnation)
+        .with_features(features.collect())
 }
 
 /// Returns the feature levels of a new cluster if no release is requested: the levels of the newest release.

@@ -7,12 +7,12 @@ use futures::future::BoxFuture;
 use ottla_codec::{
     messages::{
         BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
-        broker_registration_request::{Feature, Listener},
+        broker_registration_request::Listener,
     },
     text::wire,
 };
 use ottla_config::BrokerConfig;
-use ottla_controller_core::supported_features;
+use ottla_controller_core::registration_request;
 use ottla_metadata::{Endpoint, Image, ImageCell, directory, feature};
 use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, STANDING_TAG, SessionGrant, encode_reports};
 use ottla_service::{Task, halt};
@@ -162,24 +162,14 @@ pub fn request(
     cluster_id: &str,
     incarnation: Uuid,
 ) -> BrokerRegistrationRequest {
-    let features = supported_features().into_iter().map(|feature| {
-        Feature::default()
-            .with_name(wire(&feature.name))
-            .with_min_supported_version(feature.min)
-            .with_max_supported_version(feature.max)
-    });
     // The previous epoch is known only after a clean shutdown, and only if all log dirs have the same one
     // (KIP-966). It promises that no record is missing.
     let is_whole = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
     let mut epochs = dirs.iter().map(LogDir::previous_broker_epoch);
     let first = epochs.next().flatten();
     let previous = first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && is_whole);
-    BrokerRegistrationRequest::default()
-        .with_broker_id(BrokerId(config.node_id))
-        .with_cluster_id(wire(cluster_id))
-        .with_incarnation_id(incarnation)
+    registration_request(config.node_id, cluster_id, incarnation)
         .with_listeners(advertised(listeners))
-        .with_features(features.collect())
         .with_rack(config.rack.as_deref().map(wire))
         .with_log_dirs(replicas.online_dir_ids())
         .with_previous_broker_epoch(previous.unwrap_or(-1))

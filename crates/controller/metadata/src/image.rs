@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId, partition_for_key};
 
 use crate::{
     BrokerRegistration, ConfigValues, Configs, ControllerRegistration, Features, Partition, RemovedTopics,
@@ -87,6 +87,22 @@ impl Image {
     /// Finds a partition by topic id and index.
     pub fn partition_by_id(&self, topic: TopicId, index: i32) -> Option<&Arc<Partition>> {
         self.topic_by_id(topic)?.partition(index)
+    }
+
+    /// Returns the partition of an internal topic that has `key`, and its leader. `None` without a leader.
+    pub fn coordinator_of(&self, topic: &str, key: &str) -> Option<(TopicPartitionId, NodeId)> {
+        let topic = self.topic(topic)?;
+        let partition = partition_for_key(key, topic.partition_count());
+        let leader = topic.partition(partition).filter(|it| it.has_leader())?.leader;
+        Some((TopicPartitionId { topic: topic.id, partition }, leader))
+    }
+
+    /// Returns the partitions of a topic that `node` leads, with their leader epochs.
+    pub fn led_by(&self, topic: &str, node: NodeId) -> BTreeMap<TopicPartitionId, LeaderEpoch> {
+        let Some(topic) = self.topic(topic) else { return BTreeMap::new() };
+        let id = |partition| TopicPartitionId { topic: topic.id, partition };
+        let led = topic.iter().filter(|(_, it)| it.leader == node);
+        led.map(|(index, it)| (id(index), it.leader_epoch)).collect()
     }
 
     /// Returns a registered broker, which may be fenced.

@@ -66,10 +66,7 @@ impl Partition {
 
     /// Returns the replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
     pub fn newcomers(&self) -> impl Iterator<Item = NodeId> {
-        self.adding_replicas
-            .iter()
-            .copied()
-            .filter(|node| !self.is_in_sync(*node) && !self.elr.contains(node))
+        self.adding_replicas.iter().copied().filter(|node| !self.is_eligible(*node))
     }
 
     /// True if a cancelled reassignment still has its added replicas. They are then also being removed, and
@@ -96,6 +93,17 @@ impl Partition {
     /// True if `node` is in the in-sync set.
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         self.isr.contains(&node)
+    }
+
+    /// True if `node` can win a clean election. It must then keep all committed records.
+    pub fn is_eligible(&self, node: NodeId) -> bool {
+        self.is_in_sync(node) || self.elr.contains(&node)
+    }
+
+    /// True if compaction may remove committed tombstones and markers. A replica that is not in sync would
+    /// never get them.
+    pub fn may_forget_deletions(&self) -> bool {
+        self.replicas.iter().all(|node| self.is_in_sync(*node))
     }
 
     /// True if `node` may withdraw its replica from a hung disk, because another replica is in sync.
@@ -140,6 +148,14 @@ mod tests {
     #[test]
     fn needs_a_replica_when_no_other_is_in_sync() {
         assert_eq!([1, 2].map(|node| partition(&[1, 2], 0).can_do_without(node)), [false, true]);
+    }
+
+    #[test]
+    fn keeps_deletions_when_a_replica_is_only_eligible() {
+        let behind = Partition { elr: vec![2], ..partition(&[1, 2], 0) };
+        assert_eq!([1, 2, 3].map(|node| behind.is_eligible(node)), [true, true, false]);
+        assert!(!behind.may_forget_deletions());
+        assert!(Partition { isr: vec![2, 1], elr: Vec::new(), ..behind }.may_forget_deletions());
     }
 
     #[test]

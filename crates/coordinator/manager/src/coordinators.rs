@@ -15,7 +15,7 @@ use ottla_metrics::RecentTimes;
 use ottla_replica_manager::DiskState;
 use ottla_service::{Task, spawn_job_on};
 use ottla_state_machine::{Ask, ShardState};
-use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, TopicId, partition_for_key};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicId, partition_for_key};
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
@@ -140,9 +140,7 @@ impl<C: Hosted> Coordinators<C> {
 
     /// Returns the broker with the coordinator of a key.
     pub(crate) fn leader(&self, image: &Image, key: &str) -> Option<NodeId> {
-        let topic = image.topic(C::TOPIC)?;
-        let partition = topic.partition(partition_for_key(key, topic.partition_count()))?;
-        Some(partition.leader).filter(|leader| *leader != NO_LEADER)
+        image.coordinator_of(C::TOPIC, key).map(|(_, leader)| leader)
     }
 
     /// Returns the number of partitions in a state.
@@ -226,11 +224,9 @@ impl<C: Hosted> Coordinators<C> {
 
     fn follow_leadership(&self, image: &Arc<Image>) {
         let topic = image.topic(C::TOPIC);
-        let partitions = topic.iter().flat_map(|topic| topic.iter());
-        let mine: BTreeMap<i32, LeaderEpoch> = partitions
-            .filter(|(_, partition)| partition.leader == self.node_id)
-            .map(|(index, partition)| (index, partition.leader_epoch))
-            .collect();
+        let led = image.led_by(C::TOPIC, self.node_id);
+        let mine: BTreeMap<i32, LeaderEpoch> =
+            led.into_iter().map(|(id, epoch)| (id.partition, epoch)).collect();
         let mut shards = self.shards.write();
         shards.partitions = topic.map_or(self.initial_partitions, |topic| topic.partition_count());
         // A topic that was deleted and created again has none of the loaded records.

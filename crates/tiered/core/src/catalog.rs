@@ -14,7 +14,7 @@ use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use self::{entries::Entries, entry::Entry};
 pub use self::{
-    rewrite::Rewrite,
+    rewrite::{Applied, Rewrite},
     search::Found,
     snapshot::{BatchMark, SnapshotHead},
 };

@@ -22,7 +22,7 @@ pub mod scan;
 mod segment;
 pub mod sweep;
 
-pub use catalog::{BatchMark, Catalog, Found, Rewrite, Segments, SnapshotHead};
+pub use catalog::{Applied, BatchMark, Catalog, Found, Rewrite, Segments, SnapshotHead};
 pub use plan::{CopyLag, LocalLog};
 pub use record::{Change, Record, metadata_partition};
 pub use segment::{RemoteSegment, SegmentId, SegmentState};

@@ -85,7 +85,7 @@ impl Run<'_> {
         place.reader.sync_up_to(*end)?;
         let mut buffer = Vec::new();
         let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts()?);
-        if !self.are_all_in_sync() {
+        if !self.may_forget_deletions() {
             cleaning.keep_deletions();
         }
         self.index(segments, &mut cleaning, &mut buffer)?;
@@ -136,12 +136,11 @@ impl Run<'_> {
         OffsetMap::new(RandomState::new(), first_dirty, records, bytes, config.cleaner.io_buffer_load_factor)
     }
 
-    /// True if all replicas have the committed tombstones and markers. Others would never get removed ones.
-    fn are_all_in_sync(&self) -> bool {
+    fn may_forget_deletions(&self) -> bool {
         let image = self.registry.image();
         let id = self.replica.id();
         let partition = image.partition_by_id(id.topic, id.partition);
-        partition.is_some_and(|partition| partition.replicas.iter().all(|node| partition.is_in_sync(*node)))
+        partition.is_some_and(|partition| partition.may_forget_deletions())
     }
 
     fn facts(&self) -> Result<CleaningFacts, End> {

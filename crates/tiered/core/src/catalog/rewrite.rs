@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use ottla_types::{Millis, NodeId, TopicPartitionId};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
 use super::{Catalog, Segments};
 use crate::{
@@ -29,10 +29,46 @@ enum Fact {
     DeletedEnd(SegmentId),
 }
 
+/// How far a catalog has followed its log.
+#[derive(Clone, Copy, Debug)]
+pub struct Applied {
+    /// Base offset of the last applied batch.
+    pub last_base: Option<Offset>,
+    /// End of that batch.
+    pub end: Offset,
+    /// Leader epoch of that batch.
+    pub epoch: LeaderEpoch,
+    /// True if the log was read to its end once.
+    pub is_ready: bool,
+    /// True if the catalog has deletions that the log does not have yet.
+    pub has_unconfirmed: bool,
+    /// True if the log has a record that the catalog could not use.
+    pub has_skipped: bool,
+}
+
+impl Applied {
+    /// True if the catalog has exactly the facts that the leader of `epoch` has in its log before the end.
+    pub fn mirrors(&self, epoch: LeaderEpoch) -> bool {
+        self.is_ready && self.epoch == epoch && !self.has_unconfirmed && !self.has_skipped
+    }
+}
+
 impl Catalog {
-    /// True if most of a log with this number of records is about deleted segments.
-    pub fn is_rewrite_due(&self, records: usize) -> bool {
-        records > RECORDS_PER_FACT * (self.segment_count() + self.partitions.len()) + SPARE_RECORDS
+    /// Returns the log start after a rewrite by the leader of `epoch`, if most of its log is about deleted
+    /// segments. `has_kafka` is true if one of Kafka's brokers is registered.
+    pub fn due_trim(
+        &self,
+        applied: &Applied,
+        epoch: LeaderEpoch,
+        log_start: Offset,
+        has_kafka: bool,
+    ) -> Option<Offset> {
+        let records = usize::try_from(applied.end - log_start).ok()?;
+        let allowed = RECORDS_PER_FACT * (self.segment_count() + self.partitions.len()) + SPARE_RECORDS;
+        // Kafka's running brokers report each repeated segment as an error.
+        let is_due = !has_kafka && applied.mirrors(epoch) && records > allowed;
+        // The last batch proves the snapshots.
+        if is_due { applied.last_base } else { None }
     }
 }
 
@@ -99,6 +135,39 @@ impl Segments {
             custom: None,
             broker,
             started: now,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const APPLIED: Applied = Applied {
+        last_base: Some(198),
+        end: 200,
+        epoch: 3,
+        is_ready: true,
+        has_unconfirmed: false,
+        has_skipped: false,
+    };
+
+    #[test]
+    fn trims_to_the_last_batch_when_the_log_is_long() {
+        let trim = |log_start, has_kafka| Catalog::default().due_trim(&APPLIED, 3, log_start, has_kafka);
+        assert_eq!([49, 50, 201].map(|log_start| trim(log_start, false)), [Some(198), None, None]);
+        assert_eq!(trim(0, true), None);
+    }
+
+    #[test]
+    fn keeps_the_log_when_the_catalog_may_differ() {
+        for applied in [
+            Applied { epoch: 2, ..APPLIED },
+            Applied { is_ready: false, ..APPLIED },
+            Applied { has_unconfirmed: true, ..APPLIED },
+            Applied { has_skipped: true, ..APPLIED },
+        ] {
+            assert_eq!(Catalog::default().due_trim(&applied, 3, 0, false), None, "{applied:?}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::{Replica, Ticket};
-use ottla_tiered_core::{Rewrite, SegmentId};
+use ottla_tiered_core::{Applied, Rewrite, SegmentId};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use parking_lot::RwLock;
 use tokio::time::timeout;
@@ -25,13 +25,15 @@ struct Led<'a> {
 }
 
 impl Part {
-    /// True if the catalog has exactly the facts of the log that the leader of `epoch` has up to the
-    /// position.
-    fn mirrors(&self, epoch: LeaderEpoch) -> bool {
-        self.is_ready
-            && self.position.epoch == epoch
-            && self.unconfirmed.is_empty()
-            && self.first_skipped.is_none()
+    fn applied(&self) -> Applied {
+        Applied {
+            last_base: self.last.map(|last| last.base),
+            end: self.position.next,
+            epoch: self.position.epoch,
+            is_ready: self.is_ready,
+            has_unconfirmed: !self.unconfirmed.is_empty(),
+            has_skipped: self.first_skipped.is_some(),
+        }
     }
 }
 
@@ -57,16 +59,11 @@ impl MetadataLog {
 
     /// Returns the rewrite if one is due, and the log start after it.
     fn plan_rewrite(&self, led: &Led<'_>, mut new_id: &dyn Fn() -> SegmentId) -> Option<(Rewrite, Offset)> {
-        // Kafka's running brokers report each repeated segment as an error.
         let has_kafka = self.replicas.image().brokers.values().any(|broker| !broker.runs_ottla());
         let view = led.replica.view();
         let part = led.part.read();
-        let records = usize::try_from(part.position.next - view.log_start).ok()?;
-        let is_due =
-            view.is_leader && !has_kafka && part.mirrors(led.epoch) && part.catalog.is_rewrite_due(records);
-        // The last batch proves the snapshots.
-        let start = part.last?.base;
-        is_due.then(|| (Rewrite::new(&part.catalog, &mut new_id), start))
+        let start = part.catalog.due_trim(&part.applied(), led.epoch, view.log_start, has_kafka)?;
+        view.is_leader.then(|| (Rewrite::new(&part.catalog, &mut new_id), start))
     }
 
     async fn rewrite(&self, led: &Led<'_>, mut rewrite: Rewrite, start: Offset) -> Result<(), ErrorCode> {
@@ -102,7 +99,7 @@ impl MetadataLog {
     /// Appends the next batch, unless all its segments are deleted by now. Waits for the disk.
     fn append_step(&self, led: &Led<'_>, rewrite: &Rewrite) -> Result<Option<Ticket>, ErrorCode> {
         let part = led.part.read();
-        if !part.mirrors(led.epoch) {
+        if !part.applied().mirrors(led.epoch) {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
         let records = rewrite.step(&part.catalog, FACTS_PER_BATCH, self.replicas.node(), self.clock.wall());
