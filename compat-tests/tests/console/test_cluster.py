@@ -48,6 +48,10 @@ def test_marks_the_rest_when_a_node_is_killed(new_tab, new_cluster):
     ]:
         assert tab.open(path, **query) == 200 and words in tab.text, tab.text
         tab.inspect("down" + path.replace("/", "-"))
+    assert "1 below minimum" in browser.request(node, "/topics")[2]
+    assert "≥ " in browser.request(node, "/topics/groups?topic=single")[2]
+    lost = "/topics/record?topic=single&partition=1&offset=0"
+    until("the reason", lambda: "The partition has no leader" in browser.request(node, lost)[2])
     tab.open("/topics/create")
     tab.change(topic="meanwhile", replicas="2")
     tab.click("Write a record")

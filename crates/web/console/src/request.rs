@@ -15,7 +15,7 @@ use ottla_security_core::{Principal, relay};
 use ottla_types::{ErrorCode, SharedSort as _};
 use tokio::sync::watch;
 
-use crate::{ConsoleState, html};
+use crate::{ConsoleState, html, memory::Intake};
 
 /// Longest time for a question to the cluster. A node that needs longer counts as down.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,6 +27,7 @@ const MAX_PARAMETERS: usize = 64;
 pub(crate) type Result<T, E = PageError> = std::result::Result<T, E>;
 
 /// A request that has passed the guard.
+#[derive(Clone)]
 pub(crate) struct Request {
     pub shared: Arc<ConsoleState>,
     /// `None` before the login.
@@ -41,9 +42,10 @@ pub(crate) struct Request {
     pub is_post: bool,
     pub path: String,
     pub query: Vec<(String, String)>,
-    form: Vec<(String, String)>,
-    client: OnceLock<Client>,
-    fetcher: OnceLock<Client>,
+    form: Arc<Vec<(String, String)>>,
+    intake: Arc<Intake>,
+    client: OnceLock<Arc<Client>>,
+    fetcher: OnceLock<Arc<Client>>,
     /// This request, for work on another thread.
     pub this: Weak<Self>,
     /// Has a receiver while the browser waits for the page.
@@ -125,7 +127,11 @@ impl From<Error> for PageError {
             }
             _ => (StatusCode::BAD_REQUEST, ""),
         };
-        Self { status, text: html::sentence(&error.to_string()) + remedy }
+        let fault = match error {
+            Error::UnknownNode { id: Some(..0), .. } => "The partition has no leader.".into(),
+            error => html::sentence(&error.to_string()),
+        };
+        Self { status, text: fault + remedy }
     }
 }
 
@@ -148,7 +154,8 @@ impl Request {
             is_post,
             path: path.into(),
             query: parse(query.as_bytes()),
-            form: parse(form),
+            form: Arc::new(parse(form)),
+            intake: Arc::default(),
             client: OnceLock::new(),
             fetcher: OnceLock::new(),
             this: Weak::new(),
@@ -156,9 +163,9 @@ impl Request {
         }
     }
 
-    /// Prepares the request for its page.
-    pub(crate) fn begin(self, connection: watch::Sender<()>) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self { this: this.clone(), connection, ..self })
+    /// Returns a copy for one attempt of its page.
+    pub(crate) fn begin(&self, connection: watch::Sender<()>, intake: Arc<Intake>) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self { this: this.clone(), connection, intake, ..self.clone() })
     }
 
     /// True if the connection has ended. Long loops must check it.
@@ -233,10 +240,15 @@ impl Request {
     /// Returns the client of this request. Its connections end with the request.
     pub(crate) fn client(&self) -> &Client {
         let timeout = if self.is_post { ottla_balancer_manager::CALL_TIMEOUT } else { QUESTION_TIMEOUT };
-        self.client.get_or_init(|| self.new_client(timeout))
+        self.client.get_or_init(|| self.counted(self.options_of_user(timeout)).into())
     }
 
-    /// Returns a client that acts as the user.
+    fn counted(&self, mut options: ClientOptions) -> Client {
+        options.peers.response_check = Some(self.intake.clone());
+        Client::new(options)
+    }
+
+    /// Returns a client that acts as the user, for a job that outlasts its page.
     pub(crate) fn new_client(&self, timeout: Duration) -> Client {
         Client::new(self.options_of_user(timeout))
     }
@@ -248,7 +260,7 @@ impl Request {
             let mut options = self.options_of_user(FETCH_TIMEOUT);
             options.peers.max_response_bytes = self.shared.memory.record_limit;
             options.peers.response_memory = Some(self.shared.memory.fetches.clone());
-            Client::new(options)
+            Client::new(options).into()
         })
     }
 
@@ -260,7 +272,7 @@ impl Request {
 
     /// Returns a client with the node's own permissions. Its answers may only make the console refuse.
     pub(crate) fn client_of_node(&self) -> Client {
-        Client::new(self.options(QUESTION_TIMEOUT, None))
+        self.counted(self.options(QUESTION_TIMEOUT, None))
     }
 
     fn options(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> ClientOptions {

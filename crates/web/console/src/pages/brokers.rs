@@ -78,7 +78,7 @@ fn brokers(request: &Request, nodes: &[Node], facts: &Facts) -> Markup {
             tr {
                 td.tight {
                     "Broker " (id)
-                    div.hint { (html::address(&node.address.0, node.address.1)) @if let Some(rack) = &node.rack { " · " (rack) } }
+                    div.hint { (html::address(&node.address.0, node.address.1)) @if let Some(rack) = &node.rack { " · rack " (rack) } }
                 }
                 td { (html::badge(findings::tone(state.severity()), state.name())) }
                 @for (at, (value, show)) in columns.iter().enumerate() {

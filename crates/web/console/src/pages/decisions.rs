@@ -22,7 +22,9 @@ pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
                     }
                     p.hint { (html::moment(decision.time)) " UTC: " (decision.message) }
                 } }
-                td.who { (decision.principal) @if let Some(through) = &decision.through { div.hint { "through " (through) } } }
+                // The unfolded row also names a sender that has the user's own name.
+                @let through = decision.through.as_ref().filter(|it| it.rsplit_once(" at ").is_none_or(|(name, _)| name != decision.principal));
+                td.who { (decision.principal) @if let Some(through) = through { div.hint { "through " (through) } } }
                 td.n { (html::duration(now_ms.saturating_sub(decision.time))) " ago" }
             }
         }

@@ -47,9 +47,10 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
             (html::choice(request, "Continue at", "to", &targets[..if facts.is_queue() { 3 } else { 4 }]))
             (html::field("Time or offset", "at", request.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
         },
-        preview: plan
-            .as_ref()
-            .map_or_else(|fault| html! { p.hint { (fault.text) } }, |plan| preview(&facts, plan)),
+        preview: plan.as_ref().map_or_else(
+            |fault| html::alert(Tone::Warn, &html! { (fault.text) }),
+            |plan| preview(&facts, plan),
+        ),
         command: command(request, &facts, plan.as_ref().unwrap_or(&BTreeMap::new())),
         confirm: Some(id.into()),
         done: format!(
@@ -155,6 +156,9 @@ fn command(request: &Request, facts: &Facts, plan: &BTreeMap<TopicPartition, i64
     let option = topic_option(facts);
     let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
     words.extend(topics.iter().flat_map(|topic| [option, topic]));
+    if topics.is_empty() {
+        words.extend([option, "TOPIC"]);
+    }
     match request.or("to", "earliest") {
         "earliest" => words.push("--to-earliest"),
         "latest" => words.push("--to-latest"),

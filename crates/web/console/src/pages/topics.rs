@@ -36,14 +36,15 @@ fn figures(used: Option<&TopicUse>) -> [String; 4] {
 }
 
 fn health(topic: &TopicState) -> (Tone, String) {
-    let with = |condition| topic.with(condition).len();
-    match (with(Condition::Offline), with(Condition::BelowMinimum) + with(Condition::OutOfSync)) {
-        (0, 0) if with(Condition::InOneRack) > 0 => {
-            (Tone::Warn, format!("{} in one rack", with(Condition::InOneRack)))
-        }
-        (0, 0) => (Tone::Good, "in sync".into()),
-        (0, lacking) => (Tone::Warn, format!("{lacking} out of sync")),
-        (offline, _) => (Tone::Bad, format!("{offline} offline")),
+    let worst_first = [
+        (Condition::Offline, Tone::Bad, "offline"),
+        (Condition::BelowMinimum, Tone::Bad, "below minimum"),
+        (Condition::OutOfSync, Tone::Warn, "out of sync"),
+        (Condition::InOneRack, Tone::Warn, "in one rack"),
+    ];
+    match worst_first.into_iter().find(|(condition, ..)| !topic.with(*condition).is_empty()) {
+        Some((condition, tone, state)) => (tone, format!("{} {state}", topic.with(condition).len())),
+        None => (Tone::Good, "in sync".into()),
     }
 }
 
@@ -172,7 +173,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let live = html! {
         (reports.warning())
         (html::tiles(&[
-            ("Partitions", number(topic.partitions.len())), ("Records, by offsets", contents.number()),
+            ("Partitions", number(topic.partitions.len())), ("Records, by offsets", contents.number().replace("at least", "≥")),
             ("On disks, all replicas", local), ("Tiered", tiered), ("In", into), ("Out", out),
         ]))
         @for config in config.iter().flatten() { p { (retention(config)) } }
@@ -196,16 +197,20 @@ fn retention(config: &Config) -> String {
 
 pub(crate) async fn groups(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    cluster::topic(request.client(), name).await?;
+    let topic = cluster::topic(request.client(), name).await?;
     let reports = cluster::reports(request.client(), part::GROUPS, None).await?;
+    let is_whole = topic
+        .partitions
+        .iter()
+        .all(|one| reports.by_node.get(&one.leader).is_some_and(|it| !it.lacks_groups));
     let groups = Vec::from_iter(readers(&reports, name));
     let (shown, pages) = html::pages(request, groups.len());
     let rows = html! {
         @for (id, lag) in &groups[shown] {
             tr {
                 td.fill { (html::group_link(id)) }
-                td.n { (number(lag)) }
-                td { @if request.may_change() {
+                td.n { @if !is_whole { "≥ " } (number(lag)) }
+                td.n { @if request.may_change() {
                     a href=(html::url("/groups/delete-offsets", &[("group", id), ("topic", name)])) { "Delete offsets" }
                 } }
             }
