@@ -48,23 +48,29 @@ def _status(node, severity: str) -> dict:
     return done.json
 
 
+def _ageless(text: str) -> str:
+    """Removes an age in seconds, which grows from one page to the next."""
+    return re.sub(r", or (≥ )?\d+ s\b", "", text)
+
+
+def check_verdict(node, group: str, severity: str, kind: str, words: str = "") -> dict:
+    """Checks a verdict in the command, the group's page, the list and the overview. Returns the command's group."""
+    found = [one for one in _status(node, severity)["groups"] if one["id"] == group]
+    assert found, f"the command lacks {group}"
+    verdict, tone = found[0]["findings"][0], TONES[severity]
+    assert (verdict["severity"], verdict["kind"]) == (severity, kind), found
+    assert words in f"{verdict['fact']} {verdict['remedy']}", found
+    fact = _ageless(verdict["fact"])
+    boxes = [box for box in alerts(node, "/groups/show", group=group) if "No answer from" not in box[1]]
+    assert boxes[0][0] == tone and fact in _ageless(boxes[0][1]), boxes
+    assert f'>{group}</a></td><td><span class="badge {tone}">{kind}<' in page(node, "/groups", q=group)
+    named = [(shown, fact in _ageless(text)) for shown, text in alerts(node, "/") if f"Group {group}:" in text]
+    assert named == ([(tone, True)] if severity in PROBLEMS else []), named
+    return found[0]
+
+
 def until_verdict(node, group: str, severity: str, kind: str, words: str = "") -> dict:
-    """Waits for a verdict in the command, the group's page, the list and the overview. Returns the command's group."""
-
-    def check() -> dict:
-        found = [one for one in _status(node, severity)["groups"] if one["id"] == group]
-        assert found, f"the command lacks {group}"
-        verdict, tone = found[0]["findings"][0], TONES[severity]
-        assert (verdict["severity"], verdict["kind"]) == (severity, kind), found
-        assert words in f"{verdict['fact']} {verdict['remedy']}", found
-        boxes = [box for box in alerts(node, "/groups/show", group=group) if "No answer from" not in box[1]]
-        assert boxes[0][0] == tone and verdict["fact"] in boxes[0][1], boxes
-        assert f'>{group}</a></td><td><span class="badge {tone}">{kind}<' in page(node, "/groups", q=group)
-        named = [(shown, verdict["fact"] in text) for shown, text in alerts(node, "/") if f"Group {group}:" in text]
-        assert named == ([(tone, True)] if severity in PROBLEMS else []), named
-        return found[0]
-
-    return eventually(check)
+    return eventually(lambda: check_verdict(node, group, severity, kind, words))
 
 
 def until_findings(node, *expected: tuple[str, str, str], paths: tuple[str, ...] = ("/", "/brokers")) -> dict:

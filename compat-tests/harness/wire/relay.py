@@ -13,7 +13,7 @@ from harness.wire.connection import Request
 from harness.wire.encoding import Reader, Writer, frame  # noqa: TID251
 from harness.wire.schema import messages
 
-PRODUCE, END_TXN = 0, 26
+PRODUCE, END_TXN, OTTLA_REPORT = 0, 26, 30_002
 NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 45
 
 #: The treatment of a Produce request. PASS: the broker gets the request, and the client gets the response. HIDE: the
@@ -41,6 +41,8 @@ class Relay:
         self._ended = False
         #: The error code of the broker's response to the delayed request.
         self.late_error: int | None = None
+        #: The API whose requests end their connections.
+        self.lost: int | None = None
 
     def to(self, broker) -> "Relay":
         """Starts to forward connections to this broker."""
@@ -85,7 +87,7 @@ class Relay:
         """Forwards requests one by one, except for those that are held."""
         with client, socket.create_connection(self._broker) as broker:
             try:
-                while (request := _receive(client)) is not None:
+                while (request := _receive(client)) is not None and _key(request) != self.lost:
                     if _key(request) == self._delayed:
                         self._delayed, self._late = None, request
                         while _receive(client) is not None:

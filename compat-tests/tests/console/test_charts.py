@@ -6,8 +6,11 @@ import pytest
 
 from harness.checks.console import commit, create, write
 from harness.clients import browser
+from harness.nodes.placement import make_topic_at
 from harness.nodes.restarts import start_again
 from harness.waiting import until
+from harness.wire.connection import Connection
+from harness.wire.dead_letters import idle_group
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no console")
 WHOLE = "3,000 records"
@@ -53,6 +56,30 @@ def test_keeps_or_marks_the_past_when_a_broker_dies(new_tab, new_cluster):
     assert chart.locator("output, b").all_inner_texts() == [past[1], "at least 2,000 records"]
     start_again(victim)
     check()
+
+
+@pytest.mark.long
+def test_shades_a_groups_lag_when_an_end_is_unknown(new_cluster):
+    cluster = browser.with_consoles(new_cluster("1+2")).start()
+    node, victim = cluster.brokers
+    for topic in ("__consumer_offsets", "__share_group_state"):
+        make_topic_at(cluster, topic, {0: [2]}, min_insync_replicas="1")
+    make_topic_at(cluster, "orders", {0: [2], 1: [3], 2: [3]}, min_insync_replicas="1")
+    write(node, "orders", [{"value": "x", "partition": n % 3} for n in range(30)])
+    # The last point is the page's own measurement.
+    past = lambda group: list(lags(node, f"/groups/show?group={group}").values())[:-1]
+    commit(node, "early", "orders", {0: 0, 1: 0})
+    with Connection(node) as connection:
+        idle_group(connection, "queue", "orders", {})
+    # A new partition makes the leader look for queues.
+    create(node, "other", 2)
+    until("a sample", lambda: "20 records" in past("early") and "10 records" in past("queue"))
+    victim.kill()
+    commit(node, "late", "orders", {0: 0, 2: 0})
+    commit(node, "spared", "orders", {0: 0})
+    assert set(until("a sample", lambda: past("spared"))) == {"10 records"}
+    assert set(past("late")) == set(past("queue")) == {"at least 10 records"}
+    assert "20 records" in past("early") and past("early")[-1] == "at least 20 records"
 
 
 def test_lists_no_internal_topic_when_changes_are_shown(tab, broker):

@@ -10,7 +10,7 @@ from harness import balancing, tiering
 from harness.balancing import AGREED, CRAWL, Command, run
 from harness.checks import balance
 from harness.checks.console import commit, write
-from harness.checks.diagnosis import until_findings, until_verdict
+from harness.checks.diagnosis import page, until_findings, until_verdict
 from harness.clients import browser
 from harness.disks.skips import if_applicable
 from harness.disks.watched import WatchedMachines
@@ -38,6 +38,22 @@ def test_warns_when_a_placement_depends_on_one_rack(new_cluster):
     make_topic_at(cluster, "weak", {0: [2, 3, 4]}, min_insync_replicas="2")
     until_findings(node, ("warning", "one rack", ": lost-1."), ("warning", "needs a rack", ": weak-0."))
     assert run(node, "status", "--brokers-only").status == 0
+
+
+def test_gives_only_a_note_when_a_third_rack_is_missing(new_cluster):
+    cluster = browser.with_consoles(balancing.in_racks(new_cluster("3"), "aab")).start()
+    make_topic_at(cluster, "weak", {0: [1, 2, 3]}, min_insync_replicas="2")
+    assert until_findings(cluster.nodes[1], ("note", "needs a rack", ": weak-0."))["healthy"]
+
+
+def test_names_a_voter_at_once_when_it_has_just_died(new_cluster):
+    cluster = browser.with_consoles(new_cluster("3+1")).start()
+    node = cluster.nodes[4]
+    until("a healthy cluster", lambda: "is healthy" in page(node, "/"))
+    victim = until("a controller", lambda: view.active_controller(cluster)) % 3 + 1
+    cluster.nodes[victim].kill()
+    assert "is healthy" not in page(node, "/")
+    until_findings(node, ("warning", "voter behind", f"Voter {victim}"))
 
 
 def test_follows_a_broker_when_it_is_drained_and_stopped(new_tab, new_cluster):

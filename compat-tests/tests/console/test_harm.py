@@ -64,6 +64,24 @@ def test_asks_when_a_topics_setting_does_harm(broker, admin, unique, before, key
     assert setting(admin, "topic", name, key) == old
 
 
+@pytest.mark.long
+def test_asks_with_the_buckets_size_when_tiering_ends(new_broker, new_tab, tmp_path):
+    broker = new_broker(browser.address() | tiering.properties(tmp_path / "bucket")).start()
+    name = tiering.offloaded(broker, "orders", {"remote.log.delete.on.disable": "true"})
+    key = "remote.storage.enable"
+    for form in ({"value": "false"}, {"remove": "on"}):
+        page = refused(broker, "/topics/configs", topic=name, key=key, **form)
+        assert "only in the bucket are deleted" in page and "The bucket has 3.6 kB." in page
+    tiering.check(broker, name, 0, 35)
+    tab = new_tab(broker)
+    tab.open("/topics/configs", topic=name, key=key)
+    tab.fill(value="false")
+    tab.until_shown("The bucket has")
+    tab.inspect("harm-tiering")
+    tab.change(confirm=name)
+    tiering.until_offset(broker, name, tiering.EARLIEST, 30)
+
+
 def test_counts_inheriting_topics_when_a_default_drops(new_broker, new_tab):
     broker = new_broker(browser.address()).start()
     filled(broker, "inherits")

@@ -15,7 +15,7 @@ from harness.nodes.broker import Broker
 from harness.waiting import until
 from harness.wire import idle_members, requests
 from harness.wire.groups import Client
-from harness.wire.share import REJECT, RELEASE, ShareGroup, ack
+from harness.wire.share import ACCEPT, REJECT, RELEASE, ShareGroup, ack
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no diagnosis"), pytest.mark.xdist_group("console-verdicts")]
 
@@ -139,6 +139,7 @@ def test_names_a_transaction_only_while_it_is_open(new_scene):
     scene.read_from(1)
     producer = scene.transaction()
     scene.shows("warning", "open transaction", f"offset 2 for an open transaction of writer-of-{scene.name}")
+    assert "abort it" not in page(scene.broker, "/"), "only its timestamps are old"
     producer.abort_transaction()
     assert scene.shows("good", "finished") == 0, "markers and aborted records are no lag"
 
@@ -207,6 +208,7 @@ def test_follows_a_queue_when_a_dead_letter_is_due(new_scene):
     scene.client.ask(*requests.create_topic(7, "dlq.late", [[1]], {"errors.deadletterqueue.group.enable": "true"}))
     assert scene.shows("warning", "dead letters", "2 dead letters in dlq.late") == 0
     assert f'href="/topics/resend?group={scene.name}' in page(scene.broker, "/groups/show", group=scene.name)
+    assert "(dead letters: 1" in balancing.run(scene.broker, "status").text
     assert balancing.run(scene.broker, "resend-dead-letters", scene.name, "--discard", "--yes").status == 0
     scene.shows("good", "finished")
 
@@ -258,6 +260,46 @@ def test_prints_no_control_code_when_a_group_id_has_one(broker):
     member = idle_members.consumer(broker, "red\x1b[31m", "m" * 22, ["misspelt"])
     assert "Group red?[31m:" in balancing.run(broker, "status").text
     member.leave()
+
+
+@pytest.mark.long
+def test_gives_only_notes_when_a_wait_has_just_begun(new_scene):
+    uncommitted, unassigned = new_scene(2), new_scene(2)
+    uncommitted.read_from(0)
+    unassigned.join_classic(requests.assignment(unassigned.name, [0]))
+    for scene, kind in ((uncommitted, "no offset"), (unassigned, "unassigned")):
+        scene.write(1, 1, timestamp=None)
+        scene.shows("note", kind, f"{scene.name}-1")
+    queue = new_scene(config=BACK_OFF | {"ottla.share.key.order.enable": "true"})
+    queue.write(2, key=b"customer-17", timestamp=None)
+    worker = queue.worker()
+    worker.take()
+    assert worker.acknowledge(ack(0, 0, RELEASE)) == 0
+    queue.shows("note", "blocked key")
+
+
+@pytest.mark.long
+def test_gives_a_bound_when_queues_share_dead_letters(new_scene):
+    failing, sound = (new_scene(config={LETTERS: "dlq.both"}) for _ in range(2))
+    sound.client.ask(*requests.create_topic(7, "dlq.both", [[1]], {"errors.deadletterqueue.group.enable": "true"}))
+    for scene, outcome in ((failing, REJECT), (sound, ACCEPT)):
+        scene.write(1)
+        worker = scene.worker()
+        worker.take()
+        assert worker.acknowledge(ack(0, 0, outcome)) == 0
+    failing.shows("warning", "dead letters", "up to 1 dead letter")
+    sound.shows("unknown", "dead letters", "which other queues use")
+    assert balancing.run(sound.broker, "resend-dead-letters", sound.name, "--yes").status == 0
+    sound.shows("good", "finished")
+
+
+@pytest.mark.long
+def test_warns_when_a_stopped_group_misses_a_single_import(new_scene, broker):
+    scene = new_scene()
+    scene.commit(0)
+    until("a sample", lambda: page(broker, "/groups/show", group=scene.name).count("UTC|0 records") > 1)
+    scene.write(100)
+    assert scene.shows("warning", "no members") == 100
 
 
 @pytest.mark.long

@@ -11,7 +11,9 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(100);
 /// Number of requests after which a voter counts as down or behind.
 const POLLS: usize = 30;
-/// Milliseconds for which a voter may have been behind. Beyond them, no caller waits for that voter.
+/// The same for a silent voter. It may have just started, or the leader may be new.
+const SILENT_POLLS: usize = 6;
+/// Milliseconds without catching up after which a voter is silent.
 const SILENCE_MS: i64 = 5000;
 
 /// Returns the metadata quorum, or `None` if no active controller answers. See [`watch_voters`].
@@ -36,8 +38,9 @@ pub async fn watch_voters(client: &Client, first: ottla_client::Quorum) -> Resul
     let silent = first.state.current_voters.iter().filter(|voter| voter.last_caught_up_timestamp < since);
     let silent: Vec<_> = silent.map(|voter| voter.replica_id.0).collect();
     let mut quorum = compare(&first, &first);
-    for _ in 0..POLLS {
-        if quorum.voters.iter().all(|voter| voter.current || silent.contains(&voter.id)) {
+    for poll in 0..POLLS {
+        let is_given_up = |id| poll >= SILENT_POLLS && silent.contains(&id);
+        if quorum.voters.iter().all(|voter| voter.current || is_given_up(voter.id)) {
             break;
         }
         sleep(POLL).await;

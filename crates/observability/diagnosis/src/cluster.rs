@@ -98,9 +98,9 @@ pub(crate) fn missing_groups(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     for (id, _) in facts.reports.iter().filter(|(_, report)| report.lacks_groups) {
         let slow = missing(format!("Some groups of broker {id} do not answer, so groups may be missing."));
-        found.push(
-            slow.remedy("Their coordinator is loading them, or waits for a replica of __consumer_offsets."),
-        );
+        found.push(slow.remedy(
+            "The broker is loading them, or waits for a disk or for a replica of __consumer_offsets.",
+        ));
     }
     if facts.reports.values().any(|report| report.lacks_coordinator) {
         let lost =

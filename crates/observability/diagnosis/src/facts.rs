@@ -55,6 +55,15 @@ pub enum Controllers {
 }
 
 impl Facts {
+    /// True if the reports list each group of the cluster.
+    #[must_use]
+    pub fn has_all_groups(&self) -> bool {
+        let is_heard = |broker: &Broker| broker.is_fenced || self.reports.contains_key(&broker.id);
+        !self.reports.is_empty()
+            && self.brokers.iter().all(is_heard)
+            && crate::cluster::missing_groups(self).is_empty()
+    }
+
     /// Returns the number of replicas on a broker.
     #[must_use]
     pub fn replicas_on(&self, id: NodeId) -> Option<usize> {

@@ -180,6 +180,12 @@ impl<'a> Groups<'a> {
         causes.into_iter().map(finding).collect()
     }
 
+    /// True if several queues write their dead letters to a topic.
+    fn is_shared(&self, topic: &str) -> bool {
+        let mut of_others = self.facts.reports.values().flat_map(|report| &report.other_letter_topics);
+        self.writers.get(topic).is_some_and(|writers| writers.len() > 1) || of_others.any(|it| it == topic)
+    }
+
     fn dead_letters(&self, group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
         if positions.iter().any(|it| it.queue.is_some_and(|queue| queue.hides_dead_letters)) {
             return Some(cluster::hidden("the queue's dead letters", "their topic"));
@@ -188,21 +194,27 @@ impl<'a> Groups<'a> {
         let Some(&waiting) = self.facts.dead_letters.get(&group.id) else {
             let fact = format!("The dead letters in {topic} could not be counted.");
             let remedy = format!(
-                "Check its leaders. You also need Describe on the group {RESEND_PREFIX}{}.",
+                "Check its leaders. With ACLs, you also need Describe on the group {RESEND_PREFIX}{}.",
                 group.id
             );
             return Some(Finding::new(Unknown, "not counted", fact).remedy(&remedy));
         };
         let letters = count(waiting, "dead letter");
-        let (severity, fact) = if self.writers.get(topic).is_some_and(|writers| writers.len() > 1) {
+        let (severity, fact) = if self.is_shared(topic) {
+            // A new leader has not counted the earlier dead letters.
             let has_own = positions.iter().any(|it| it.queue.is_some_and(|queue| queue.dead_letters > 0));
             let fact = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
-            (if has_own { Warning } else { Note }, fact)
+            (if has_own { Warning } else { Unknown }, fact)
         } else {
             (Warning, format!("The queue has {letters} in {topic}."))
         };
         let finding = Finding::new(severity, "dead letters", fact)
-            .remedy("Mend their cause. Then send them again, or discard them.")
+            .remedy(match severity {
+                Unknown => {
+                    "None may be its own. Sending them again skips the others. Give each queue its own topic."
+                }
+                _ => "Mend their cause. Then send them again, or discard them.",
+            })
             .step(Step::Resend(group.id.clone()));
         (waiting > 0).then_some(finding)
     }

@@ -17,7 +17,7 @@ pub use cluster::{BrokerState, disk_finding};
 pub use facts::{Broker, Controllers, Facts};
 pub use finding::{Finding, Severity, Step};
 pub use group::{Age, Group, Groups, Position};
-pub use motion::{Motions, grows};
+pub use motion::{Motions, grows, is_left_unread};
 use ottla_types::SharedSort as _;
 pub use partitions::Placement;
 

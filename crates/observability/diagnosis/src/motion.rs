@@ -54,6 +54,16 @@ pub fn grows(points: &VecDeque<(u32, f32)>) -> bool {
         && [2, 10, 30].into_iter().any(|back| is_below(minute(back).reduce(f32::max)))
 }
 
+/// True if a lag has risen, and has not fallen lately. This also finds records that come rarely.
+#[must_use]
+pub fn is_left_unread(points: &[(u32, f32)]) -> bool {
+    /// Longest time in seconds between the commits of a consumer that is no member, such as a job of Flink.
+    const COMMIT_SECONDS: u32 = 600;
+    let Some(&(now, last)) = points.last() else { return false };
+    let mut recent = points.windows(2).filter(|pair| now.saturating_sub(pair[1].0) < COMMIT_SECONDS);
+    points.iter().any(|(_, lag)| *lag < last) && recent.all(|pair| pair[0].1 <= pair[1].1)
+}
+
 impl Motions {
     /// Notes a sample of an offset.
     pub fn note(&mut self, key: Key<'_>, offset: i64, has_lag: bool, now: Duration) {

@@ -63,7 +63,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
             .step(Step::Balance)
     });
     let found = [
-        offline.map(|it| it.remedy("Clients cannot use them. Start a broker with an in-sync replica.")),
+        offline.map(|it| it.remedy("Reads and writes fail. Start a broker with an in-sync replica.")),
         blocked.map(|it| it.remedy("Writes with acks=all fail. Start the brokers of the missing replicas.")),
         behind.map(|it| it.remedy("Replicas catch up by themselves while their brokers and disks work.")),
         moving.map(|it| it.remedy("A move ends when its new replicas have caught up.")),

@@ -119,6 +119,17 @@ fn sees_growth_when_each_commit_lowers_the_lag() {
 }
 
 #[test]
+fn calls_records_unread_only_when_no_commit_follows() {
+    let unread = |lag: fn(u32) -> u32| {
+        is_left_unread(&Vec::from_iter((0..3000).step_by(10).map(|time| (time, lag(time) as f32))))
+    };
+    assert!(unread(|time| time.min(50)), "one import");
+    assert!(unread(|time| time.min(1000) % 300), "the commits have ended");
+    assert!(!unread(|time| time % 300), "a commit every five minutes");
+    assert!(!unread(|_| 7), "an abandoned topic");
+}
+
+#[test]
 fn blames_no_transaction_when_the_offset_moves() {
     for (motion, expected) in [(Motion::Moves, "backlog"), (Motion::Still, "open transaction")] {
         let mut facts = facts(aged(PATIENCE_MS), motion);

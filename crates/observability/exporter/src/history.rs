@@ -27,6 +27,8 @@ pub(crate) struct History {
     pub(crate) samples: VecDeque<Sample>,
     /// Time and lag of each group.
     pub(crate) lags: HashMap<String, VecDeque<(u32, f32)>>,
+    /// The times at which a part of a group's lag was unknown.
+    pub(crate) gaps: HashMap<String, Vec<u32>>,
     pub(crate) motions: Motions,
     is_started: bool,
 }
@@ -46,8 +48,16 @@ impl History {
         self.lags.get(group).is_some_and(ottla_diagnosis::grows)
     }
 
-    /// Adds a sample. `lags` has all groups, if they were measured.
-    fn add(&mut self, mut sample: Sample, lags: Option<HashMap<String, i64>>) {
+    /// True if a group leaves new records unread. Incomplete values do not count.
+    pub(crate) fn is_left_unread(&self, group: &str) -> bool {
+        let gaps = self.gaps.get(group).map_or(&[][..], Vec::as_slice);
+        let points = self.lags.get(group).into_iter().flatten().copied();
+        let whole: Vec<_> = points.filter(|(time, _)| gaps.binary_search(time).is_err()).collect();
+        ottla_diagnosis::is_left_unread(&whole)
+    }
+
+    /// Adds a sample. `lags` has all groups, if they were measured. Those in `partial` may have more lag.
+    fn add(&mut self, mut sample: Sample, lags: Option<HashMap<String, i64>>, partial: Vec<String>) {
         let is_kept = |time: u32| time < sample.time && sample.time - time < HISTORY_SECONDS;
         if let (None, Some(last)) = (&lags, self.samples.back()) {
             sample.lag = last.lag;
@@ -67,6 +77,13 @@ impl History {
                     self.lags.entry(id).or_default().push_back((sample.time, lag as f32));
                 }
             }
+        }
+        self.gaps.retain(|id, times| {
+            times.retain(|time| is_kept(*time));
+            !times.is_empty() && self.lags.contains_key(id)
+        });
+        for id in partial.into_iter().filter(|id| self.lags.contains_key(id)) {
+            self.gaps.entry(id).or_default().push(sample.time);
         }
         self.samples.push_back(sample);
     }
@@ -94,8 +111,9 @@ impl Exporter {
             let mut sample = self.sample(time, &std::mem::replace(&mut before, now), &now);
             sample.brokers = broker.replicas.image().alive_brokers().count();
             let is_due = self.history.lock().lags.len() <= MANY_GROUPS || time % (3 * SAMPLE_SECONDS) == 0;
-            let lags = if is_due { Some(self.lags(broker, &mut sample).await) } else { None };
-            self.history.lock().add(sample, lags);
+            let measured = if is_due { Some(self.lags(broker, &mut sample).await) } else { None };
+            let (lags, partial) = measured.unzip();
+            self.history.lock().add(sample, lags, partial.unwrap_or_default());
         }
     }
 
@@ -134,21 +152,22 @@ impl Exporter {
     }
 
     /// Returns the lag of this broker's groups, and its part of the lag of share groups. Notes in the
-    /// sample whether some groups are missing.
-    async fn lags(&self, broker: &Broker, sample: &mut Sample) -> HashMap<String, i64> {
+    /// sample whether some groups are missing. Also returns the groups whose lag is partly unknown.
+    async fn lags(&self, broker: &Broker, sample: &mut Sample) -> (HashMap<String, i64>, Vec<String>) {
         let mut report = Report::default();
         let lacks_queues = broker.deliveries.may_lack_queues();
         let described = self.add_groups(&mut report, broker, None).await;
         self.note_motions(&described, &report);
         sample.lacks_groups = report.lacks_groups || has_offline_partition(&broker.replicas.image());
-        sample.lacks_groups |= described.has_unknown_lag();
+        let partial = described.with_unknown_lag();
+        sample.lacks_groups |= !partial.is_empty();
         sample.lacks_groups |= lacks_queues || report.queues.iter().any(|queue| queue.load_error.is_some());
         let Report { groups, queues, .. } = report;
         let groups = groups.into_iter().filter(|group| !group.topics.is_empty());
         let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
         let mut lags: HashMap<String, i64> = groups.collect();
         queues.into_iter().for_each(|queue| *lags.entry(queue.group).or_default() += queue.lag);
-        lags
+        (lags, partial)
     }
 }
 
@@ -164,7 +183,7 @@ mod tests {
 
     fn add(history: &mut History, time: u32, lags: Option<&[(&str, i64)]>) {
         let lags = lags.map(|lags| lags.iter().map(|(id, lag)| ((*id).to_owned(), *lag)).collect());
-        history.add(Sample { time, ..Sample::default() }, lags);
+        history.add(Sample { time, ..Sample::default() }, lags, Vec::new());
     }
 
     #[test]
@@ -183,7 +202,11 @@ mod tests {
     #[test]
     fn limits_the_number_of_groups() {
         let mut history = History::default();
-        history.add(Sample::default(), Some((0..2 * MAX_GROUPS).map(|id| (id.to_string(), 1)).collect()));
+        history.add(
+            Sample::default(),
+            Some((0..2 * MAX_GROUPS).map(|id| (id.to_string(), 1)).collect()),
+            Vec::new(),
+        );
         assert_eq!((history.lags.len(), history.samples[0].lag), (MAX_GROUPS, 2.0 * MAX_GROUPS as f32));
     }
 }

@@ -305,7 +305,9 @@ impl Exporter {
             None => (None, Running::default()),
         };
         let queues = match self.broker.get() {
-            Some(broker) if detail >= Detail::Topic => shares::describe(&broker.deliveries).await,
+            Some(broker) if detail >= Detail::Topic => {
+                shares::describe(&broker.deliveries).await.unwrap_or_default()
+            }
             _ => Vec::new(),
         };
         let (sender, parts) = mpsc::channel(1);

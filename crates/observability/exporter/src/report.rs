@@ -3,7 +3,7 @@
 mod probes;
 mod states;
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use ottla_replica_manager::{HostedTopic, ReplicaManager};
@@ -75,10 +75,16 @@ impl Exporter {
     pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) -> Groups {
         let groups = KnownGroups::for_report(broker, id).await;
         report.groups = groups.lags();
-        report.lacks_groups = !groups.is_complete;
-        let queues = shares::describe(&broker.deliveries).await.into_iter();
-        let queues = queues.filter(|queue| id.is_none_or(|id| *queue.key.group == *id)).map(shares::reported);
-        report.queues = queues.collect();
+        let queues = shares::describe(&broker.deliveries).await;
+        report.lacks_groups = !groups.is_complete || queues.is_none();
+        let mut of_others = HashSet::new();
+        for queue in queues.into_iter().flatten().map(shares::reported) {
+            match id.is_none_or(|id| queue.group == id) {
+                true => report.queues.push(queue),
+                false => of_others.extend(queue.dead_letter_topic),
+            }
+        }
+        report.other_letter_topics.extend(of_others);
         groups
     }
 
@@ -87,8 +93,10 @@ impl Exporter {
         let now = self.node.clock.monotonic();
         let history = self.history.lock();
         report.lag_history.extend(name.and_then(|id| history.lags.get(id)).into_iter().flatten());
+        report.lag_gaps.extend(name.and_then(|id| history.gaps.get(id)).into_iter().flatten());
         for group in report.groups.iter_mut().filter(|group| !group.is_queue()) {
-            group.grows = history.grows(&group.id);
+            group.grows =
+                history.grows(&group.id) || (group.members == 0 && history.is_left_unread(&group.id));
             for (topic, places) in &mut group.places {
                 for place in places {
                     place.motion = history.motions.of((&group.id, topic, place.partition), place.offset, now);

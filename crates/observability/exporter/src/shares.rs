@@ -18,7 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const LINE: usize = 120;
 
 /// Returns the share partitions that this broker leads, sorted by group, topic and partition.
-pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Vec<QueueStatus> {
+/// `None` if a disk is too slow.
+pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Option<Vec<QueueStatus>> {
     let deliveries = deliveries.clone();
     let reading = spawn_blocking(move || {
         let mut queues = deliveries.statuses();
@@ -27,7 +28,7 @@ pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Vec<QueueStatus> {
         queues.dedup_by(|one, other| order(one) == order(other));
         queues
     });
-    timeout(TIMEOUT, reading).await.ok().and_then(Result::ok).unwrap_or_default()
+    timeout(TIMEOUT, reading).await.ok().and_then(Result::ok)
 }
 
 fn order(queue: &QueueStatus) -> (&str, &str, i32) {

@@ -11,8 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 pub use foreign::add_foreign;
 use futures::future::{LocalBoxFuture, join_all};
-use ottla_balancer_core::{Quorum, Voter};
-use ottla_balancer_manager::CALL_TIMEOUT;
+use ottla_balancer_manager::{CALL_TIMEOUT, watch_voters};
 use ottla_client::{Client, Error, Node, To, text};
 use ottla_codec::messages::OttlaReportRequest;
 use ottla_diagnosis::{Broker, Controllers, Facts};
@@ -27,8 +26,6 @@ pub const GROUPS: i32 = part::GROUPS | part::PLACES;
 
 /// Longest wait for a step that needs a controller or a coordinator. Afterwards, its facts are unknown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time in milliseconds after which a silent voter counts as down.
-const VOTER_SILENCE_MS: i64 = 5000;
 
 /// Returns the registered brokers, and the facts for these parts of reports. `name` limits them to one topic
 /// or group. The facts lack the [`controllers`].
@@ -71,22 +68,15 @@ pub fn gather<'a>(
 
 /// Asks the active controller. Call it last: without one, later requests wait behind this one.
 pub async fn controllers(client: &Client) -> Controllers {
-    let ottla_client::Quorum { state, leader, .. } = match timeout(STEP_TIMEOUT, client.quorum()).await {
+    let first = match timeout(STEP_TIMEOUT, client.quorum()).await {
         Ok(Ok(quorum)) => quorum,
         Ok(Err(error)) if error.code() == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
             return Controllers::Denied;
         }
         _ => return Controllers::Silent,
     };
-    let voters = state.current_voters.iter().map(|voter| Voter {
-        id: voter.replica_id.0,
-        lag: leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
-        current: leader.last_caught_up_timestamp.saturating_sub(voter.last_caught_up_timestamp)
-            <= VOTER_SILENCE_MS,
-    });
-    let mut voters: Vec<_> = voters.collect();
-    voters.shared_sort_by_key(|voter| voter.id);
-    Controllers::Known(Quorum { leader: leader.replica_id.0, voters })
+    let watched = timeout(CALL_TIMEOUT, watch_voters(client, first)).await;
+    watched.ok().and_then(Result::ok).map_or(Controllers::Silent, Controllers::Known)
 }
 
 async fn reports(

@@ -57,8 +57,12 @@ pub struct Report {
     pub lacks_groups: bool,
     /// Share partitions that this broker leads.
     pub queues: Vec<Queue>,
+    /// In the report on one group: the topics for dead letters of this broker's other queues.
+    pub other_letter_topics: Vec<String>,
     /// This broker's part of the named group's lag: seconds since 1970, and records.
     pub lag_history: Vec<(u32, f32)>,
+    /// The times in `lag_history` at which the end of one of the group's partitions was unknown.
+    pub lag_gaps: Vec<u32>,
     /// The log dirs.
     pub disks: Vec<Disk>,
     /// The latest lines of the active controller's audit log, oldest first.
@@ -181,7 +185,7 @@ pub struct GroupLag {
     pub members: usize,
     /// Records after the committed offsets, by topic.
     pub topics: Vec<(String, i64)>,
-    /// True if the lag has kept growing for minutes.
+    /// True if the lag has kept growing for minutes. Without members, any rise within the hour counts.
     pub grows: bool,
     /// True if the group has further topics, which the user may not describe.
     pub hides_topics: bool,

@@ -111,9 +111,11 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     let sees_past = name.is_some_and(sees_group) && ctx.would_allow(Operation::Describe, Resource::CLUSTER);
     if !sees_groups || !sees_queues || (has_moved && !sees_past) {
         report.lag_history.clear();
+        report.lag_gaps.clear();
     }
     hide_states(ctx, report);
     report.topics.retain(|topic| sees_topic(&topic.name));
+    report.other_letter_topics.retain(|topic| sees_topic(topic));
     report.undecided.retain(|(topic, _)| sees_topic(topic));
     // The growth is that of all topics of a group.
     let hidden = report.queues.extract_if(.., |queue| !sees_group(&queue.group) || !sees_topic(&queue.topic));

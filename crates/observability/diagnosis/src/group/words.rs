@@ -140,7 +140,13 @@ impl Evidence<'_> {
         let fact =
             format!("The group waits at offset {offset} for an open transaction{owner}. {}", self.lag());
         Finding::new(Warning, "open transaction", fact)
-            .remedy("Members with read_committed cannot pass it. Let its producer end it, or abort it.")
+            .remedy(match self.position.place.motion {
+                Motion::Still => {
+                    "Members with read_committed cannot pass it. Let its producer end it, or abort it."
+                }
+                // A new transaction can have old timestamps.
+                _ => "Members with read_committed cannot pass it. If it stays open, check its producer.",
+            })
             .step(Step::Transactions)
     }
 

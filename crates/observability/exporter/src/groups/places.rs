@@ -54,11 +54,17 @@ impl Groups {
         report.lacks_coordinator = homes.is_some_and(|topic| topic.iter().any(|(_, it)| !it.has_leader()));
     }
 
-    /// True if the end of a partition with an offset was never known.
-    pub(crate) fn has_unknown_lag(&self) -> bool {
-        let mut topics = self.groups.iter().flat_map(|group| &group.topics);
+    /// Returns the groups with an offset in a partition for which no leader has answered.
+    pub(crate) fn with_unknown_lag(&self) -> Vec<String> {
+        let is_unknown = |topic: &super::Topic| {
+            // An end may be that of an earlier look, but a start is always new.
+            let has_answered =
+                |index| self.starts.contains_key(&TopicPartition::new(topic.name.clone(), index));
+            self.offsets(topic).any(|(index, _, lag)| lag.is_none() || !has_answered(index))
+        };
+        let found = self.groups.iter().filter(|group| group.topics.iter().any(is_unknown));
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
-            topics.any(|topic| self.offsets(topic).any(|(.., lag)| lag.is_none()))
+            found.map(|group| group.listed.group_id.to_string()).collect()
         })
     }
 

@@ -5,7 +5,7 @@ use ottla_report::{Report, part};
 use ottla_types::CollectTree as _;
 
 use crate::{
-    cluster::{self, Answers},
+    cluster::Answers,
     history::History,
     html::{
         self,
@@ -61,7 +61,7 @@ pub(super) fn of_cluster(request: &Request, reports: &Answers<Report>) -> Markup
 }
 
 /// Draws the lag of the group that the reports are about. `lag` is its present lag, if all parts are known.
-pub(super) async fn of_group(
+pub(super) fn of_group(
     request: &Request,
     reports: &Answers<Report>,
     is_queue: bool,
@@ -75,9 +75,10 @@ pub(super) async fn of_group(
         *known = if is_queue { *known + part } else { known.max(*part) };
     }
     let mut coverage = match is_queue {
-        true => coverage_of_queue(request, &lags, now).await,
+        true => coverage_of_queue(reports, &lags, now),
         false => lags.keys().map(|time| (*time, true)).collect_tree(),
     };
+    coverage.extend(reports.all().flat_map(|report| &report.lag_gaps).map(|time| (*time, false)));
     if let Some(lag) = lag {
         lags.insert(now, lag as f32);
     }
@@ -86,10 +87,9 @@ pub(super) async fn of_group(
 }
 
 /// Returns the times of `lags`. A time is whole if each broker of that time still has its history.
-async fn coverage_of_queue(request: &Request, lags: &Series, now: u32) -> Coverage {
-    let reports = cluster::reports(request.client(), part::SAMPLES, None).await;
+fn coverage_of_queue(reports: &Answers<Report>, lags: &Series, now: u32) -> Coverage {
     let mut history = History::default();
-    for (broker, report) in reports.iter().flat_map(|reports| &reports.by_node) {
+    for (broker, report) in &reports.by_node {
         history.add(*broker, &report.samples, now);
     }
     let mut coverage = history.coverage(now, |it| !it.lacks_groups);

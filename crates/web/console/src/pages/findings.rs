@@ -2,15 +2,11 @@
 
 use maud::{Markup, html};
 use ottla_diagnosis::{Finding, Group, Severity, Step};
-use tokio::sync::Semaphore;
 
 use crate::{
     html::{self, Tone},
     request::Request,
 };
-
-/// Limits the pages that hold the offsets of all groups at a time. Further ones wait.
-pub(crate) static ALL_GROUPS: Semaphore = Semaphore::const_new(2);
 
 pub(crate) fn tone(severity: Severity) -> Tone {
     match severity {
@@ -59,8 +55,7 @@ fn link(request: &Request, step: &Step, reader: Option<&str>) -> Option<(&'stati
         Step::Drain(id) => change("Drain it", format!("/brokers/balance?drain={id}")),
         Step::Unregister(id) => change("Unregister it", format!("/brokers/unregister?broker={id}")),
         Step::Balance => change("Plan the moves", "/brokers/balance".into()),
-        // The queue's page has a button for this.
-        Step::Resend(_) => None,
+        Step::Resend(group) => change("Send again", html::url("/topics/resend", &[("group", group)])),
         Step::Topic(name) => Some(("Show the topic", html::url("/topics/show", &[("topic", name)]))),
         Step::Transactions => Some(("Show the transactions", "/transactions".into())),
         Step::Record(at, offset) => {

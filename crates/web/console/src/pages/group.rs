@@ -25,7 +25,7 @@ pub(crate) fn head(request: &Request, id: &str) -> Markup {
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let facts = Facts::gather(request.client(), id).await?;
+    let facts = Facts::gather_with(request.client(), id, ottla_report::part::SAMPLES).await?;
     let group = &facts.judged;
     let (shown, pages) = html::pages(request, facts.positions.len());
     // A share group cannot skip one record.
@@ -38,7 +38,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
             ("Members", number(group.members)), ("Type", group.kind.clone()),
         ]))
         @if facts.is_queue() { (queue::show(request, &facts).await) }
-        (super::charts::of_group(request, &facts.reports, facts.is_queue(), group.is_lag_whole.then_some(group.lag)).await)
+        (super::charts::of_group(request, &facts.reports, facts.is_queue(), group.is_lag_whole.then_some(group.lag)))
         h2 { "Partitions" }
         @if shown.is_empty() { (html::empty("The group has no offsets and no partitions.")) }
         @else { (partitions(&facts, &facts.positions[shown], reader)) (pages) }

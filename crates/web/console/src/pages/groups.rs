@@ -29,9 +29,9 @@ pub(crate) fn table(groups: &[Group]) -> Markup {
 }
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
-    let _turn = findings::ALL_GROUPS.acquire().await;
     let (nodes, facts) = gather(request.client(), ottla_gatherer::GROUPS, None).await?;
     let Diagnosis { cluster: gaps, mut groups } = Diagnosis::of_groups(&facts);
+    let has_all = facts.has_all_groups();
     let reports = Answers { nodes, by_node: facts.reports };
     let matches = html::matcher(request);
     let has_any = !groups.is_empty();
@@ -44,7 +44,8 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
         (findings::all(request, &gaps, None))
         @if !groups.is_empty() { (table(&groups[shown])) (pages) }
         @else if has_any { (html::empty("No group matches the search.")) }
-        @else { (html::empty("There are no groups that you may see. A consumer with a group.id creates its group.")) }
+        @else if !has_all { (html::empty("No group is known.")) }
+        @else { (html::empty("There are no groups. A consumer with a group.id creates its group.")) }
     };
     let filter = html::filter(request, "Group, topic or verdict", &[], &html! {});
     Reply::page("Groups", html! { h1 { "Groups" } (filter) (html::live(&live)) })

@@ -18,12 +18,12 @@ const SHOWN_GROUPS: usize = 5;
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
-    let _turn = findings::ALL_GROUPS.acquire().await;
     let (nodes, mut facts) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
     // Answers of one connection come in order, so the questions that may wait for a controller come last.
     let (quorum, decisions) =
         futures::join!(controllers(client), cluster::any_report(client, part::DECISIONS));
     facts.controllers = quorum;
+    let bound = if facts.has_all_groups() { "" } else { "≥ " };
     let diagnosis = Diagnosis::of(&facts);
     let reports = Answers { nodes, by_node: facts.reports };
     let topics = facts.layout.as_ref().map(|layout| &layout.states[..]);
@@ -35,7 +35,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
             div { dt { "Brokers running" } dd { (reports.by_node.len()) " of " (reports.nodes.len()) } }
             (tile("Topics", topics, |_| 1))
             (tile("Partitions", topics, |topic| topic.partitions))
-            div { dt { "Groups" } dd { (number(diagnosis.groups.len())) } }
+            div { dt { "Groups" } dd { (bound) (number(diagnosis.groups.len())) } }
         }
         @if topics.is_some_and(|all| all.iter().all(|it| is_protected_topic(&it.name))) { (first_steps(request)) }
         (super::charts::of_cluster(request, &reports))

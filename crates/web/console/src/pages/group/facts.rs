@@ -46,7 +46,12 @@ pub(crate) struct Facts {
 
 impl Facts {
     pub(crate) async fn gather(client: &Client, id: &str) -> Result<Self> {
-        let (nodes, facts) = ottla_gatherer::gather(client, ottla_gatherer::GROUPS, Some(id)).await?;
+        Self::gather_with(client, id, 0).await
+    }
+
+    /// Also asks for further parts of the reports.
+    pub(super) async fn gather_with(client: &Client, id: &str, parts: i32) -> Result<Self> {
+        let (nodes, facts) = ottla_gatherer::gather(client, ottla_gatherer::GROUPS | parts, Some(id)).await?;
         let groups = Groups::of(&facts);
         let Some(listed) = groups.listed().next() else {
             // This request tells whether the user may see the group, and whether its coordinator runs.

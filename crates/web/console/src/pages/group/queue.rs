@@ -6,7 +6,6 @@ use ottla_report::Queue;
 use super::Facts;
 use crate::{
     html::{self, count, number},
-    pages::resend,
     records::{Source, show::Preview},
     request::Request,
 };
@@ -28,7 +27,6 @@ pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
         ]))
         @if let Some(key) = blocking_key(request, facts, &queues).await { (key) }
         @if let Some(topic) = queues.iter().find_map(|it| it.dead_letter_topic.as_deref()) {
-            (resend::summary(request, &facts.listed.id, topic).await)
             p { a href=(html::url("/topics/records", &[("topic", topic)])) { "Dead letters in " (topic) } }
         } @else if queues.first().is_some_and(|it| !it.hides_dead_letters) {
             p.hint { "Rejected records are dropped. Set " code { "errors.deadletterqueue.topic.name" } " to keep them." }
