@@ -38,6 +38,10 @@ pub enum ResendError {
     NoPartition(TopicPartition),
     #[error("too many scattered dead letters wait in {0}. Send or discard the oldest ones first")]
     Scattered(TopicPartition),
+    #[error(
+        "nothing was discarded: an open transaction may hide records of {0}. Wait, or select earlier ones"
+    )]
+    Hidden(TopicPartition),
     #[error("cannot {action}: {cause}")]
     Failed { action: String, cause: Error },
 }
@@ -175,6 +179,12 @@ impl<'a> DeadLetters<'a> {
 
     /// Ends the wait of the dead letters without sending them. They stay in their topic.
     pub async fn discard(&mut self) -> Result<(), ResendError> {
+        let ends: BTreeMap<_, _> = self.chosen.iter().map(|(at, offsets)| (at, offsets.end)).collect();
+        for (at, end) in ends {
+            if !self.reader.step(at, &mut (end - 1..end), true, &mut |_| true).await? {
+                return Err(ResendError::Hidden(at.clone()));
+            }
+        }
         for (at, offsets) in self.chosen.clone() {
             let handled = self.with(&at, offsets)?;
             self.handled.insert(at, handled);

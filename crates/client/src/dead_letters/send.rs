@@ -54,6 +54,8 @@ pub struct Outcome {
     /// The offsets that the run has not reached, if it has ended early. After a run with `again`, the stored
     /// progress does not show them.
     pub rest: Option<Selection>,
+    /// True if the progress may lack the last records that were written.
+    pub may_repeat: bool,
     /// The error that has ended the run.
     pub error: Option<ResendError>,
 }
@@ -120,7 +122,7 @@ impl Run<'_, '_> {
                 let start = offsets.start;
                 let Some(chunk) = self.read_chunk(&at, &mut offsets).await? else { return Ok(()) };
                 let sent = self.send_chunk(&at, start..offsets.start, &chunk).await;
-                self.letters.store(&at).await?;
+                self.letters.store(&at).await.inspect_err(|_| self.outcome.may_repeat = true)?;
                 progress(&self.outcome);
                 if !sent? {
                     return Ok(());

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use indicatif::{ProgressBar, ProgressFinish};
 use ottla_client::{
     Client,
@@ -62,10 +62,6 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
         return Ok(0);
     }
     if args.discard {
-        ensure!(
-            found.is_complete,
-            "nothing was discarded. Wait for the end of the transaction, or use --only"
-        );
         ask("Discard them?", args.yes)?;
         letters.discard().await?;
         output.line(format_args!("Discarded {}. --again can still send them.", count(total, "dead letter")));
@@ -107,6 +103,9 @@ fn report(outcome: &Outcome, total: usize, again: bool, output: &mut Output) {
     for error in &errors {
         console::error(&format!("error: {error}\n"));
     }
+    if outcome.may_repeat {
+        console::error("The last records may still count as waiting. Another run then sends them twice.\n");
+    }
     if again && let Some(rest) = &outcome.rest {
         console::error(&format!("The run has ended early. Continue with: --again --only {rest}\n"));
     } else if outcome.rest.is_some() {
@@ -117,7 +116,8 @@ fn report(outcome: &Outcome, total: usize, again: bool, output: &mut Output) {
     output.object(|| {
         json!({
             "found": total, "sent": outcome.sent, "left": outcome.left,
-            "complete": outcome.rest.is_none(), "errors": Value::from(errors),
+            "complete": outcome.rest.is_none() && outcome.error.is_none(),
+            "rest": outcome.rest.as_ref().map(ToString::to_string), "errors": Value::from(errors),
         })
     });
 }

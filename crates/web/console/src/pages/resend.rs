@@ -199,9 +199,13 @@ fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
 }
 
 /// Returns the notice for a run. The page of the queue then counts the dead letters that are left.
-fn tell(Outcome { sent, left, obstacles, rest, error }: Outcome, which: &str, again: bool) -> Result<String> {
+fn tell(outcome: Outcome, which: &str, again: bool) -> Result<String> {
+    let Outcome { sent, left, obstacles, rest, may_repeat, error } = outcome;
     let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));
     text.extend(obstacles.iter().map(|(why, letters)| format!(" Cannot send {letters}: {why}.")));
+    if may_repeat {
+        text += " The last ones may still count as waiting. Another run then sends them twice.";
+    }
     match &rest {
         Some(rest) if again => text += &format!(" To continue, include sent ones again, and select {rest}."),
         Some(_) => text += " More are waiting. Send again to continue, or use the command.",
