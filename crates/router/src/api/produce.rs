@@ -45,20 +45,19 @@ use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
 use ottla_metadata::Image;
 use ottla_net::blocking::{TimeSlice, block_in_place_if};
 use ottla_records::{
-    Refusal,
+    BatchHeader, Refusal,
     validate::{self, check_format, is_transactional},
 };
+use ottla_replica_core::refused::{Refused, Stream};
 use ottla_replica_manager::{
     AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
 };
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, millis};
+use parking_lot::Mutex;
 use tracing::debug;
 
-use self::{
-    refused::{Refused, Stream},
-    transaction::{Joined, Joining, adds_partitions},
-};
+use self::transaction::{Joined, Joining, adds_partitions};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     repeats::merge_repeats,
@@ -68,7 +67,6 @@ use crate::{
 };
 
 mod protected;
-mod refused;
 mod transaction;
 
 /// Size in bytes of a partition's records above which their append leaves the worker.
@@ -86,7 +84,7 @@ pub(crate) struct Produce {
 /// Appends the batches of requests.
 struct Appender {
     replicas: Arc<ReplicaManager>,
-    refused: Refused,
+    refused: Mutex<Refused>,
 }
 
 /// A request while its partitions are appended.
@@ -119,7 +117,7 @@ struct Written {
 impl Produce {
     #[must_use]
     pub(crate) fn new(replicas: Arc<ReplicaManager>, transactions: Arc<Coordinators<Transactions>>) -> Self {
-        Self { appender: Arc::new(Appender { replicas, refused: Refused::default() }), transactions }
+        Self { appender: Arc::new(Appender { replicas, refused: Mutex::default() }), transactions }
     }
 }
 
@@ -332,7 +330,7 @@ impl Appending<'_> {
         (id, name): (TopicId, &TopicName),
         partition: &PartitionProduceData,
     ) -> ProduceRefusal {
-        let known = &self.handler.refused;
+        let mut known = self.handler.refused.lock();
         if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
             // A flood of new producers must not displace the refusals of other producers.
             self.ctx.client.has_unknown_refusals.store(true, Ordering::Relaxed);
@@ -345,8 +343,10 @@ impl Appending<'_> {
             topic: (id, name.into()),
             partition: partition.index,
         };
-        let records = partition.records.as_deref();
-        let code = known.answer(self.ctx.now, stream, records, refusal.code, refusal.epoch_if_no_appends);
+        let header = partition.records.as_deref().and_then(|batch| BatchHeader::parse(batch).ok());
+        let Some(header) = header.filter(|header| header.records_count > 0) else { return refusal };
+        let code =
+            known.answer(self.ctx.now, stream, &(&header).into(), refusal.code, refusal.epoch_if_no_appends);
         ProduceRefusal { code, ..refusal }
     }
 

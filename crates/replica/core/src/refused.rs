@@ -23,31 +23,29 @@
 //! lost, and the client must know. If the partition does not know the producer, the broker accepts the batch
 //! instead.
 
-use std::{
-    collections::HashMap,
-    sync::atomic::{AtomicI64, Ordering},
-};
+use std::collections::HashMap;
 
-use ottla_records::BatchHeader;
-use ottla_replica_core::next_sequence;
 use ottla_types::{
     ErrorCode, LeaderEpoch, MAX_TOPIC_NAME, Millis, NO_PRODUCER_ID, ProducerEpoch, ProducerId, Sequence,
     TopicId,
 };
-use parking_lot::Mutex;
+
+use crate::{BatchInfo, next_sequence};
 
 /// Maximum number of remembered refusals. Beyond it, new gaps get the same error as in Kafka.
 const MAX_REFUSALS: usize = 4096;
 /// Time for which a refusal is remembered, in milliseconds. Producers retry much sooner.
 const REMEMBERED_MS: i64 = 60_000;
 
-/// Batches that arrive in order: those for one partition on one connection. `topic` has the topic's id or
-/// name, as in the request.
+/// Batches that arrive in order: those for one partition on one connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Stream {
-    pub(super) connection: u64,
-    pub(super) topic: (TopicId, Box<str>),
-    pub(super) partition: i32,
+pub struct Stream {
+    /// Id of the connection.
+    pub connection: u64,
+    /// The topic's id or name, as in the request.
+    pub topic: (TopicId, Box<str>),
+    /// Index of the partition.
+    pub partition: i32,
 }
 
 /// The last refusal of a producer's batch.
@@ -64,20 +62,20 @@ struct Last {
 
 /// Remembered refusals of all connections.
 #[derive(Debug, Default)]
-pub(super) struct Refused {
-    last: Mutex<HashMap<(Stream, ProducerId), Last>>,
+pub struct Refused {
+    last: HashMap<(Stream, ProducerId), Last>,
     /// Time of the last search for old refusals. All batches of a request share one search.
-    searched: AtomicI64,
+    searched: Millis,
 }
 
 impl Refused {
     /// Returns the error for the client after a batch was refused with `code`. `epoch_if_no_appends` is this
     /// leader's epoch, if the leader has not yet appended anything from the producer.
-    pub(super) fn answer(
-        &self,
+    pub fn answer(
+        &mut self,
         now: Millis,
         stream: impl FnOnce() -> Stream,
-        batch: Option<&[u8]>,
+        batch: &BatchInfo,
         code: ErrorCode,
         epoch_if_no_appends: Option<LeaderEpoch>,
     ) -> ErrorCode {
@@ -85,22 +83,25 @@ impl Refused {
         if !gap && !is_retried(code) {
             return code;
         }
-        let Some(header) = batch.and_then(|batch| BatchHeader::parse(batch).ok()) else { return code };
-        if header.producer_id == NO_PRODUCER_ID || header.base_sequence < 0 || header.records_count < 1 {
+        let BatchInfo { producer_id, epoch, first_sequence, last_sequence, .. } = *batch;
+        if producer_id == NO_PRODUCER_ID || first_sequence < 0 || last_sequence < 0 {
             return code;
         }
-        let next = next_sequence(header.base_sequence, header.records_count);
-        let epoch = header.producer_epoch;
-        let key = (stream(), header.producer_id);
+        let next = next_sequence(last_sequence, 1);
+        let key = (stream(), producer_id);
         // No such topic exists, so there is nothing to remember.
         if key.0.topic.1.len() > MAX_TOPIC_NAME {
             return code;
         }
-        let mut last = self.last.lock();
-        let before = last.get(&key).filter(|before| before.epoch == epoch).copied();
+        let before = self.last.get(&key).filter(|before| before.epoch == epoch).copied();
+        // A client may send a new batch after the retry of its first one, while others are still unanswered.
+        let follows = |before: &Last| match code {
+            ErrorCode::UNKNOWN_PRODUCER_ID => before.next <= first_sequence,
+            _ => before.next == first_sequence,
+        };
         let (answer, excused) = match before {
             _ if !gap => (code, before.and_then(|before| before.excused)),
-            Some(before) if before.next == header.base_sequence => (before.code, before.excused),
+            Some(before) if follows(&before) => (before.code, before.excused),
             _ if epoch_if_no_appends.is_some()
                 && before.and_then(|before| before.excused) != epoch_if_no_appends =>
             {
@@ -108,29 +109,29 @@ impl Refused {
             }
             _ => return code,
         };
-        if last.len() >= MAX_REFUSALS && !last.contains_key(&key) {
-            self.forget_old(&mut last, now);
-            if last.len() >= MAX_REFUSALS {
+        if self.last.len() >= MAX_REFUSALS && !self.last.contains_key(&key) {
+            self.forget_old(now);
+            if self.last.len() >= MAX_REFUSALS {
                 // A gap that cannot be remembered must not be excused, or it would be excused forever.
                 return code;
             }
         }
-        last.insert(key, Last { epoch, next, code: answer, excused, at: now });
+        self.last.insert(key, Last { epoch, next, code: answer, excused, at: now });
         answer
     }
 
     /// True if recent refusals take half of the room.
-    pub(super) fn is_half_full(&self, now: Millis) -> bool {
-        let mut last = self.last.lock();
-        if last.len() >= MAX_REFUSALS / 2 {
-            self.forget_old(&mut last, now);
+    pub fn is_half_full(&mut self, now: Millis) -> bool {
+        if self.last.len() >= MAX_REFUSALS / 2 {
+            self.forget_old(now);
         }
-        last.len() >= MAX_REFUSALS / 2
+        self.last.len() >= MAX_REFUSALS / 2
     }
 
-    fn forget_old(&self, last: &mut HashMap<(Stream, ProducerId), Last>, now: Millis) {
-        if self.searched.fetch_max(now.0, Ordering::Relaxed) < now.0 {
-            last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
+    fn forget_old(&mut self, now: Millis) {
+        if self.searched < now {
+            self.searched = now;
+            self.last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
         }
     }
 }
@@ -150,8 +151,7 @@ fn is_retried(code: ErrorCode) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use ottla_records::{BatchBuilder, Producer};
+    use ottla_records::{BatchBuilder, BatchHeader, Producer};
 
     use super::*;
 
@@ -163,23 +163,28 @@ mod tests {
         Stream { connection, topic: (TopicId::ZERO, "t".into()), partition }
     }
 
-    fn batch(id: i64, epoch: i16, base_sequence: i32, records: usize) -> Bytes {
+    fn batch(id: i64, epoch: i16, base_sequence: i32, records: usize) -> BatchInfo {
         let mut builder = BatchBuilder::new(0).producer(Producer { id, epoch, base_sequence });
         for _ in 0..records {
             builder.append(0, None, Some(b"value"), &[]);
         }
-        builder.build()
+        BatchInfo::from(&BatchHeader::parse(&builder.build()).expect("a batch"))
     }
 
     /// Returns the error for a batch of producer 7 on connection 1.
-    fn error(refused: &Refused, (epoch, sequence): (i16, i32), records: usize, code: ErrorCode) -> ErrorCode {
-        refused.answer(NOW, || stream(1, 0), Some(&batch(7, epoch, sequence, records)), code, None)
+    fn error(
+        refused: &mut Refused,
+        (epoch, sequence): (i16, i32),
+        records: usize,
+        code: ErrorCode,
+    ) -> ErrorCode {
+        refused.answer(NOW, || stream(1, 0), &batch(7, epoch, sequence, records), code, None)
     }
 
     /// Returns the error for a gap that a leader of epoch `term` finds before it has any batch of the
     /// producer.
-    fn new_leader(refused: &Refused, connection: u64, sequence: i32, term: i32) -> ErrorCode {
-        refused.answer(NOW, || stream(connection, 0), Some(&batch(7, 0, sequence, 1)), GAP, Some(term))
+    fn new_leader(refused: &mut Refused, connection: u64, sequence: i32, term: i32) -> ErrorCode {
+        refused.answer(NOW, || stream(connection, 0), &batch(7, 0, sequence, 1), GAP, Some(term))
     }
 
     #[test]
@@ -190,23 +195,23 @@ mod tests {
             ErrorCode::KAFKA_STORAGE_ERROR,
             ErrorCode::CONCURRENT_TRANSACTIONS,
         ] {
-            let refused = Refused::default();
-            assert_eq!(error(&refused, (0, 5), 3, code), code);
-            assert_eq!(error(&refused, (0, 8), 2, GAP), code);
-            assert_eq!(error(&refused, (0, 10), 1, GAP), code, "also the next one");
-            assert_eq!(error(&refused, (0, 10), 1, GAP), GAP, "but only once");
+            let mut refused = Refused::default();
+            assert_eq!(error(&mut refused, (0, 5), 3, code), code);
+            assert_eq!(error(&mut refused, (0, 8), 2, GAP), code);
+            assert_eq!(error(&mut refused, (0, 10), 1, GAP), code, "also the next one");
+            assert_eq!(error(&mut refused, (0, 10), 1, GAP), GAP, "but only once");
         }
     }
 
     #[test]
     fn reports_a_gap_that_no_refusal_explains() {
-        let refused = Refused::default();
-        assert_eq!(error(&refused, (0, 5), 1, GAP), GAP);
-        assert_eq!(error(&refused, (0, 5), 1, NOT_LEADER), NOT_LEADER);
-        assert_eq!(error(&refused, (0, 7), 1, GAP), GAP, "another batch is missing");
-        assert_eq!(error(&refused, (1, 6), 1, GAP), GAP, "another epoch");
-        let of = |connection, partition, id| {
-            refused.answer(NOW, || stream(connection, partition), Some(&batch(id, 0, 6, 1)), GAP, None)
+        let mut refused = Refused::default();
+        assert_eq!(error(&mut refused, (0, 5), 1, GAP), GAP);
+        assert_eq!(error(&mut refused, (0, 5), 1, NOT_LEADER), NOT_LEADER);
+        assert_eq!(error(&mut refused, (0, 7), 1, GAP), GAP, "another batch is missing");
+        assert_eq!(error(&mut refused, (1, 6), 1, GAP), GAP, "another epoch");
+        let mut of = |connection, partition, id| {
+            refused.answer(NOW, || stream(connection, partition), &batch(id, 0, 6, 1), GAP, None)
         };
         assert_eq!([of(2, 0, 7), of(1, 1, 7), of(1, 0, 8)], [GAP; 3]);
         assert_eq!(of(1, 0, 7), NOT_LEADER);
@@ -214,39 +219,49 @@ mod tests {
 
     #[test]
     fn excuses_the_first_gap_after_a_leader_change() {
-        let refused = Refused::default();
-        assert_eq!(new_leader(&refused, 1, 8, 3), NOT_LEADER);
-        assert_eq!(new_leader(&refused, 1, 9, 3), NOT_LEADER, "also the next one");
-        assert_eq!(error(&refused, (0, 8), 1, GAP), GAP, "not after it has appended a batch");
+        let mut refused = Refused::default();
+        assert_eq!(new_leader(&mut refused, 1, 8, 3), NOT_LEADER);
+        assert_eq!(new_leader(&mut refused, 1, 9, 3), NOT_LEADER, "also the next one");
+        assert_eq!(error(&mut refused, (0, 8), 1, GAP), GAP, "not after it has appended a batch");
         assert_eq!(
-            new_leader(&refused, 1, 8, 3),
+            new_leader(&mut refused, 1, 8, 3),
             GAP,
             "nor again, or the client would never know of the loss"
         );
         assert_eq!(
-            error(&refused, (0, 8), 1, ErrorCode::NOT_ENOUGH_REPLICAS),
+            error(&mut refused, (0, 8), 1, ErrorCode::NOT_ENOUGH_REPLICAS),
             ErrorCode::NOT_ENOUGH_REPLICAS
         );
-        assert_eq!(new_leader(&refused, 1, 8, 3), GAP, "also after another refusal");
-        assert_eq!(new_leader(&refused, 1, 8, 5), NOT_LEADER, "but in another epoch");
-        assert_eq!(new_leader(&refused, 2, 8, 3), NOT_LEADER, "and to another client");
+        assert_eq!(new_leader(&mut refused, 1, 8, 3), GAP, "also after another refusal");
+        assert_eq!(new_leader(&mut refused, 1, 8, 5), NOT_LEADER, "but in another epoch");
+        assert_eq!(new_leader(&mut refused, 2, 8, 3), NOT_LEADER, "and to another client");
     }
 
     #[test]
     fn refuses_unknown_producers_after_a_refused_first_batch() {
         let unknown = ErrorCode::UNKNOWN_PRODUCER_ID;
-        let refused = Refused::default();
-        assert_eq!(error(&refused, (0, 5), 1, unknown), unknown, "nothing explains it");
+        let mut refused = Refused::default();
+        assert_eq!(error(&mut refused, (0, 5), 1, unknown), unknown, "nothing explains it");
         assert_eq!(
-            error(&refused, (0, 0), 5, ErrorCode::NOT_ENOUGH_REPLICAS),
+            error(&mut refused, (0, 0), 5, ErrorCode::NOT_ENOUGH_REPLICAS),
             ErrorCode::NOT_ENOUGH_REPLICAS
         );
-        assert_eq!(error(&refused, (0, 5), 1, unknown), ErrorCode::NOT_ENOUGH_REPLICAS);
-        let ahead = |sequence| {
-            refused.answer(NOW, || stream(2, 0), Some(&batch(7, 0, sequence, 1)), unknown, Some(3))
-        };
+        assert_eq!(error(&mut refused, (0, 5), 1, unknown), ErrorCode::NOT_ENOUGH_REPLICAS);
+        let mut ahead =
+            |sequence| refused.answer(NOW, || stream(2, 0), &batch(7, 0, sequence, 1), unknown, Some(3));
         assert_eq!([ahead(5), ahead(6)], [NOT_LEADER; 2]);
         assert_eq!(ahead(5), unknown, "the broker then accepts the batch");
+    }
+
+    #[test]
+    fn refuses_unknown_producer_when_new_batch_follows_a_retry() {
+        let unknown = ErrorCode::UNKNOWN_PRODUCER_ID;
+        let mut refused = Refused::default();
+        for sequence in [0, 1, 0] {
+            error(&mut refused, (0, sequence), 1, NOT_LEADER);
+        }
+        assert_eq!(error(&mut refused, (0, 2), 1, unknown), NOT_LEADER);
+        assert_eq!(error(&mut refused, (0, 2), 1, unknown), unknown, "the client has given up the others");
     }
 
     #[test]
@@ -254,53 +269,52 @@ mod tests {
         for code in
             [ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::INVALID_RECORD, ErrorCode::INVALID_PRODUCER_EPOCH]
         {
-            let refused = Refused::default();
-            assert_eq!(error(&refused, (0, 5), 1, code), code);
-            assert_eq!(error(&refused, (0, 6), 1, GAP), GAP);
+            let mut refused = Refused::default();
+            assert_eq!(error(&mut refused, (0, 5), 1, code), code);
+            assert_eq!(error(&mut refused, (0, 6), 1, GAP), GAP);
         }
     }
 
     #[test]
     fn handles_wrapped_sequence_numbers() {
-        let refused = Refused::default();
-        error(&refused, (0, i32::MAX - 1), 2, NOT_LEADER);
-        assert_eq!(error(&refused, (0, 0), 1, GAP), NOT_LEADER);
+        let mut refused = Refused::default();
+        error(&mut refused, (0, i32::MAX - 1), 2, NOT_LEADER);
+        assert_eq!(error(&mut refused, (0, 0), 1, GAP), NOT_LEADER);
     }
 
     #[test]
     fn ignores_batches_without_producer_id() {
-        let refused = Refused::default();
+        let mut refused = Refused::default();
         let plain = batch(-1, -1, -1, 1);
-        for batch in [None, Some(&b"short"[..]), Some(&plain[..])] {
+        for batch in &[plain, BatchInfo { producer_id: 7, ..plain }] {
             assert_eq!(refused.answer(NOW, || stream(1, 0), batch, NOT_LEADER, None), NOT_LEADER);
             assert_eq!(refused.answer(NOW, || stream(1, 0), batch, GAP, Some(1)), GAP);
         }
-        assert!(refused.last.lock().is_empty());
+        assert!(refused.last.is_empty());
     }
 
     #[test]
     fn forgets_old_refusals_when_full() {
-        let refused = Refused::default();
-        let fill = |now| {
+        let mut refused = Refused::default();
+        let fill = |refused: &mut Refused, now| {
             for connection in 0..2 * MAX_REFUSALS as u64 + 10 {
-                let code =
-                    refused.answer(now, || stream(connection, 0), Some(&batch(7, 0, 5, 1)), GAP, Some(1));
+                let code = refused.answer(now, || stream(connection, 0), &batch(7, 0, 5, 1), GAP, Some(1));
                 let excused = connection < MAX_REFUSALS as u64;
                 assert_eq!(code, if excused { NOT_LEADER } else { GAP }, "excuses only remembered gaps");
             }
-            assert_eq!(refused.last.lock().len(), MAX_REFUSALS);
+            assert_eq!(refused.last.len(), MAX_REFUSALS);
         };
-        fill(NOW);
-        assert_eq!(new_leader(&refused, 1, 5, 1), GAP, "remembers the first gaps");
-        refused.last.lock().clear();
-        fill(NOW);
+        fill(&mut refused, NOW);
+        assert_eq!(new_leader(&mut refused, 1, 5, 1), GAP, "remembers the first gaps");
+        refused.last.clear();
+        fill(&mut refused, NOW);
         // A minute later, all refusals are forgotten.
         let later = NOW.plus(REMEMBERED_MS);
         let new = || stream(u64::MAX, 0);
-        assert_eq!(refused.answer(later, new, Some(&batch(7, 0, 5, 1)), GAP, Some(1)), NOT_LEADER);
-        assert_eq!(refused.last.lock().len(), 1);
+        assert_eq!(refused.answer(later, new, &batch(7, 0, 5, 1), GAP, Some(1)), NOT_LEADER);
+        assert_eq!(refused.last.len(), 1);
         let long = Stream { topic: (TopicId::ZERO, "t".repeat(MAX_TOPIC_NAME + 1).into()), ..stream(0, 0) };
-        refused.answer(NOW, || long.clone(), Some(&batch(7, 0, 0, 1)), NOT_LEADER, None);
-        assert_eq!(refused.answer(NOW, || long, Some(&batch(7, 0, 1, 1)), GAP, Some(1)), GAP);
+        refused.answer(NOW, || long.clone(), &batch(7, 0, 0, 1), NOT_LEADER, None);
+        assert_eq!(refused.answer(NOW, || long, &batch(7, 0, 1, 1), GAP, Some(1)), GAP);
     }
 }
