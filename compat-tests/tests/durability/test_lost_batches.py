@@ -81,6 +81,31 @@ def test_stores_retry_when_replaced_offsets_were_deleted(new_machines, replaced)
     assert numbers.read(6) == [100]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("old_start", [0, 4], ids=["kept", "deleted"])
+def test_stores_retry_when_an_unclean_election_lost_it(new_machines, old_start):
+    """The old leader has committed the batch. Its successor writes another one at that offset, and deletes it."""
+    machines = new_machines("1+2")
+    old, new = machines.brokers
+    numbers = Numbers(machines, [old.number, new.number], {"min.insync.replicas": "1"})
+    numbers.write(3)
+    machines.terminate(new)
+    assert numbers.client.produce(PARTITION, batch(100)) == 3
+    numbers.delete_before(old_start)
+    machines.terminate(old)
+    machines.boot(new)
+    numbers.elect_uncleanly()
+    numbers.write(1)
+    numbers.delete_before(4)
+    machines.terminate(new)
+    machines.boot()
+    numbers.until_in_sync()
+    machines.terminate(new)
+
+    assert numbers.client.produce(PARTITION, batch(100)) == 4
+    assert numbers.read(5) == [100]
+
+
 def test_knows_duplicate_when_it_was_stored_and_deleted(new_machines):
     machines = new_machines("1+2")
     numbers = Numbers(machines, [2, 3])

@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_replica_core::Holes;
 use ottla_types::Offset;
 
 use crate::{
@@ -27,6 +28,10 @@ pub struct KeptSegments {
     path: PathBuf,
     /// End offsets of the segments that are not compared yet, by base offset.
     waiting: BTreeMap<Offset, Offset>,
+    /// True if a compared segment has stayed.
+    has_rest: bool,
+    /// True if the bucket may have the hole of an elected log, so that remote offsets prove no copy.
+    doubts_bucket: bool,
 }
 
 impl KeptSegments {
@@ -35,7 +40,7 @@ impl KeptSegments {
     pub fn new(log: &Log) -> Self {
         let shared = &log.reader.shared;
         let name = names::aside(log.partition(), shared.unique(log.topic_id()), Aside::Stray);
-        Self { path: shared.path.join(name), waiting: BTreeMap::new() }
+        Self { path: shared.path.join(name), waiting: BTreeMap::new(), has_rest: false, doubts_bucket: false }
     }
 
     /// Returns the directory.
@@ -44,20 +49,29 @@ impl KeptSegments {
         &self.path
     }
 
-    /// Keeps the segments whose base offsets are above `after`, and syncs them. They share their files with
-    /// the log, so the caller must remove them from the log as a whole. A failed call can be repeated.
+    /// True if a compared segment has stayed. Another [`add`](Self::add) could replace its file.
+    #[must_use]
+    pub fn has_rest(&self) -> bool {
+        self.has_rest
+    }
+
+    /// Keeps the segments with batches from the offset `after` on, and syncs them. Those with a higher base
+    /// offset share their files with the log, so the caller must remove them from the log as a whole. A
+    /// failed call can be repeated.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails or is full.
     pub fn add(&mut self, log: &Log, after: Offset) -> Result<(), Fault> {
         fs::create_dir_all(&self.path).map_err(Fault::io("create", &self.path))?;
+        self.doubts_bucket |= log.holes()? != Holes::default();
         let segments = log.reader.segments();
         let ends = segments.iter().skip(1).map(|next| next.base_offset).chain([log.log_end()]);
         for (base, end) in segments.iter().map(|segment| segment.base_offset).zip(ends) {
             let from = log.reader.segment_path(base);
-            let is_new = base > after && !self.waiting.contains_key(&base);
+            let is_new =
+                !self.waiting.contains_key(&base) && (base > after || may_have_batch(log, after, end));
             if is_new && from.try_exists().map_err(Fault::io("find", &from))? {
-                link(&from, &self.path.join(names::segment(base)))?;
+                keep(&from, &self.path.join(names::segment(base)), base > after)?;
                 self.waiting.insert(base, end);
             }
         }
@@ -76,7 +90,10 @@ impl KeptSegments {
         };
         let (base, _) = next.remove_entry();
         let path = self.path.join(names::segment(base));
-        if has_all_batches(log, &path, base)? {
+        let remote_start = if self.doubts_bucket { log.state.read().remote_start } else { None };
+        let is_fetched = has_all_batches(log, &path, base, remote_start.unwrap_or_else(|| log.log_start()));
+        self.has_rest |= !matches!(is_fetched, Ok(true));
+        if is_fetched? {
             log.sync_up_to(log.log_end())?;
             remove_if_there(&path)?;
         }
@@ -90,22 +107,31 @@ impl KeptSegments {
     }
 }
 
-/// Gives a file a second name. Copies the file if the file system cannot do that.
-fn link(from: &Path, to: &Path) -> Result<(), Fault> {
+/// True unless a read shows that the log has no batch between `from` and `end`.
+fn may_have_batch(log: &Log, from: Offset, end: Offset) -> bool {
+    let first = || log.reader.batches_from(from.max(log.log_start())).next();
+    from < end && first().is_some_and(|read| !read.is_ok_and(|batch| batch.header.base_offset >= end))
+}
+
+/// Gives a file a second name. Copies the file if the log will change it, or if the file system has no links.
+fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), Fault> {
     // A copy onto the link of an earlier attempt would empty the file.
     remove_if_there(to)?;
-    fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop)).map_err(Fault::io("create", to))?;
+    if !may_share || fs::hard_link(from, to).is_err() {
+        crate::check_room(from, fs::metadata(from).map_err(Fault::io("read the size of", from))?.len())?;
+        fs::copy(from, to).inspect_err(|_| drop(fs::remove_file(to))).map_err(Fault::io("create", to))?;
+    }
     sync_path(to)
 }
 
-/// True if the log has each batch of a file, with the same offsets, leader epoch and checksum.
-fn has_all_batches(log: &Arc<LogReader>, path: &Path, base: Offset) -> Result<bool, Fault> {
+/// True if the log has each batch of a file from `start` on, with the same offsets, leader epoch and checksum.
+fn has_all_batches(log: &Arc<LogReader>, path: &Path, base: Offset, start: Offset) -> Result<bool, Fault> {
     let file = File::open(path).map_err(Fault::io("open", path))?;
     let size = file.metadata().map_err(Fault::io("read the size of", path))?.len();
     let mut window = Vec::new();
     let mut scanner = Scanner::new(&file, size, HEADERS, &mut window);
-    let start = log.log_start();
-    let mut fetched = log.batches_from(base.max(start)).map_while(Result::ok).map(|batch| batch.header);
+    let mut fetched =
+        log.batches_from(base.max(log.log_start())).map_while(Result::ok).map(|batch| batch.header);
     let mut position = 0;
     while let At::Batch(kept) = scanner.at(position).map_err(Fault::io("read", path))? {
         if kept.next_offset() > start && fetched.find(|new| new.base_offset >= kept.base_offset) != Some(kept)

@@ -47,6 +47,7 @@ mod parallel;
 mod pin;
 #[cfg(test)]
 mod power_cuts;
+mod prepend;
 mod producers;
 mod read;
 mod read_ahead;
@@ -73,6 +74,7 @@ mod text;
 mod time;
 mod transfers;
 mod truncate;
+mod unconfirmed;
 mod verify;
 mod view;
 mod witness;

@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, ops::ControlFlow};
 
-use ottla_replica_core::recovery::Loss;
+use ottla_replica_core::{Holes, recovery::Loss};
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{
@@ -83,6 +83,30 @@ impl Log {
         }
         self.loss = loss.map(Box::new);
         Ok(())
+    }
+
+    /// Reads the holes of elected logs (docs/adr/0069). The list is empty if none is stored for this topic.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn holes(&self) -> Result<Holes, Fault> {
+        let key = names::holes_key(self.partition());
+        let value = self.reader.shared.store.get(Family::Index, &key)?.unwrap_or_default();
+        Ok(value.strip_prefix(self.topic_id().0.as_bytes()).and_then(Holes::decode).unwrap_or_default())
+    }
+
+    /// Stores the holes of elected logs, if they have changed. Syncs the store if `syncs` is set.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn set_holes(&self, holes: &Holes, syncs: bool) -> Result<(), Fault> {
+        if self.holes()? == *holes {
+            return Ok(());
+        }
+        let value = [&self.topic_id().0.as_bytes()[..], &holes.encode()].concat();
+        let mut changes = self.reader.shared.store.changes();
+        changes.put(Family::Index, &names::holes_key(self.partition()), &value);
+        if syncs { changes.commit_synced() } else { changes.commit() }
     }
 
     /// Combines the loss that this start has found with a stored one, and reports the result.

@@ -69,6 +69,15 @@ pub(crate) fn parse_deleted(name: &str) -> Option<TopicPartition> {
     parse_renamed(name, DELETED)
 }
 
+/// True if this is the name of a stray directory of the partition. The unique part of such a name begins with
+/// the first 48 bits of its topic's id.
+pub(crate) fn is_stray_of(name: &str, partition: &TopicPartition, topic_id: u128) -> bool {
+    let digits = name.strip_suffix("-stray").and_then(|rest| rest.rsplit('.').next());
+    let unique = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
+    unique
+        .is_some_and(|it| (it ^ topic_id).leading_zeros() >= 48 && aside(partition, it, Aside::Stray) == name)
+}
+
 /// Parses names such as `orders-3.<32 hexadecimal digits>-future`.
 fn parse_renamed(name: &str, ending: &str) -> Option<TopicPartition> {
     let (partition, unique) = name.strip_suffix(ending)?.rsplit_once('.')?;
@@ -132,6 +141,11 @@ pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {
 /// Key of the history with which a replica last became leader.
 pub(crate) fn history_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'h', partition, &[])
+}
+
+/// Key of the holes with which a log or the logs of its leaders were elected.
+pub(crate) fn holes_key(partition: &TopicPartition) -> Vec<u8> {
+    key(b'g', partition, &[])
 }
 
 /// Returns the partition in the key of a checkpoint or a loss.

@@ -186,6 +186,7 @@ impl<L> DirState<L> {
         changes.delete(Family::Index, &names::log_start_key(partition));
         changes.delete(Family::Index, &names::loss_key(partition));
         changes.delete(Family::Index, &names::history_key(partition));
+        changes.delete(Family::Index, &names::holes_key(partition));
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }

@@ -40,6 +40,8 @@ pub struct Position {
     pub last_epoch: LeaderEpoch,
     /// True if `log_end` is a hole, and the log still has records after it.
     pub has_hole: bool,
+    /// The [epoch of the log's holes](crate::Holes::epoch).
+    pub hole_epoch: LeaderEpoch,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +94,7 @@ impl Partition {
             leader_epoch: self.leader_epoch,
             offset: self.position.log_end,
             last_epoch: self.position.last_epoch,
+            hole_epoch: self.position.hole_epoch,
             log_start: if self.position.has_hole { START_WITH_HOLE } else { self.position.log_start },
         })
     }

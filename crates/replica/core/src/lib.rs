@@ -8,11 +8,13 @@ mod acks;
 pub mod compaction;
 mod epochs;
 pub mod fetcher;
+mod holes;
 mod machine;
 mod on_demand;
 mod perform;
 mod producers;
 pub mod recovery;
+pub mod refused;
 pub mod repair;
 mod replication;
 pub mod requests;
@@ -24,7 +26,8 @@ mod view;
 
 pub use acks::WaitingAcks;
 pub use epochs::{EpochEnd, LeaderEpochs};
-pub use machine::{Admitted, AppendRefusal, Doubt, Effects, Event, Partition, Role, Rules};
+pub use holes::{HOLES_TAG, Holes};
+pub use machine::{Admitted, AppendRefusal, Doubt, Effects, Event, HeldLog, Partition, Role, Rules};
 pub use perform::ReplicaLog;
 pub use producers::{
     AbortedTransaction, BatchInfo, EarlyExpiry, Marker, Origin, PRODUCER_BYTES, ProducerRefusal,
@@ -34,6 +37,6 @@ pub use replication::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,
     NO_BROKER_EPOCH, RemoteReplica,
 };
-pub use tiers::{Lineage, RemoteHead};
+pub use tiers::{Lineage, RemoteHead, SegmentEnd};
 pub use verifications::Verifications;
 pub use view::{FetchPosition, View};

@@ -5,16 +5,17 @@ use ottla_types::{
 };
 
 pub use self::{
-    held::Doubt,
+    held::{Doubt, HeldLog},
     messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
 };
 use crate::{
-    BatchInfo, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd, Verdict,
-    Verifications, on_demand::OnDemand, recovery::Loss, replication::Leader,
+    BatchInfo, FollowerFetch, Holes, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd,
+    Verdict, Verifications, on_demand::OnDemand, recovery::Loss, replication::Leader,
 };
 
 mod comparison;
 mod held;
+mod holes;
 mod messages;
 mod queries;
 mod remote;
@@ -48,6 +49,7 @@ pub struct Partition {
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
     loss: Option<Box<Loss>>,
+    holes: Holes,
 }
 
 impl Partition {
@@ -78,6 +80,7 @@ impl Partition {
             is_proven: false,
             matched_end: 0,
             loss: None,
+            holes: Holes::default(),
         };
         partition.high_watermark_moved(high_watermark);
         partition
@@ -236,6 +239,9 @@ impl Partition {
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }
+            Event::HolesDiffer { holes, log_start, is_eligible } => {
+                self.holes_differ(holes, log_start, is_eligible, out)
+            }
             Event::Diverged(end) => self.diverged(end, out),
             Event::OutOfRange { leader_start, leader_end } => {
                 self.out_of_range(leader_start, leader_end, out)
@@ -294,6 +300,7 @@ impl Partition {
                 };
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
+                self.list_hole(leader_epoch, recovering, out);
                 if self.epochs.assign(leader_epoch, self.log_end) {
                     out.assign_epoch = Some((leader_epoch, self.log_end));
                 }

@@ -20,6 +20,8 @@ pub trait ReplicaLog {
     fn store_history(&mut self, history: Epochs);
     /// Stores [`Partition::loss`].
     fn store_loss(&mut self, partition: &Partition);
+    /// Stores [`Partition::holes`].
+    fn store_holes(&mut self, partition: &Partition);
 }
 
 impl Partition {
@@ -55,6 +57,9 @@ impl Partition {
         // The earlier changes may have ended the loss.
         if std::mem::take(&mut effects.store_loss) {
             log.store_loss(self);
+        }
+        if std::mem::take(&mut effects.store_holes) {
+            log.store_holes(self);
         }
         debug_assert!(self.offsets().is_sorted(), "the offsets are out of order: {:?}", self.offsets());
     }

@@ -96,7 +96,7 @@ impl Refused {
         let before = self.last.get(&key).filter(|before| before.epoch == epoch).copied();
         // A client may send a new batch after the retry of its first one, while others are still unanswered.
         let follows = |before: &Last| match code {
-            ErrorCode::UNKNOWN_PRODUCER_ID => before.next <= first_sequence,
+            ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, before.next),
             _ => before.next == first_sequence,
         };
         let (answer, excused) = match before {
@@ -134,6 +134,11 @@ impl Refused {
             self.last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
         }
     }
+}
+
+/// True if `sequence` is less than half of all sequence numbers ahead of `other`. They wrap to 0.
+fn is_at_or_after(sequence: Sequence, other: Sequence) -> bool {
+    (sequence - other) & Sequence::MAX < Sequence::MAX / 2
 }
 
 /// True if a client sends the same batch again after this error, with the same sequence number.
@@ -280,6 +285,8 @@ mod tests {
         let mut refused = Refused::default();
         error(&mut refused, (0, i32::MAX - 1), 2, NOT_LEADER);
         assert_eq!(error(&mut refused, (0, 0), 1, GAP), NOT_LEADER);
+        let unknown = ErrorCode::UNKNOWN_PRODUCER_ID;
+        assert_eq!(error(&mut refused, (0, i32::MAX - 1), 2, unknown), unknown, "this one is earlier");
     }
 
     #[test]

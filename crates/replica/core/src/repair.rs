@@ -5,9 +5,10 @@
 
 mod source;
 
+use ottla_metadata::{Partition, directory};
 use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
-pub use source::{Served, SourceRead};
+pub use source::{Served, SourceRead, is_candidate};
 
 /// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
 const CONTROLLER_MS: i64 = 5_000;
@@ -41,7 +42,14 @@ pub struct Facts<'a> {
     pub has_loss: bool,
 }
 
-impl Facts<'_> {
+impl<'a> Facts<'a> {
+    /// Returns the facts about the replica on `node`, from the metadata of its partition.
+    pub fn of(node: NodeId, partition: &'a Partition, min_isr: usize, has_loss: bool) -> Self {
+        let Partition { leader, replicas, isr, .. } = partition;
+        let is_withdrawn = partition.directory_of(node) == Some(directory::WITHDRAWN);
+        Self { node, leader: *leader, replicas, isr, min_isr, is_withdrawn, has_loss }
+    }
+
     /// Returns the other in-sync replicas.
     fn others(&self) -> impl Iterator<Item = NodeId> + Clone {
         self.replicas.iter().copied().filter(|node| *node != self.node && self.isr.contains(node))

@@ -74,8 +74,8 @@ pub struct LeaderTerm {
     pub newcomers: Vec<NodeId>,
     /// True if a reassignment removes replicas as soon as this leader reports that its log is synced.
     pub awaits_sync: bool,
-    /// True if the leader must scrub its log before that report. No fresh copy replaces a removed replica, so
-    /// that replica may have the last healthy copy of a batch (docs/adr/0062).
+    /// True if the leader must scrub its log before that report. A removed replica may have the last healthy
+    /// copy of a batch (docs/adr/0062).
     pub awaits_scrub: bool,
     /// True if the leader was elected uncleanly and has not reported its recovery yet (KIP-704).
     pub recovering: bool,
@@ -89,8 +89,9 @@ pub struct LeaderTerm {
 impl LeaderTerm {
     /// Returns the term of a partition's leader. All arguments must come from the same metadata image.
     pub fn of(assigned: &Assigned, brokers: Brokers, rules: Rules) -> Self {
-        let removed = &assigned.removing_replicas;
-        let fresh = assigned.adding_replicas.iter().filter(|node| !removed.contains(node)).count();
+        // A cancellation must be able to end a move that is stuck at damage without a healthy copy.
+        let may_remove_copy = !assigned.is_cancelled()
+            || assigned.removing_replicas.iter().any(|node| assigned.is_in_sync(*node));
         Self {
             leader_epoch: assigned.leader_epoch,
             partition_epoch: assigned.partition_epoch,
@@ -98,7 +99,7 @@ impl LeaderTerm {
             isr: assigned.isr.clone(),
             newcomers: assigned.newcomers().collect(),
             awaits_sync: assigned.awaits_sync(),
-            awaits_scrub: assigned.awaits_sync() && !assigned.is_cancelled() && fresh < removed.len(),
+            awaits_scrub: assigned.awaits_sync() && may_remove_copy,
             recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
             brokers,
             rules,

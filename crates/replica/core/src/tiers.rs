@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ottla_types::{LeaderEpoch, Offset};
 
-use crate::{LeaderEpochs, ProducerTable};
+use crate::{AbortedTransaction, LeaderEpochs, Partition, ProducerTable};
 
 /// Offsets and leader epochs of a log. They tell which remote segments have its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +42,58 @@ pub struct RemoteHead {
 }
 
 impl RemoteHead {
+    /// Returns the head of a log whose records before `start` are all deleted.
+    pub fn empty_at(start: Offset) -> Self {
+        Self { log_start: start, local_start: start, ..Self::default() }
+    }
+
     /// True if this head has records, and a log that starts at `log_start` loses none by it.
     pub fn extends(&self, log_start: Offset) -> bool {
         self.log_start <= log_start && self.log_start < self.local_start
+    }
+}
+
+/// The state of a log at the end of a segment. The segment's copy has it in its indexes.
+#[derive(Clone, Debug)]
+pub struct SegmentEnd {
+    /// Leader epochs from the log start to the segment's end.
+    pub epochs: LeaderEpochs,
+    /// Producers at the segment's end.
+    pub producers: ProducerTable,
+    /// Aborted transactions whose markers are in the segment, ordered by them.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl SegmentEnd {
+    /// Returns the state at the offset `end`. `aborted` has the transactions that overlap the segment.
+    pub fn of(partition: &Partition, end: Offset, mut aborted: Vec<AbortedTransaction>) -> Self {
+        let producers = partition.producers().at_local_start(end, &aborted);
+        aborted.retain(|one| one.last_offset < end);
+        let mut epochs = partition.epochs().clone();
+        epochs.truncate_to(end);
+        Self { epochs, producers, aborted }
+    }
+
+    /// Returns the epochs of the records from `base` on, each with its first offset among them.
+    pub fn epochs_from(&self, base: Offset) -> Vec<(LeaderEpoch, Offset)> {
+        let mut epochs = self.epochs.clone();
+        epochs.advance_start(base);
+        epochs.entries().to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Rules;
+
+    #[test]
+    fn cuts_epochs_when_they_reach_beyond_the_segment() {
+        let epochs = LeaderEpochs::new([(1, 5), (3, 10), (4, 20), (6, 30)]);
+        let partition = Partition::new(1, Rules::default(), (0, 40), 40, epochs, Default::default());
+        let end = SegmentEnd::of(&partition, 30, Vec::new());
+        assert_eq!(end.epochs_from(15), [(3, 15), (4, 20)]);
+        assert_eq!(end.epochs_from(20), [(4, 20)]);
+        assert_eq!(end.epochs_from(0), [(1, 5), (3, 10), (4, 20)]);
     }
 }

@@ -31,6 +31,8 @@ pub struct View {
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
     pub has_loss: bool,
+    /// The [epoch of the log's holes](crate::Holes::epoch).
+    pub hole_epoch: LeaderEpoch,
     /// Counts the downloads from remote storage that readers have waited for. Only the driver changes it.
     pub downloads: u32,
 }
@@ -52,9 +54,9 @@ pub struct FetchPosition {
 impl View {
     /// Returns the current view of a partition.
     pub fn of(partition: &Partition) -> Self {
-        let (leader, leader_epoch, is_leader) = match partition.role() {
-            Role::Leader(epoch) => (partition.node(), epoch, true),
-            Role::Follower { leader, leader_epoch } => (leader, leader_epoch, false),
+        let leader = match partition.role() {
+            Role::Leader(_) => partition.node(),
+            Role::Follower { leader, .. } => leader,
         };
         Self {
             log_start: partition.log_start(),
@@ -63,12 +65,13 @@ impl View {
             high_watermark: partition.high_watermark(),
             log_end: partition.log_end(),
             leader,
-            leader_epoch,
+            leader_epoch: partition.leader_epoch(),
             epoch_start: partition.epochs().latest().map_or(0, |(_, start)| start),
-            is_leader,
+            is_leader: partition.leads().is_some(),
             is_held: partition.held_in().is_some(),
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
+            hole_epoch: partition.holes().epoch(),
             downloads: 0,
         }
     }
@@ -79,6 +82,12 @@ impl View {
     /// get in sync, so no write with acks=all may ever close the gap.
     pub fn needs_empty_batch(&self, from: Offset) -> bool {
         self.is_leader && from < self.log_end && self.epoch_start == self.log_end
+    }
+
+    /// True if a repair may get the batch at `from` from the files after a hole, or from kept segments.
+    /// A loss ends at the leader's high watermark, so those segments can outlast it.
+    pub fn may_have_unconfirmed(&self, from: Offset) -> bool {
+        if self.has_loss { from >= self.high_watermark } else { !self.is_leader && from >= self.log_end }
     }
 
     /// Checks the leader epoch that a client sent (KIP-320). Negative epochs mean "none" and pass.
@@ -143,6 +152,7 @@ mod tests {
         is_held: false,
         has_aborted: false,
         has_loss: false,
+        hole_epoch: -1,
         downloads: 0,
     };
     const POSITION: FetchPosition =
@@ -174,6 +184,15 @@ mod tests {
         let follower = View { is_leader: false, ..VIEW };
         assert_eq!(check(follower, POSITION), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         assert_eq!(check(follower, FetchPosition { leader_only: false, ..POSITION }), Ok(None));
+    }
+
+    #[test]
+    fn offers_unconfirmed_batches_when_it_may_lack_them() {
+        let lost = View { has_loss: true, ..VIEW };
+        assert_eq!([19, 20, 99].map(|from| lost.may_have_unconfirmed(from)), [false, true, true]);
+        let follower = View { is_leader: false, ..VIEW };
+        assert_eq!([29, 30].map(|from| follower.may_have_unconfirmed(from)), [false, true]);
+        assert!(!VIEW.may_have_unconfirmed(30));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use ottla_records::{
     BatchHeader, ProduceRules, Validated, check_produce, compression,
     validate::{self, Refusal, TargetCompression},
 };
-use ottla_replica_core::{Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal, Role};
+use ottla_replica_core::{Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal};
 use ottla_storage::{Log, Pin};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
@@ -243,7 +243,7 @@ impl Replica {
         let now = self.clock.ticks();
         let bytes = validated.batch.bytes.len();
         let written = self.in_turn_unless(DiskState::Hangs, |owned| {
-            if options.leader_epoch.is_some_and(|epoch| owned.partition.role() != Role::Leader(epoch)) {
+            if options.leader_epoch.is_some_and(|epoch| owned.partition.leads() != Some(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             if log_end.is_some_and(|end| end != owned.partition.log_end()) {
@@ -324,7 +324,7 @@ impl Replica {
     /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
     pub fn durable_to_end(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
         let ticket = |owned: &mut Owned| {
-            if owned.partition.role() != Role::Leader(epoch) {
+            if owned.partition.leads() != Some(epoch) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
             let end = owned.partition.log_end();

@@ -1,7 +1,7 @@
 //! Lets followers reach the end of a log that ends in a gap (docs/adr/0062).
 
 use ottla_records::{Batch, BatchBuilder};
-use ottla_replica_core::{BatchInfo, Effects, Origin, Role, View};
+use ottla_replica_core::{BatchInfo, Effects, Origin, View};
 
 use crate::{DiskState, Replica};
 
@@ -14,7 +14,7 @@ impl Replica {
         let batch = Batch::parse(&bytes, 0).ok()?.stamp(log_end, leader_epoch);
         let facts = BatchInfo::from(&batch.header);
         let wakeup = self.with_unless(DiskState::Stalls, |owned| {
-            if owned.partition.role() != Role::Leader(leader_epoch) || owned.partition.log_end() != log_end {
+            if owned.partition.leads() != Some(leader_epoch) || owned.partition.log_end() != log_end {
                 return None;
             }
             let log = owned.log.as_mut()?;

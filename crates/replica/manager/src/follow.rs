@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_metrics::Flow;
 use ottla_records::{BatchError, Stamped, batches_lenient};
-use ottla_replica_core::{BatchInfo, Effects, Event, Role, TransactionEnd, fetcher::Position};
+use ottla_replica_core::{BatchInfo, Effects, Event, TransactionEnd, fetcher::Position};
 use ottla_storage::{Fault, Log};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use smallvec::SmallVec;
@@ -121,8 +121,7 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
 }
 
 fn follows(owned: &Owned, leader: LeaderRef) -> bool {
-    owned.log.is_some()
-        && owned.partition.role() == Role::Follower { leader: leader.node, leader_epoch: leader.epoch }
+    owned.log.is_some() && owned.partition.follows() == Some((leader.node, leader.epoch))
 }
 
 impl Replica {
@@ -220,7 +219,7 @@ impl Replica {
     }
 
     /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
-    /// `MovedToRemote`).
+    /// `MovedToRemote`, `HolesDiffer`).
     ///
     /// `is_replaced` is asked under the partition's lock. It tells whether another fetcher has taken over,
     /// whose acknowledged records a late truncation would remove.
@@ -238,7 +237,11 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
+            let end = owned.partition.position().log_end;
             owned.partition.on(self.clock.ticks(), event, &mut effects);
+            if let Some(hole) = owned.partition.loss().and_then(|loss| loss.hole).filter(|hole| *hole < end) {
+                self.took_hole(owned, hole);
+            }
             self.perform(owned, &mut effects);
             Ok((owned.partition.position(), self.publish(owned, &effects)))
         })?;

@@ -328,8 +328,11 @@ impl Hosting {
         let before = replica.view();
         let leader_epoch = assigned.leader_epoch;
         let leads = assigned.leader == self.parts.registry.node;
-        let is_newcomer = assigned.newcomers().any(|node| node == self.parts.registry.node);
-        replica.with(|owned| owned.is_newcomer = is_newcomer);
+        let node = self.parts.registry.node;
+        replica.with(|owned| {
+            owned.is_newcomer = assigned.newcomers().any(|one| one == node);
+            owned.is_eligible = assigned.is_eligible(node);
+        });
         if leads {
             let is_new = before.leader != assigned.leader;
             let term = self.term(assigned, settings);

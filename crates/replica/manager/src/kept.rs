@@ -17,9 +17,12 @@ const CHECK_MS: i64 = 500;
 pub(crate) struct Kept(Mutex<BTreeMap<TopicPartitionId, KeptSegments>>);
 
 impl Kept {
-    /// Keeps the segments of a locked replica whose base offsets are above `after`.
+    /// Keeps the segments of a locked replica that have batches from the offset `after` on.
     pub(crate) fn add(&self, replica: &Replica, log: &Log, after: Offset) -> Result<(), Fault> {
         let mut all = self.0.lock();
+        if all.get(&replica.id()).is_some_and(KeptSegments::has_rest) {
+            all.remove(&replica.id()).inspect(finish);
+        }
         let kept = all.entry(replica.id()).or_insert_with(|| {
             let kept = KeptSegments::new(log);
             let path = kept.path().display();
@@ -59,16 +62,16 @@ impl Kept {
     }
 }
 
-/// Returns the offset up to which the log has the leader's batches: [`Offset::MAX`] once it has caught up.
+/// Returns the offset up to which the log has the leader's batches: [`Offset::MAX`] once it is in sync.
 /// `None` while the log is offline, or still has the old segments.
 fn fetched_end(replica: &Replica) -> Option<Offset> {
     if replica.is_offline() {
         return None;
     }
     replica.with(|owned| match owned.partition.loss() {
-        None => Some(Offset::MAX),
+        None if owned.is_eligible => Some(Offset::MAX),
         Some(loss) if loss.hole.is_some() || owned.must_start_over => None,
-        Some(_) => Some(owned.partition.log_end()),
+        _ => Some(owned.partition.log_end()),
     })
 }
 

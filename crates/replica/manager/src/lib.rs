@@ -44,6 +44,7 @@ mod follow;
 mod followed;
 mod future;
 mod hang;
+mod holes;
 mod hosting;
 mod in_sync;
 mod kept;
@@ -89,8 +90,8 @@ pub use manager::ReplicaManager;
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{
-    AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
-    ProducerState, RemoteReplica, TransactionEnd, View,
+    AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, HOLES_TAG, Holes, IsrAnswer, IsrProposal,
+    Marker, Origin, ProducerState, RemoteReplica, TransactionEnd, View,
     recovery::{REPORTS_TAG, encode_reports},
     standing::{OtherBroker, ReachReport, STANDING_TAG, SessionGrant, is_left_out},
 };
@@ -99,7 +100,7 @@ pub use read::{Fetched, ReadAs, ReadRequest};
 pub use registry::HostedTopic;
 pub use remote::{
     LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentCopy,
-    held::{Held, HeldLog},
+    held::{Held, filler},
 };
 pub use repair::REPAIR_TAG;
 pub use replica::Replica;

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_net::{Part, blocking::block_in_place_if};
-use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, View};
+use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, Holes, View};
 use ottla_storage::{self as storage, Lease, Slice};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;
@@ -68,6 +68,8 @@ pub struct Fetched {
     pub end: Offset,
     /// Set if the reader's log differs from this log after the given end. Then there are no records.
     pub diverging: Option<EpochEnd>,
+    /// The holes of this log, if the follower has others. Then there are no records.
+    pub holes: Option<Holes>,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// True if the records are being downloaded from remote storage. The end of the download ends a long
@@ -87,6 +89,7 @@ impl Fetched {
             bytes: 0,
             end: 0,
             diverging: None,
+            holes: None,
             aborted: None,
             is_loading: false,
             busy: None,
@@ -96,7 +99,7 @@ impl Fetched {
     /// True if a long poll must end because of this partition: an error, or a diverging log.
     #[must_use]
     pub fn is_final(&self) -> bool {
-        self.error != ErrorCode::NONE || self.diverging.is_some()
+        self.error != ErrorCode::NONE || self.diverging.is_some() || self.holes.is_some()
     }
 }
 
@@ -149,10 +152,7 @@ impl Replica {
     }
 
     fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
-        self.peek(|owned| {
-            let log_end = owned.partition.log_end();
-            owned.partition.epochs().divergence(position.last_fetched_epoch, position.from, log_end)
-        })
+        self.peek(|owned| owned.partition.divergence(position))
     }
 
     fn fetched(&self, view: View, request: &ReadRequest, slice: Slice) -> Fetched {

@@ -7,7 +7,6 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_metadata::directory;
 use ottla_replica_core::{
     Event,
     repair::{Copied, Facts, Repair, Step},
@@ -128,15 +127,8 @@ impl Repairs {
             }
             self.log_changes(replica, case);
             let partition = image.partition_by_id(replica.topic_id, replica.name.partition)?;
-            let facts = Facts {
-                node: registry.node,
-                leader: partition.leader,
-                replicas: &partition.replicas,
-                isr: &partition.isr,
-                min_isr: replica.settings.load().min_insync_replicas,
-                is_withdrawn: partition.directory_of(registry.node) == Some(directory::WITHDRAWN),
-                has_loss: replica.has_lost_records(),
-            };
+            let min_isr = replica.settings.load().min_insync_replicas;
+            let facts = Facts::of(registry.node, partition, min_isr, replica.has_lost_records());
             let step = case.repair.next(now, &facts);
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
             let mut sources = Sources::new(&self.parts, replica);

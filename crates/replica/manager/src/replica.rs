@@ -14,7 +14,7 @@ use ottla_config::{Holding, TopicConfig};
 use ottla_metrics::Traffic;
 use ottla_records::Batch;
 use ottla_replica_core::{
-    EpochEnd, Partition, ProducerTable, RemoteReplica, View, WaitingAcks, recovery::Epochs,
+    EpochEnd, Partition, ProducerTable, RemoteReplica, Role, View, WaitingAcks, recovery::Epochs,
 };
 use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{
@@ -54,6 +54,8 @@ pub(crate) struct Owned {
     pub(crate) owes_sync: bool,
     /// True while a reassignment adds this replica, until the replica is in sync.
     pub(crate) is_newcomer: bool,
+    /// True if the metadata lists this replica as in sync, or as eligible to lead.
+    pub(crate) is_eligible: bool,
     /// Bytes appended since the last snapshot of the producers.
     pub(crate) bytes_since_snapshot: usize,
     /// The share of the producers in the node's memory.
@@ -166,6 +168,7 @@ impl Replica {
                 unsynced_records: 0,
                 owes_sync: false,
                 is_newcomer: false,
+                is_eligible: false,
                 bytes_since_snapshot: 0,
                 producer_memory,
                 must_start_over,
@@ -433,6 +436,21 @@ impl Replica {
     #[must_use]
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
         self.peek(|owned| owned.partition.epochs().end_of(epoch, owned.partition.log_end()))
+    }
+
+    /// Returns this leader's epoch, and calls `read` with the log's epochs and their first offsets.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER`, or `KAFKA_STORAGE_ERROR` while the disk hangs.
+    pub fn leader_epochs<T>(
+        &self,
+        read: fn(&[(LeaderEpoch, Offset)]) -> T,
+    ) -> Result<(LeaderEpoch, T), ErrorCode> {
+        let found = self.peek_unless(DiskState::Hangs, |owned| match owned.partition.role() {
+            Role::Leader(epoch) => Ok((epoch, read(owned.partition.epochs().entries()))),
+            Role::Follower { .. } => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        });
+        found.unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the state of the idempotent producers (DescribeProducers).

@@ -244,12 +244,7 @@ impl Replica {
             }
         }
         let partition = &owned.partition;
-        let log = StoredLog {
-            segments: &segments,
-            log_start: partition.local_start(),
-            log_end: partition.log_end(),
-            high_watermark: partition.high_watermark(),
-        };
+        let log = StoredLog::of(partition, &segments);
         let settings = self.settings.load();
         let is_spared = settings.cleanup_compact && self.remote().is_some_and(|it| it.spares_restored());
         let mut limits = if is_spared { RetentionLimits::NONE } else { limits(&settings) };

@@ -47,5 +47,5 @@ fn store(owned: &mut Owned) -> Result<(), Fault> {
         log.set_history(history)?;
         owned.unstored_history = None;
     }
-    log.set_loss(owned.partition.loss())
+    crate::holes::store(log, &owned.partition)
 }

@@ -1,5 +1,6 @@
 //! Rules of a leader that compares its log and the catalog with the bucket (docs/adr/0041).
 
+mod held;
 mod schedule;
 #[cfg(test)]
 mod tests;
@@ -9,7 +10,10 @@ use std::ops::Range;
 use ottla_replica_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
-pub use self::schedule::{Basis, Schedule};
+pub use self::{
+    held::{Survey, plan, resumed_head},
+    schedule::{Basis, Schedule},
+};
 use crate::{
     LocalLog, Record, RemoteSegment, SegmentState, Segments,
     scan::{Scan, SegmentObjects},
@@ -24,11 +28,16 @@ pub enum Step<'a> {
     SkipEpochs(LeaderEpoch),
     /// The replica gives up its local log, and leads after this segment.
     ContinueAfter(&'a RemoteSegment),
+    /// The empty replica leads from this offset on. The copied records are deleted, but consumers still have
+    /// their offsets.
+    StartAt(Offset),
+    /// The bucket stands in for the lost first files, up to this segment. The leader would delete their
+    /// copies otherwise.
+    AttachHead(&'a RemoteSegment),
 }
 
-/// Returns the next step of a replica that is elected in `leader_epoch`. `whole` has the undeleted segments
-/// whose objects exist. `is_incomplete` is [`ottla_replica_core::Partition::is_incomplete`].
-pub fn next_step<'a>(
+/// Compares the ends of the log and of the bucket, for [`plan`].
+fn next_step<'a>(
     log: &Lineage,
     is_incomplete: bool,
     leader_epoch: LeaderEpoch,
@@ -46,17 +55,25 @@ pub fn next_step<'a>(
     }
 }
 
-/// Returns the segment that has the record before the local log, for a log that has lost its first files.
+/// Returns the segment with the last copied record before the local log, which has lost its files from
+/// `lost_start` on. The offsets between that segment and the local log are lost.
 ///
 /// The epochs of these files are lost, too. So the latest leader wins whose records fit before the local
 /// ones.
-pub fn segment_before<'a>(log: &Lineage, whole: &'a [RemoteSegment]) -> Option<&'a RemoteSegment> {
-    let last = log.local_start - 1;
-    let fits = |one: &&RemoteSegment| {
-        one.offsets.contains(&last)
-            && one.epoch_of(last).is_some_and(|epoch| Some(epoch) <= log.epochs.epoch_of(log.local_start))
-    };
-    whole.iter().filter(fits).max_by_key(|one| one.epoch_of(last))
+fn segment_before<'a>(
+    log: &Lineage,
+    lost_start: Offset,
+    whole: &'a [RemoteSegment],
+) -> Option<&'a RemoteSegment> {
+    let local_epoch = log.epochs.epoch_of(log.local_start)?;
+    let ranked = whole.iter().filter_map(|one| {
+        let end = one.offsets.end.min(log.local_start);
+        let epoch = one.epoch_of(end - 1)?;
+        // Offsets before the lost files were copied, so an operator may bring their objects back.
+        let fits = one.offsets.start < end && lost_start <= end && epoch <= local_epoch;
+        fits.then_some(((end == log.local_start, epoch, end), one))
+    });
+    ranked.max_by_key(|(rank, _)| *rank).map(|(_, one)| one)
 }
 
 /// Returns the epoch of a segment's last record, and the segment's end.
@@ -76,7 +93,7 @@ pub fn is_behind(log: &Lineage, segment: &RemoteSegment) -> bool {
 
 /// Returns a gap of the bucket in which the local log has undeleted records. The replica has their only
 /// copy, so it must not give up its log.
-pub fn gap_with_local_records<'a>(
+fn gap_with_local_records<'a>(
     log: &Lineage,
     gaps: &'a [Range<Offset>],
     deleted_end: Offset,

@@ -1,9 +1,6 @@
 //! Copies one segment to the bucket.
 
-use std::{
-    ops::{ControlFlow, Range},
-    sync::Arc,
-};
+use std::{ops::ControlFlow, sync::Arc};
 
 use ottla_bucket::Upload;
 use ottla_net::blocking::block_in_place;
@@ -15,7 +12,7 @@ use ottla_tiered_core::{
     names::ObjectNames,
     owner::Generation,
 };
-use ottla_types::{LeaderEpoch, Offset, millis};
+use ottla_types::{Offset, millis};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tracing::{debug, info};
 
@@ -122,8 +119,8 @@ fn prepare(
         offsets: source.offsets.clone(),
         max_timestamp: stored.newest.0,
         size: u32::try_from(source.size).map_err(|_| "the segment has more than 4 GiB")?,
-        epochs: epochs_in(&source.epochs, &source.offsets),
-        has_no_aborts: source.aborted.is_empty(),
+        epochs: source.end.epochs_from(base),
+        has_no_aborts: source.end.aborted.is_empty(),
         custom: None,
         broker: shared.replicas.node(),
         started: now,
@@ -133,15 +130,6 @@ fn prepare(
         return Err(format!("the log has no leader epoch for offset {base}. Let another replica lead"));
     }
     Ok(Some((source, segment)))
-}
-
-/// Returns the epochs of the records at `offsets`, each with its first offset among them.
-fn epochs_in(epochs: &[(LeaderEpoch, Offset)], offsets: &Range<Offset>) -> Vec<(LeaderEpoch, Offset)> {
-    let ends = epochs.iter().skip(1).map(|(_, start)| *start).chain([offsets.end]);
-    let cut = epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, offsets.start.max(*start), end));
-    cut.filter(|(_, start, end)| *start < offsets.end.min(*end))
-        .map(|(epoch, start, _)| (epoch, start))
-        .collect()
 }
 
 /// Writes the three objects, the manifest last. Sets `has_manifest` once the manifest may exist.
@@ -187,7 +175,9 @@ fn read_into(
     });
     written?;
     match read {
-        Ok(true) => Ok((log, indexes.finish(&source.epochs, &source.producers, &source.aborted))),
+        Ok(true) => {
+            Ok((log, indexes.finish(source.end.epochs.entries(), &source.end.producers, &source.end.aborted)))
+        }
         Ok(false) => Err(NO_DISK.to_owned()),
         Err(error) => Err(format!("the segment cannot be read ({error}). Check this broker's disk")),
     }
@@ -216,18 +206,5 @@ async fn discard(shared: &JobContext, segment: &RemoteSegment) {
                 debug!("The objects of a failed copy stay for now: {reason}");
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cuts_epochs_when_they_reach_beyond_segment() {
-        let epochs = [(0, 0), (2, 5), (3, 15), (7, 20)];
-        assert_eq!(epochs_in(&epochs, &(10..20)), [(2, 10), (3, 15)]);
-        assert_eq!(epochs_in(&epochs, &(5..15)), [(2, 5)]);
-        assert_eq!(epochs_in(&epochs[2..], &(10..20)), [(3, 15)]);
     }
 }

@@ -9,47 +9,31 @@ pub(crate) mod untiered;
 use std::collections::HashSet;
 
 use ottla_replica_manager::Replica;
-use ottla_tiered_core::{RemoteSegment, SegmentId, SegmentState, Segments};
+use ottla_tiered_core::{SegmentState, Segments, repair::Survey};
 
 use crate::{
-    scan::{self, Scan, SegmentObjects},
+    scan::{self, Scan},
     shared::JobContext,
 };
 
-/// The objects of one partition.
-struct Survey {
-    listed: Vec<SegmentObjects>,
-    /// The segments that the catalog lacks, or has as unfinished copies.
-    scan: Scan,
-    /// The listed segments that have all their objects.
-    complete: HashSet<SegmentId>,
-}
-
-impl Survey {
-    /// Lists the objects, and reads the manifests that `known` does not settle. `known` is older than the
-    /// listing, so a segment that is deleted meanwhile does not look forgotten.
-    async fn take(shared: &JobContext, replica: &Replica, known: &Segments) -> Result<Self, String> {
-        let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await;
-        let listed = listed.map_err(|error| error.to_string())?;
-        let mut complete = HashSet::new();
-        let mut chosen = Vec::new();
-        for objects in listed.iter().filter(|objects| objects.is_complete()) {
-            complete.insert(objects.id);
-            let is_given_up = || known.get(objects.id).is_some_and(|(segment, _)| segment.is_given_up());
-            if known.state(objects.id) < Some(SegmentState::CopyFinished) && !is_given_up() {
-                chosen.push(objects.clone());
-            }
+/// Lists the objects, and reads the manifests that `known` does not settle. `known` is older than the
+/// listing, so a segment that is deleted meanwhile does not look forgotten.
+async fn survey(shared: &JobContext, replica: &Replica, known: &Segments) -> Result<Survey, String> {
+    let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await;
+    let listed = listed.map_err(|error| error.to_string())?;
+    let mut complete = HashSet::new();
+    let mut chosen = Vec::new();
+    for objects in listed.iter().filter(|objects| objects.is_complete()) {
+        complete.insert(objects.id);
+        let is_given_up = || known.get(objects.id).is_some_and(|(segment, _)| segment.is_given_up());
+        if known.state(objects.id) < Some(SegmentState::CopyFinished) && !is_given_up() {
+            chosen.push(objects.clone());
         }
-        let mut scan = Scan::default();
-        if !chosen.is_empty() {
-            let history = shared.owner.history().await?;
-            scan = scan::read(&shared.bucket, &chosen, &history).await.map_err(|error| error.to_string())?;
-        }
-        Ok(Self { listed, scan, complete })
     }
-
-    /// True if an object of the segment is missing. Custom metadata can name objects outside of the listing.
-    fn lacks(&self, segment: &RemoteSegment) -> bool {
-        segment.custom.is_none() && !self.complete.contains(&segment.id)
+    let mut scan = Scan::default();
+    if !chosen.is_empty() {
+        let history = shared.owner.history().await?;
+        scan = scan::read(&shared.bucket, &chosen, &history).await.map_err(|error| error.to_string())?;
     }
+    Ok(Survey { listed, scan, complete })
 }

@@ -10,7 +10,7 @@ pub(super) fn key(partition: i32) -> TopicPartitionId {
 }
 
 pub(super) fn at(log_end: Offset) -> Position {
-    Position { log_start: 0, log_end, last_epoch: 0, has_hole: false }
+    Position { log_start: 0, log_end, last_epoch: 0, has_hole: false, hole_epoch: -1 }
 }
 
 /// Returns a core that follows partitions 0 to `partitions` in epoch 3.
@@ -40,7 +40,7 @@ fn sends_only_changed_partitions_in_a_session() {
     assert_eq!((request.session_id, request.session_epoch), (0, 0));
     assert_eq!(named(&request), [(0, 10), (1, 10), (2, 10)]);
     assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
-    let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0 };
+    let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0, hole_epoch: -1 };
     assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), Verdict::Apply(sent));
     core.progressed(&key(1), 3, at(15));
     let request = fetch(&mut core, 1);
@@ -263,7 +263,7 @@ fn reports_a_higher_log_start_only_after_its_sync() {
 #[test]
 fn syncs_new_records_before_it_reports_them() {
     let id = TopicPartitionId { topic: ottla_types::TopicId::METADATA, partition: 0 };
-    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1, has_hole: false };
+    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1, has_hole: false, hole_epoch: -1 };
     let mut core = Core::new(1000).syncing(true);
     core.assign(id, 1, at(5));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]), "an earlier process may have written them");

@@ -6,7 +6,7 @@
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition, Role, State};
-use crate::{LeaderEpochs, LeaderTerm, ProducerTable, RemoteHead, recovery::LogReport};
+use crate::{LeaderEpochs, LeaderTerm, Lineage, ProducerTable, RemoteHead, recovery::LogReport};
 
 /// Reason why an elected replica may lack records that the bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,28 @@ pub enum Doubt {
     Unchecked,
     /// The log or the metadata shows signs of a loss. The replica waits until the store answers.
     Loss,
+}
+
+/// The state of a held log.
+#[derive(Clone, Debug)]
+pub struct HeldLog {
+    /// Offsets and epochs.
+    pub lineage: Lineage,
+    /// See [`Partition::is_incomplete`].
+    pub is_incomplete: bool,
+    /// The former local start, if the first local files are lost.
+    pub lost_start: Option<Offset>,
+}
+
+impl HeldLog {
+    /// Returns the state of a replica's log.
+    pub fn of(partition: &Partition) -> Self {
+        Self {
+            lineage: partition.lineage(),
+            is_incomplete: partition.is_incomplete(),
+            lost_start: partition.lost_start(),
+        }
+    }
 }
 
 impl Partition {
@@ -33,7 +55,7 @@ impl Partition {
         if term.recovering || self.unclean || self.loss.is_some() || has_wrong_epochs || lacks_markers {
             return Some(Doubt::Loss);
         }
-        has_unknown_past.then_some(Doubt::Unchecked)
+        (has_unknown_past || self.held_in().is_some()).then_some(Doubt::Unchecked)
     }
 
     /// Returns the epoch in which this replica is elected, while it is held.
@@ -50,24 +72,25 @@ impl Partition {
         self.hole().is_some() || self.has_open_transactions()
     }
 
-    /// True if the first local files are lost. The bucket may have their records.
-    pub fn lacks_first_files(&self) -> bool {
-        self.hole().is_some_and(|hole| hole < self.local_start)
+    /// Returns the former local start if the first local files are lost. The bucket may have their records.
+    pub fn lost_start(&self) -> Option<Offset> {
+        self.hole().filter(|hole| *hole < self.local_start)
     }
 
-    /// Notes that this held replica has put the remote records of `head` before its local ones. `producers`
-    /// are those of the whole log.
+    /// Notes that this held replica has put the remote records of `head` before its local ones. The local log
+    /// now reaches back to the head, without records. `producers` are those of the whole log.
     pub fn head_attached(&mut self, head: &RemoteHead, producers: ProducerTable, out: &mut Effects) {
-        assert_eq!(head.local_start, self.local_start, "the head ends where the local log begins");
+        assert!(head.local_start <= self.local_start, "the head ends before the local records");
         self.log_start = head.log_start;
         self.epochs.advance_start(self.local_start);
+        self.local_start = head.local_start;
         self.epochs = LeaderEpochs::new(head.epochs.entries().iter().chain(self.epochs.entries()).copied());
         self.set_producers(producers);
         out.moved = true;
     }
 
     fn has_open_transactions(&self) -> bool {
-        self.producers().iter().any(|(_, producer)| producer.transaction_start().is_some())
+        self.producers().to_abort().next().is_some()
     }
 
     pub(super) fn hold(&mut self, leader_epoch: LeaderEpoch, out: &mut Effects) {
@@ -158,6 +181,14 @@ mod tests {
         let mut partition = partition.after_restart(true, Some(Loss { synced: 20, hole: Some(3) }));
         on(&mut partition, Event::Hold { leader_epoch: 4 });
         assert_eq!(partition.lineage().log_start, 3);
+    }
+
+    #[test]
+    fn stays_held_when_the_metadata_changes() {
+        let mut partition = opened(&[], 0);
+        on(&mut partition, Event::Hold { leader_epoch: 0 });
+        assert_eq!(partition.doubt(&term(0)), Some(Doubt::Unchecked));
+        assert_eq!((partition.leads(), partition.follows()), (None, None));
     }
 
     #[test]

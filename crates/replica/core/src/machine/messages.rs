@@ -3,8 +3,8 @@
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use crate::{
-    Brokers, EpochEnd, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal, ProducerTable,
-    RemoteHead, recovery::Epochs,
+    Brokers, EpochEnd, FollowerFetch, Holes, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal,
+    ProducerTable, RemoteHead, recovery::Epochs,
 };
 
 /// Settings of the rules. They can change at any time.
@@ -84,6 +84,15 @@ pub enum Event {
     },
     /// The leader reported that the logs diverge after the end of this epoch.
     Diverged(EpochEnd),
+    /// The epochs of both logs agree, but the leader has another list of holes.
+    HolesDiffer {
+        /// The leader's list.
+        holes: Holes,
+        /// Log start of the leader.
+        log_start: Offset,
+        /// True if this replica is in sync or eligible to lead, by metadata that has the leader's epoch.
+        is_eligible: bool,
+    },
     /// The leader's log does not contain the end offset of this log.
     OutOfRange {
         /// Log start of the leader.
@@ -139,6 +148,8 @@ pub struct Effects {
     /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log, also before
     /// `start_over_at`.
     pub store_loss: bool,
+    /// Store the new value of [`Partition::holes`](crate::Partition::holes) with the log.
+    pub store_holes: bool,
     /// Store this [history](crate::recovery::LogReport::history) with the log. Sync it before
     /// [`Event::Lead`].
     pub store_history: Option<Epochs>,

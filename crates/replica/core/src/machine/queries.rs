@@ -1,10 +1,10 @@
 //! Queries about a partition, and access to its producers and verifications.
 
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset};
 
 use super::{Partition, Role, State};
 use crate::{
-    IsrProposal, LeaderEpochs, ProducerTable, RemoteReplica, Verifications,
+    EpochEnd, FetchPosition, IsrProposal, LeaderEpochs, ProducerTable, RemoteReplica, Verifications,
     replication::{FollowerCheck, Leader, Scrub},
 };
 
@@ -73,6 +73,29 @@ impl Partition {
                 Role::Follower { leader: *leader, leader_epoch: *leader_epoch }
             }
         }
+    }
+
+    /// Returns the epoch in which this replica leads.
+    pub fn leads(&self) -> Option<LeaderEpoch> {
+        self.leader().map(|leader| leader.leader_epoch)
+    }
+
+    /// Returns the leader to fetch from, with its epoch. A held replica has none.
+    pub fn follows(&self) -> Option<(NodeId, LeaderEpoch)> {
+        let State::Follower { leader, leader_epoch } = self.state else { return None };
+        (leader != NO_LEADER && leader != self.node).then_some((leader, leader_epoch))
+    }
+
+    /// Returns the newest leader epoch that this replica knows; -1 before the first one.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        match self.role() {
+            Role::Leader(leader_epoch) | Role::Follower { leader_epoch, .. } => leader_epoch,
+        }
+    }
+
+    /// Returns the point to which a reader must truncate, if its log diverges from this one.
+    pub fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
+        self.epochs.divergence(position.last_fetched_epoch, position.from, self.log_end)
     }
 
     /// Returns the leader epochs of the log.

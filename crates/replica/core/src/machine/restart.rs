@@ -44,6 +44,7 @@ impl Partition {
             log_end,
             last_epoch: last_epoch.unwrap_or(-1),
             has_hole: self.hole().is_some(),
+            hole_epoch: self.holes.epoch(),
         }
     }
 
@@ -143,7 +144,7 @@ mod tests {
         let partition = with_hole();
         assert_eq!(
             partition.position(),
-            Position { log_start: 0, log_end: 10, last_epoch: 1, has_hole: true }
+            Position { log_start: 0, log_end: 10, last_epoch: 1, has_hole: true, hole_epoch: -1 }
         );
         let report = partition.report(&Vec::new()).expect("there is no leader");
         assert_eq!((report.end, report.epochs, report.loss), (10, vec![(1, 0)], partition.loss()));

@@ -2,11 +2,18 @@
 
 use std::ops::Range;
 
-use ottla_types::Offset;
+use ottla_types::{Offset, ProducerEpoch, ProducerId};
 
 use super::ProducerTable;
 
 impl ProducerTable {
+    /// Returns the producers with open transactions, each with the epoch for a marker that replaces a lost
+    /// one.
+    pub fn to_abort(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
+        let open = self.iter().filter(|(_, one)| one.transaction_start().is_some());
+        open.map(|(id, one)| (id, one.epoch().max(0)))
+    }
+
     /// Forgets the batches in `holes`. Transactions stay as they are, because their markers may be lost, too.
     ///
     /// A producer without transactions becomes unknown if it has lost all its batches. So it can repeat them.
@@ -75,6 +82,7 @@ mod tests {
     fn keeps_transaction_and_epoch_when_batches_are_lost() {
         let table = without(3..20, true);
         assert_eq!(table.first_unstable(), Some(0));
+        assert_eq!(table.to_abort().collect::<Vec<_>>(), [(7, 1)]);
         assert_eq!(retry(&table, batch(9, true)), Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
         let fenced = BatchInfo { epoch: 0, ..batch(0, true) };
         assert_eq!(retry(&table, fenced), Err(ErrorCode::INVALID_PRODUCER_EPOCH));

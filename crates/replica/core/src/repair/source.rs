@@ -1,6 +1,14 @@
 //! Decides whether another replica serves all its committed records.
 
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+
+use crate::LeaderEpochs;
+
+/// True if a source's batch with this last offset and epoch may replace one in a log with the epochs `own`.
+/// From the source's high watermark on, a batch may come from a replaced leader.
+pub fn is_candidate(own: &LeaderEpochs, last: Offset, epoch: LeaderEpoch, high_watermark: Offset) -> bool {
+    last < high_watermark || own.epoch_of(last) == Some(epoch)
+}
 
 /// A source's response to a Fetch, with sound batches.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +46,8 @@ impl SourceRead {
         match (answer, std::mem::take(&mut self.seeks_start)) {
             // A follower may have learned a later log start from an earlier leader.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
+            // Only a source that lacks records serves such batches.
+            (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
             (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
             (Ok(served), false) => {
                 let end = served.high_watermark.min(self.end.unwrap_or(Offset::MAX));
@@ -83,8 +93,16 @@ mod tests {
     }
 
     #[test]
+    fn skips_unconfirmed_batch_when_its_epoch_differs() {
+        let own = LeaderEpochs::new([(1, 0), (3, 20)]);
+        assert_eq!([2, 3].map(|epoch| is_candidate(&own, 25, epoch, 10)), [false, true]);
+    }
+
+    #[test]
     fn refuses_the_source_when_it_is_damaged_or_short() {
         assert_eq!(read(20, 40, Some(30)), (false, vec![10, 40, 20, 30]));
         assert_eq!(read(0, 0, None), (false, vec![10, 40]));
+        let unconfirmed = Served { log_start: 0, high_watermark: 0, last: Some(9) };
+        assert_eq!(SourceRead::default().answered(Ok(unconfirmed)), Some(false));
     }
 }

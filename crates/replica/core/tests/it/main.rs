@@ -2,6 +2,7 @@
 
 mod compaction;
 mod memory;
+mod moves;
 mod partition;
 mod producers;
 mod properties;

@@ -109,6 +109,7 @@ fn show(effects: &Effects) -> String {
         store_history,
         propose_isr,
         moved,
+        store_holes: _,
         resigned,
     } = effects;
     if let Some(to) = truncate_to {

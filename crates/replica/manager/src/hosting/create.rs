@@ -63,6 +63,7 @@ impl Hosting {
             producers,
         )
         .with_remote_start(log.remote_start())
+        .with_holes(log.holes().inspect_err(|fault| dir.fail(fault)).unwrap_or_default())
         .after_restart(self.first && !dir.storage.was_clean(), loss);
         let settings = Arc::clone(settings);
         let clock = Arc::clone(&registry.clock);

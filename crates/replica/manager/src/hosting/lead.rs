@@ -32,7 +32,7 @@ impl Hosting {
 
     fn doubt(&self, replica: &Replica, term: &LeaderTerm) -> Option<Doubt> {
         // Old metadata may have lost an added partition, whose objects are still in the bucket.
-        let is_unchecked = self.changes.added.contains(&replica.id()) || replica.view().is_held;
+        let is_unchecked = self.changes.added.contains(&replica.id());
         replica.with(|owned| owned.partition.doubt(term)).or(is_unchecked.then_some(Doubt::Unchecked))
     }
 

@@ -8,7 +8,7 @@ use std::{
 
 use ottla_records::BatchHeader;
 use ottla_replica_core::{
-    AbortedTransaction, Lineage, ProducerTable, Role,
+    Lineage, SegmentEnd,
     retention::{RetentionLimits, StoredSegment},
 };
 use ottla_storage::{Fault, Piece, SealedSegment, Transfers};
@@ -42,18 +42,14 @@ pub struct SegmentCopy {
     pub offsets: Range<Offset>,
     /// Size in bytes.
     pub size: u64,
-    /// Leader epochs from the log start to the segment's end.
-    pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Producers at the segment's end.
-    pub producers: ProducerTable,
-    /// Aborted transactions whose markers are in the segment, ordered by them.
-    pub aborted: Vec<AbortedTransaction>,
+    /// The state of the log at its end.
+    pub end: SegmentEnd,
     replica: Arc<Replica>,
     sealed: SealedSegment,
 }
 
 fn leads(owned: &Owned, epoch: LeaderEpoch) -> bool {
-    owned.partition.role() == Role::Leader(epoch)
+    owned.partition.leads() == Some(epoch)
 }
 
 impl Replica {
@@ -63,7 +59,7 @@ impl Replica {
         let now = self.clock.wall();
         let retention = retention::limits(&self.settings.load());
         self.with_unless(DiskState::Stalls, |owned| {
-            let Role::Leader(leader_epoch) = owned.partition.role() else { return None };
+            let leader_epoch = owned.partition.leads()?;
             Some(LeaderLog {
                 leader_epoch,
                 segments: self.stored_segments(owned, now)?,
@@ -95,14 +91,11 @@ impl Replica {
             {
                 return None;
             }
-            let mut aborted = self.aborted_in(owned, offsets.clone())?;
-            let producers = owned.partition.producers().at_local_start(offsets.end, &aborted);
-            aborted.retain(|one| one.last_offset < offsets.end);
-            let mut epochs = owned.partition.epochs().entries().to_vec();
-            epochs.retain(|(_, start)| *start < offsets.end);
+            let aborted = self.aborted_in(owned, offsets.clone())?;
+            let end = SegmentEnd::of(&owned.partition, offsets.end, aborted);
             let size = sealed.size();
             let replica = Arc::clone(self);
-            Some(SegmentCopy { offsets, size, epochs, producers, aborted, replica, sealed })
+            Some(SegmentCopy { offsets, size, end, replica, sealed })
         })
     }
 

@@ -2,13 +2,18 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_records::{Batch, BatchBuilder};
-use ottla_replica_core::{BatchInfo, Doubt, Effects, Event, Lineage, Marker, RemoteHead, TransactionEnd};
-use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
+use ottla_records::{Batch, BatchBuilder, Stamped};
+use ottla_replica_core::{
+    BatchInfo, Doubt, Effects, Event, HeldLog, Marker, ProducerTable, RemoteHead, TransactionEnd,
+};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{DiskState, Replica, marker, replica::Owned};
+
+/// The end of a transaction that is open after the last copied segment.
+const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
 
 /// An elected replica that does not lead yet. [`release`](crate::ReplicaManager::release) lets it lead.
 #[derive(Clone, Debug)]
@@ -19,17 +24,6 @@ pub struct Held {
     pub leader_epoch: LeaderEpoch,
     /// The reason.
     pub doubt: Doubt,
-}
-
-/// The state of a held log.
-#[derive(Clone, Debug)]
-pub struct HeldLog {
-    /// Offsets and epochs.
-    pub lineage: Lineage,
-    /// See [`Partition::is_incomplete`](ottla_replica_core::Partition::is_incomplete).
-    pub is_incomplete: bool,
-    /// True if the first local files are lost.
-    pub lacks_first_files: bool,
 }
 
 /// The held replicas that tiered storage has not taken yet, at most one for each partition.
@@ -68,11 +62,7 @@ impl Held {
     /// Returns the state of the log. `None` if the disk does not answer.
     #[must_use]
     pub fn log(&self) -> Option<HeldLog> {
-        self.replica.with_unless(DiskState::Stalls, |owned| HeldLog {
-            lineage: owned.partition.lineage(),
-            is_incomplete: owned.partition.is_incomplete(),
-            lacks_first_files: owned.partition.lacks_first_files(),
-        })
+        self.replica.with_unless(DiskState::Stalls, |owned| HeldLog::of(&owned.partition))
     }
 
     /// Replaces the local log by an empty one after `head`, and aborts the head's open transactions. Waits
@@ -89,16 +79,17 @@ impl Held {
         changed.is_some() && self.replica.sync_log_start()
     }
 
-    /// Puts the remote records of `head` before the local log. Waits for the disk. `None` if the hold is
-    /// over, the local start has moved, or the disk fails.
+    /// Puts the remote records of `head` and the [`filler`] before the local log. Waits for the disk. `None`
+    /// if the hold is over, the local start has moved, or the disk fails.
     #[must_use]
-    pub fn attach_head(&self, head: &RemoteHead) -> Option<()> {
+    pub fn attach_head(&self, head: &RemoteHead, filler: &[Stamped]) -> Option<()> {
+        let end = filler.last().map_or(head.local_start, |last| last.header.next_offset());
         self.change(|owned, effects| {
-            if owned.partition.local_start() != head.local_start {
+            if owned.partition.local_start() != end {
                 return None;
             }
             let log = owned.log.as_mut()?;
-            self.replica.on_disk(|| log.attach_head(head))?;
+            self.replica.on_disk(|| log.prepend(filler).and_then(|()| log.attach_head(head)))?;
             let producers = self.replica.replay(log, &mut owned.lacks_producers);
             owned.partition.head_attached(head, producers, effects);
             Some(())
@@ -120,13 +111,8 @@ impl Held {
     /// Writes lost markers again. The coordinators have completed these transactions, and send no others.
     fn abort_open_transactions(&self, owned: &mut Owned, effects: &mut Effects) -> Option<()> {
         let wall = self.replica.clock.wall();
-        let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
-        let open = owned.partition.producers().iter().filter(|(_, one)| one.transaction_start().is_some());
-        let mut markers = Vec::new();
-        for ((id, producer), offset) in open.zip(owned.partition.log_end()..) {
-            let batch = marker(BatchBuilder::new(0), (id, producer.epoch().max(0)), end, wall.0);
-            markers.push(Batch::parse(&batch, 0).ok()?.stamp(offset, self.leader_epoch));
-        }
+        let markers =
+            aborts(owned.partition.producers(), owned.partition.log_end(), self.leader_epoch, wall)?;
         if markers.is_empty() {
             return Some(());
         }
@@ -135,8 +121,35 @@ impl Held {
         // After an error, the log may still have the first markers.
         for marker in markers.iter().filter(|marker| marker.header.base_offset < log.log_end()) {
             let batch = BatchInfo::from(&marker.header);
-            owned.partition.replicated(wall, &batch, self.leader_epoch, Some(end), effects);
+            owned.partition.replicated(wall, &batch, self.leader_epoch, Some(ABORT), effects);
         }
         written.map(drop)
     }
+}
+
+/// Returns markers that abort all open transactions, from the offset `base` on.
+fn aborts(producers: &ProducerTable, base: Offset, epoch: LeaderEpoch, time: Millis) -> Option<Vec<Stamped>> {
+    let markers = producers.to_abort().zip(base..).map(|(producer, offset)| {
+        let batch = marker(BatchBuilder::new(0), producer, ABORT, time.0);
+        Some(Batch::parse(&batch, 0).ok()?.stamp(offset, epoch))
+    });
+    markers.collect()
+}
+
+/// Returns batches without data for the lost offsets between `head` and `end`. They abort the head's open
+/// transactions, which a later marker could commit otherwise. `None` if the offsets are too few for that, or
+/// too many for a segment.
+#[must_use]
+pub fn filler(head: &RemoteHead, end: Offset, time: Millis) -> Option<Vec<Stamped>> {
+    if i32::try_from(end - head.local_start).ok()? == 0 {
+        return Some(Vec::new());
+    }
+    let (epoch, _) = head.epochs.latest()?;
+    let mut batches = aborts(&head.producers, head.local_start, epoch, time)?;
+    let next = batches.last().map_or(head.local_start, |last| last.header.next_offset());
+    if next < end {
+        let empty = BatchBuilder::new(0).last_offset(end - next - 1).build();
+        batches.push(Batch::parse(&empty, 0).ok()?.stamp(next, epoch));
+    }
+    (next <= end).then_some(batches)
 }

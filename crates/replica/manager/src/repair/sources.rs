@@ -10,7 +10,7 @@ use ottla_codec::messages::{
     fetch_response::PartitionData,
 };
 use ottla_records::batches_lenient;
-use ottla_replica_core::repair::{Served, SourceRead};
+use ottla_replica_core::repair::{Served, SourceRead, is_candidate};
 use ottla_service::spawn_job_on;
 use ottla_types::{ErrorCode, NodeId, Offset};
 use tokio::runtime::Handle;
@@ -50,12 +50,19 @@ impl<'a> Sources<'a> {
         let is_other = |node: &&NodeId| {
             **node != self.parts.registry.node && image.broker(**node).is_some_and(|broker| !broker.fenced)
         };
-        let others: Vec<_> =
-            image.partition_by_id(id.topic, id.partition)?.replicas.iter().filter(is_other).collect();
+        let assigned = image.partition_by_id(id.topic, id.partition)?;
+        let mut others: Vec<_> = assigned.replicas.iter().filter(is_other).collect();
+        // An unconfirmed batch must not hide a confirmed one.
+        others.sort_by_key(|node| !assigned.is_in_sync(**node));
         let offset = offset.max(self.replica.view().local_start);
+        let epochs = self.replica.lineage().epochs;
         others.into_iter().find_map(|node| {
-            let records = self.fetch(*node, offset, bytes).filter(|it| it.error_code == 0)?.records?;
-            batches_lenient(records.clone()).next()?.ok()?.verify_crc().ok().map(|()| records)
+            let answer = self.fetch(*node, offset, bytes).filter(|it| it.error_code == 0)?;
+            let records = answer.records?;
+            let first = batches_lenient(records.clone()).next()?.ok()?;
+            first.verify_crc().ok()?;
+            let epoch = first.header.partition_leader_epoch;
+            is_candidate(&epochs, first.header.last_offset(), epoch, answer.high_watermark).then_some(records)
         })
     }
 

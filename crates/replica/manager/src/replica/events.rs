@@ -12,7 +12,7 @@ use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 
 use super::{Owned, Replica, waiting::Wakeup};
-use crate::{future::FutureLog, load};
+use crate::{future::FutureLog, holes, load};
 
 impl Replica {
     /// Applies an event. True if the leader proposes another in-sync set.
@@ -29,7 +29,7 @@ impl Replica {
     /// an append, it counts as the earlier event.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
         let mut owned = blocking::lock(&self.owned);
-        if owned.partition.role() != Role::Leader(epoch) || owned.withdrawn.contains(&fetch.broker) {
+        if owned.partition.leads() != Some(epoch) || owned.withdrawn.contains(&fetch.broker) {
             return false;
         }
         let (wakeup, proposes) = self.apply(&mut owned, Event::FollowerFetched(fetch));
@@ -174,7 +174,9 @@ impl DiskLog<'_> {
             && partition.held_in().is_none()
         {
             let dir = &self.replica.place().dir;
-            self.replica.on_disk(|| dir.kept.add(self.replica, self.log, after))?;
+            // This may copy a whole segment.
+            let kept = dir.activity.run_long(|| dir.kept.add(self.replica, self.log, after));
+            kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
             dir.threads.scrub.alarm.ring();
         }
         Some(())
@@ -245,10 +247,14 @@ impl ReplicaLog for DiskLog<'_> {
         self.replica.place().dir.unstored.note(is_stored);
     }
 
+    fn store_holes(&mut self, partition: &Partition) {
+        let is_stored = self.replica.on_disk(|| holes::store(self.log, partition)).is_some();
+        self.replica.place().dir.unstored.note(is_stored);
+    }
+
     fn store_loss(&mut self, partition: &Partition) {
         *self.must_start_over &= partition.loss().is_some();
-        let is_stored = self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
-        self.replica.place().dir.unstored.note(is_stored);
+        self.store_holes(partition);
         let name = &self.replica.name;
         match (partition.loss(), partition.role()) {
             (Some(_), _) => {}

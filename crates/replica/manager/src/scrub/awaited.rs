@@ -1,4 +1,4 @@
-//! Scrubs the logs of leaders whose reassignment lowers the number of replicas (docs/adr/0062).
+//! Scrubs the logs of leaders whose reassignment removes replicas (docs/adr/0062).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -67,7 +67,15 @@ impl AwaitedScrubs {
         if replica.is_offline() || self.dir.activity.state() != DiskState::Answers {
             return (!self.dir.is_offline()).then_some(PAUSE);
         }
-        let leader_epoch = replica.with(|owned| owned.partition.awaited_scrub())?;
+        let Some(leader_epoch) = replica.with(|owned| owned.partition.awaited_scrub()) else {
+            // The progress stays while a replica of the move is out of sync.
+            // A large log might never pass otherwise.
+            let image = self.parts.registry.image();
+            let assigned = image.partition_by_id(replica.topic_id, replica.name.partition)?;
+            let goes_on =
+                !assigned.removing_replicas.is_empty() && scrub.leader_epoch == Some(assigned.leader_epoch);
+            return goes_on.then_some(PAUSE);
+        };
         if scrub.leader_epoch != Some(leader_epoch) {
             tracing::info!(
                 "{}: verifies its log, before a reassignment removes other replicas",

@@ -108,7 +108,7 @@ impl FetchContext {
             ReadAs::Uncommitted | ReadAs::Committed => false,
         };
         let nothing = preferred.is_some() || is_throttled;
-        let fetched = replica.read(&ReadRequest {
+        let request = ReadRequest {
             position: FetchPosition {
                 from: wanted.fetch_offset,
                 current_leader_epoch: wanted.current_leader_epoch,
@@ -120,7 +120,13 @@ impl FetchContext {
             max_bytes: if nothing { 0 } else { usize::try_from(wanted.max_bytes).unwrap_or(0).min(left) },
             at_least_one_batch: first && !nothing,
             reader: terms.reader,
-        });
+        };
+        let mut fetched = replica.read(&request);
+        if let (ReadAs::Follower(_), Some(epoch)) = (terms.reader, wanted.hole_epoch) {
+            replica.compare_holes(epoch, &mut fetched);
+        } else if terms.repairs && first {
+            replica.add_unconfirmed(wanted.fetch_offset, request.max_bytes, &mut fetched);
+        }
         if let ReadAs::Follower(broker) = terms.reader
             && !terms.has_waited
             && !fetched.is_final()

@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 use ottla_codec::{EncodeError, ErrorCodes, put_varint};
 use ottla_net::{Frame, Part};
-use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched};
+use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched, HOLES_TAG, Holes};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
 
@@ -57,6 +57,8 @@ pub(crate) struct PartitionReply {
     pub(crate) log_start: Offset,
     /// End of the last common epoch, if the reader's log diverges (version 12 on).
     pub(crate) diverging: Option<EpochEnd>,
+    /// The leader's holes, if the follower has others (version 12 on).
+    pub(crate) holes: Option<Holes>,
     /// End offset and epoch of a snapshot to fetch instead (version 12 on). Only for the metadata log.
     pub(crate) snapshot: Option<(Offset, LeaderEpoch)>,
     /// Replica that the consumer should read from instead (version 11 on); -1 for none.
@@ -114,6 +116,7 @@ impl PartitionReply {
                 last_stable_offset: fetched.view.last_stable_offset,
                 log_start: fetched.view.log_start,
                 diverging: fetched.diverging,
+                holes: fetched.holes,
                 aborted: fetched.aborted,
                 records: fetched.records,
                 ..Self::empty(index, fetched.error)
@@ -136,6 +139,7 @@ impl PartitionReply {
             last_stable_offset: -1,
             log_start: -1,
             diverging: None,
+            holes: None,
             snapshot: None,
             preferred_replica: NO_LEADER,
             current_leader: None,
@@ -147,7 +151,7 @@ impl PartitionReply {
     /// True if the reader can continue at its offset.
     #[must_use]
     pub(crate) fn is_plain(&self) -> bool {
-        self.error.is_ok() && self.diverging.is_none() && self.snapshot.is_none()
+        self.error.is_ok() && self.diverging.is_none() && self.snapshot.is_none() && self.holes.is_none()
     }
 }
 
@@ -268,7 +272,8 @@ impl Encoder {
         if self.shape.flexible {
             let tags = u32::from(partition.diverging.is_some())
                 + u32::from(partition.current_leader.is_some())
-                + u32::from(partition.snapshot.is_some());
+                + u32::from(partition.snapshot.is_some())
+                + u32::from(partition.holes.is_some());
             put_varint(&mut self.gather.out, tags);
             if let Some(end) = partition.diverging {
                 self.gather.out.put_slice(&[0, 13]); // tag, size
@@ -287,6 +292,11 @@ impl Encoder {
                 self.gather.out.put_i64(end_offset);
                 self.gather.out.put_i32(epoch);
                 self.gather.out.put_u8(0);
+            }
+            if let Some(holes) = partition.holes.as_ref().map(Holes::encode) {
+                put_varint(&mut self.gather.out, HOLES_TAG.unsigned_abs());
+                put_varint(&mut self.gather.out, holes.len() as u32);
+                self.gather.out.put_slice(&holes);
             }
         }
     }

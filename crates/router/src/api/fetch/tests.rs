@@ -14,7 +14,7 @@ use ottla_codec::{
     },
 };
 use ottla_net::{Frame, Part};
-use ottla_replica_manager::{AbortedTransaction, EpochEnd};
+use ottla_replica_manager::{AbortedTransaction, EpochEnd, HOLES_TAG, Holes};
 use ottla_types::{ErrorCode, TopicId};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -44,6 +44,7 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
     (head, aborted, tags, records()).prop_map(
         |(head, aborted, (diverging, leader, snapshot, preferred), records)| {
             let (index, error, high_watermark, last_stable_offset, log_start) = head;
+            let holes = (index % 2 == 0).then(|| Bytes::from_static(&[1; 13]));
             let ours = PartitionReply {
                 index,
                 error: ErrorCode(error),
@@ -52,6 +53,7 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
                 log_start,
                 diverging: diverging.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset }),
                 snapshot,
+                holes: holes.as_deref().and_then(Holes::decode),
                 preferred_replica: preferred,
                 current_leader: leader,
                 aborted: aborted.as_ref().map(|aborted| {
@@ -79,6 +81,7 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
                     aborted.into_iter().map(ended).collect()
                 }))
                 .with_records(Some(records.into_iter().flat_map(|(_, bytes)| bytes).collect()));
+            theirs.unknown_tagged_fields.extend(holes.map(|holes| (HOLES_TAG, holes)));
             if let Some((epoch, end)) = diverging {
                 theirs.diverging_epoch = EpochEndOffset::default().with_epoch(epoch).with_end_offset(end);
             }

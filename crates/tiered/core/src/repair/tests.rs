@@ -1,10 +1,10 @@
 //! Tests of the rules that repair a log and its catalog.
 
-use ottla_replica_core::{LeaderEpochs, retention::StoredSegment};
+use ottla_replica_core::{BatchInfo, HeldLog, LeaderEpochs, ProducerTable, retention::StoredSegment};
 use uuid::Uuid;
 
 use super::*;
-use crate::{Catalog, SegmentId, samples};
+use crate::{Catalog, SegmentId, samples, scan::Chain};
 
 const NOW: Millis = Millis(1000);
 
@@ -55,11 +55,20 @@ fn mends_incomplete_log_only_when_bucket_has_all_of_it() {
 fn finds_head_when_the_first_files_are_lost() {
     let whole = [segment(0..10, 1), segment(10..30, 1), segment(10..20, 3), segment(10..20, 5)];
     let lost = log(&[(4, 15)], 15..40);
-    assert_eq!(segment_before(&lost, &whole), Some(&whole[2]));
+    assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[2]));
     let head = crate::scan::Chain::head_of(&lost, &whole, &whole[2], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 15));
     assert_eq!(head.epochs.entries(), [(1, 0), (3, 10)]);
-    assert_eq!(segment_before(&log(&[(4, 31)], 31..40), &whole), None, "offset 30 was never copied");
+}
+
+#[test]
+fn keeps_earlier_copies_when_a_lost_file_has_none() {
+    let whole = [segment(0..10, 1), segment(10..20, 1), segment(30..35, 4)];
+    let lost = log(&[(4, 30)], 30..40);
+    assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[1]));
+    let head = crate::scan::Chain::head_of(&lost, &whole, &whole[1], &[(1, 0)], Default::default());
+    assert_eq!((head.log_start, head.local_start), (0, 20));
+    assert_eq!(segment_before(&lost, 25, &whole), None, "the offsets 20 to 24 were in the bucket");
 }
 
 #[test]
@@ -140,4 +149,59 @@ fn scrubs_again_when_catalog_is_reset_during_a_scrub() {
     assert_eq!(due_at(&schedule), Some(20));
     schedule.scrubbed(basis(1), 0, Millis(0));
     assert_eq!(due_at(&schedule), Some(100));
+}
+
+#[test]
+fn skips_deleted_offsets_only_when_the_log_is_empty() {
+    let held = |lineage| HeldLog { lineage, is_incomplete: false, lost_start: None };
+    assert_eq!(plan(&held(log(&[], 0..0)), 9, &[], 20), Step::StartAt(20));
+    assert_eq!(plan(&held(log(&[], 0..0)), 9, &[], 0), Step::Lead);
+    assert_eq!(plan(&held(log(&[(1, 0)], 0..5)), 9, &[], 20), Step::Lead);
+}
+
+#[test]
+fn waits_when_a_damaged_segment_may_be_the_last() {
+    let intact = vec![segment(0..10, 1)];
+    let waits = |base, marked, active_base| {
+        let id = SegmentId(Uuid::nil());
+        let objects = SegmentObjects {
+            stem: String::new(),
+            base,
+            id,
+            log: None,
+            indexes: None,
+            manifest: None,
+            marked,
+            modified: NOW,
+        };
+        let scan =
+            Scan { intact: intact.clone(), damaged: vec![(objects, String::new())], ..Scan::default() };
+        Survey { scan, ..Survey::default() }.whole(&Segments::default(), active_base).is_err()
+    };
+    assert!(waits(10, None, 10));
+    assert!(!waits(9, None, 0), "an intact segment ends later");
+    assert!(!waits(10, None, 11), "the log has sealed it");
+    assert!(!waits(10, Some(NOW), 0), "it is deleted");
+}
+
+#[test]
+fn forgets_producers_when_it_resumes_from_the_bucket() {
+    let mut producers = ProducerTable::default();
+    let batch = BatchInfo {
+        producer_id: 7,
+        epoch: 0,
+        first_sequence: 0,
+        last_sequence: 0,
+        base_offset: 0,
+        last_offset: 0,
+        max_timestamp: NOW,
+        transactional: false,
+        control: false,
+    };
+    producers.record(&batch, NOW);
+    let chain =
+        || Chain::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], producers.clone(), 0..0);
+    let head = resumed_head(&log(&[(1, 0)], 0..10), chain(), 0).expect("the bucket has the local records");
+    assert_eq!((head.local_start, head.producers.iter().count()), (30, 0));
+    assert_eq!(resumed_head(&log(&[(1, 0)], 0..11), chain(), 0), Err(10..20));
 }

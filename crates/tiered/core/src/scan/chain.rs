@@ -50,7 +50,7 @@ impl Chain {
         // The epochs begin at the log start at the time of the copy, which may be later than the backup.
         let log_start = epochs.first().map_or(remote.start, |(_, start)| remote.start.max(*start));
         let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
-        let head = RemoteHead { log_start: end, local_start: end, ..RemoteHead::default() };
+        let head = RemoteHead::empty_at(end);
         let mut chain = Self { segments, head, absent: log_start..remote.end, ..Self::default() };
         if log_start >= end {
             return chain;
@@ -93,7 +93,7 @@ impl Chain {
         producers: ProducerTable,
     ) -> RemoteHead {
         let mut cut = last.clone();
-        cut.offsets.end = log.local_start;
+        cut.offsets.end = last.offsets.end.min(log.local_start);
         cut.epochs.retain(|(_, first)| *first < log.local_start);
         let segments = whole.iter().filter(|one| one.id != last.id).cloned().chain([cut]).collect();
         Self::new(segments, epochs, producers, log.log_start..log.local_start).head

@@ -1,7 +1,5 @@
 //! Compares a held replica with the bucket, and lets it continue after the last copied segment.
 
-use std::{collections::HashSet, sync::Arc};
-
 use bytes::Bytes;
 use ottla_codec::messages::{
     AlterPartitionRequest, BrokerId,
@@ -9,16 +7,16 @@ use ottla_codec::messages::{
 };
 use ottla_net::blocking::block_in_place;
 use ottla_replica_core::{Lineage, NO_BROKER_EPOCH, RemoteHead, recovery::USED_EPOCH_TAG};
-use ottla_replica_manager::{ControllerLink as _, Held, HeldLog};
+use ottla_replica_manager::{ControllerLink as _, Held, filler};
 use ottla_tiered_core::{
     RemoteSegment, Segments,
-    repair::{Step, gap_with_local_records, is_behind, next_step, segment_before},
+    repair::{Step, is_behind, plan, resumed_head},
     scan::Chain,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use tracing::warn;
 
-use super::Survey;
+use super::survey;
 use crate::{
     scan,
     shared::{JobContext, NO_DISK},
@@ -35,30 +33,24 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
     // The history needs the catalog's topic, which old metadata may lack.
     shared.metadata.want_topic();
     let known = shared.metadata.with(held.replica.id(), Segments::clone).unwrap_or_default();
-    let survey = Survey::take(shared, &held.replica, &known).await?;
-    let HeldLog { lineage: log, is_incomplete, lacks_first_files } =
-        block_in_place(|| held.log()).ok_or(NO_DISK)?;
-    if known.finished().any(|segment| survey.lacks(&segment) && is_behind(&log, &segment)) {
+    let survey = survey(shared, &held.replica, &known).await?;
+    let state = block_in_place(|| held.log()).ok_or(NO_DISK)?;
+    let log = &state.lineage;
+    if known.finished().any(|segment| survey.lacks(&segment) && is_behind(log, &segment)) {
         // The objects may have expired, or this broker may see the wrong store.
         shared.owner.confirm().await?;
     }
-    let whole = whole_segments(&known, &survey);
-    check_damage(&survey, &whole, held.active_base())?;
-    let deleted_ends = survey.scan.marked.iter().map(|segment| segment.offsets.end);
-    let deleted_end = deleted_ends.fold(known.deleted_end(), Offset::max);
-    let head = match next_step(&log, is_incomplete, held.leader_epoch, &whole) {
+    let whole =
+        survey.whole(&known, held.active_base()).map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
+    let deleted_end = survey.deleted_end(&known);
+    let head = match plan(&state, held.leader_epoch, &whole, deleted_end) {
         Step::SkipEpochs(used) => return skip_epochs(shared, held, used).await.map(|()| false),
         Step::ContinueAfter(last) => {
             let end = last.offsets.end;
-            read_head(shared, &log, whole, end, deleted_end).await?
+            read_head(shared, log, whole, end, deleted_end).await?
         }
-        // All copied records are deleted, but consumers still have their offsets.
-        Step::Lead if log.log_start == log.log_end && log.log_end < deleted_end => {
-            RemoteHead { log_start: deleted_end, local_start: deleted_end, ..RemoteHead::default() }
-        }
-        Step::Lead if lacks_first_files => {
-            return attach_head(shared, held, &log, &whole).await.map(|()| true);
-        }
+        Step::StartAt(start) => RemoteHead::empty_at(start),
+        Step::AttachHead(last) => return attach_head(shared, held, log, last, &whole).await.map(|()| true),
         Step::Lead => return Ok(true),
     };
     let end = head.local_start;
@@ -75,20 +67,27 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
     Ok(true)
 }
 
-/// Lets the bucket stand in for the lost first files of a log. The leader would delete their copies
-/// otherwise.
+/// Lets the bucket stand in for the lost first files of a log.
 async fn attach_head(
     shared: &JobContext,
     held: &Held,
     log: &Lineage,
+    last: &RemoteSegment,
     whole: &[RemoteSegment],
 ) -> Result<(), String> {
-    let Some(last) = segment_before(log, whole) else { return Ok(()) };
     let read = scan::indexes(&shared.bucket, last).await.map_err(|error| error.to_string())?;
     let indexes = read.map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
-    let head = Chain::head_of(log, whole, last, &indexes.epochs, indexes.producers_before(log.local_start));
+    let end = last.offsets.end.min(log.local_start);
+    let head = Chain::head_of(log, whole, last, &indexes.epochs, indexes.producers_before(end));
     if head.extends(held.replica.view().log_start) {
-        block_in_place(|| held.attach_head(&head)).ok_or(NO_DISK)?;
+        let filler = filler(&head, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
+            format!(
+                "its files with the offsets {end} to {} are lost, and no empty segment can replace them. Restore \
+                 the files, or stop the broker and move the partition's directory away",
+                log.local_start - 1
+            )
+        })?;
+        block_in_place(|| held.attach_head(&head, &filler)).ok_or(NO_DISK)?;
         warn!(
             "{} has lost its first files. It serves the offsets {} to {} from the bucket",
             held.replica.name(),
@@ -97,22 +96,6 @@ async fn attach_head(
         );
     }
     Ok(())
-}
-
-/// Returns the undeleted segments whose objects exist.
-fn whole_segments(known: &Segments, survey: &Survey) -> Vec<RemoteSegment> {
-    let marked = survey.listed.iter().filter(|objects| objects.marked.is_some());
-    let marked: HashSet<_> = marked.map(|objects| objects.id).collect();
-    let finished = known.finished().filter(|one| !survey.lacks(one) && !marked.contains(&one.id));
-    finished.map(Arc::unwrap_or_clone).chain(survey.scan.intact.iter().cloned()).collect()
-}
-
-/// Fails if a damaged segment may be the last one. The log would then reuse its offsets.
-fn check_damage(survey: &Survey, whole: &[RemoteSegment], active_base: Offset) -> Result<(), String> {
-    let end = whole.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
-    let last =
-        survey.scan.damaged.iter().find(|(objects, _)| objects.base >= end && objects.marked.is_none());
-    last.map_or(Ok(()), |(_, damage)| Err(format!("{damage}. {MEND_OBJECTS}")))
 }
 
 /// Returns the head of the log that the bucket has up to `end`.
@@ -124,22 +107,19 @@ async fn read_head(
     deleted_end: Offset,
 ) -> Result<RemoteHead, String> {
     let read = scan::chain(&shared.bucket, whole, log.log_start..log.local_start).await;
-    let (mut chain, problems) = read.map_err(|error| error.to_string())?;
+    let (chain, problems) = read.map_err(|error| error.to_string())?;
     if chain.head.local_start != end {
         let damage = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
         return Err(format!("{damage}. {MEND_OBJECTS}"));
     }
-    if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
-        return Err(format!(
+    resumed_head(log, chain, deleted_end).map_err(|gap| {
+        format!(
             "the bucket lacks the offsets {} to {}, and the outdated local log has some of them. Restore the \
              objects, or stop the broker and move the partition's directory away",
             gap.start,
             gap.end - 1
-        ));
-    }
-    // Old metadata hands out producer ids again. A new producer's batches would then pass for duplicates.
-    chain.head.producers.expire(Millis(0), i64::MIN);
-    Ok(chain.head)
+        )
+    })
 }
 
 /// Asks the controller for a leader epoch above `used`.

@@ -13,7 +13,7 @@ use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicPartitionId};
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
-use super::Survey;
+use super::{Survey, survey};
 use crate::{
     copy::{Purpose, copy},
     metadata::NOT_READY,
@@ -62,7 +62,7 @@ pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let basis = Basis { leader_epoch: *epoch, resets: shared.metadata.resets() };
     let before = decide(leadership, |segments, _| segments.clone())?;
-    let survey = Survey::take(shared, replica, &before).await?;
+    let survey = survey(shared, replica, &before).await?;
     enter_found(leadership, &survey).await?;
     let absent = before.finished().filter(|segment| survey.lacks(segment)).collect();
     let lost = copy_again(leadership, absent).await?;

@@ -5,7 +5,8 @@ use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
 use ottla_net::blocking::block_in_place;
 use ottla_records::{Batch, Stamped};
-use ottla_replica_manager::{Held, HeldLog};
+use ottla_replica_core::HeldLog;
+use ottla_replica_manager::Held;
 use ottla_tiered_core::{
     backup::{
         chunk::{Chunk, directory},

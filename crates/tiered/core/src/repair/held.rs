@@ -1,0 +1,89 @@
+//! Decides whether a held replica gives up its log for that of the bucket.
+
+use std::{collections::HashSet, ops::Range, sync::Arc};
+
+use ottla_replica_core::{HeldLog, Lineage, RemoteHead};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use super::{Step, gap_with_local_records, next_step, segment_before};
+use crate::{
+    RemoteSegment, SegmentId, Segments,
+    scan::{Chain, Scan, SegmentObjects},
+};
+
+/// The objects of one partition.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// The listing.
+    pub listed: Vec<SegmentObjects>,
+    /// The segments that the catalog lacks, or has as unfinished copies.
+    pub scan: Scan,
+    /// The listed segments that have all their objects.
+    pub complete: HashSet<SegmentId>,
+}
+
+impl Survey {
+    /// True if an object of the segment is missing. Custom metadata can name objects outside of the listing.
+    pub fn lacks(&self, segment: &RemoteSegment) -> bool {
+        segment.custom.is_none() && !self.complete.contains(&segment.id)
+    }
+
+    /// Returns the undeleted segments whose objects exist. `active_base` is the base offset of the local
+    /// log's active segment.
+    ///
+    /// # Errors
+    /// The damage of a segment that may be the last one. The log would reuse its offsets.
+    pub fn whole(&self, known: &Segments, active_base: Offset) -> Result<Vec<RemoteSegment>, &str> {
+        let marked = self.listed.iter().filter(|objects| objects.marked.is_some());
+        let marked: HashSet<_> = marked.map(|objects| objects.id).collect();
+        let finished = known.finished().filter(|one| !self.lacks(one) && !marked.contains(&one.id));
+        let whole: Vec<_> =
+            finished.map(Arc::unwrap_or_clone).chain(self.scan.intact.iter().cloned()).collect();
+        let end = whole.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
+        match self.scan.damaged.iter().find(|(objects, _)| objects.base >= end && objects.marked.is_none()) {
+            Some((_, damage)) => Err(damage),
+            None => Ok(whole),
+        }
+    }
+
+    /// Returns the end of the deleted segments, also of those that only the bucket knows.
+    pub fn deleted_end(&self, known: &Segments) -> Offset {
+        self.scan.marked.iter().map(|segment| segment.offsets.end).fold(known.deleted_end(), Offset::max)
+    }
+}
+
+/// Returns the next step of a replica that is elected in `epoch`. The last two arguments come from a
+/// [`Survey`].
+pub fn plan<'a>(
+    held: &HeldLog,
+    epoch: LeaderEpoch,
+    whole: &'a [RemoteSegment],
+    deleted_end: Offset,
+) -> Step<'a> {
+    let log = &held.lineage;
+    match next_step(log, held.is_incomplete, epoch, whole) {
+        Step::Lead if log.log_start == log.log_end && log.log_end < deleted_end => Step::StartAt(deleted_end),
+        Step::Lead => {
+            let last = held.lost_start.and_then(|start| segment_before(log, start, whole));
+            last.map_or(Step::Lead, Step::AttachHead)
+        }
+        step => step,
+    }
+}
+
+/// Returns the head that replaces `log` in [`Step::ContinueAfter`].
+///
+/// # Errors
+/// A gap of the bucket in which the log has the only copy of records.
+pub fn resumed_head(
+    log: &Lineage,
+    mut chain: Chain,
+    deleted_end: Offset,
+) -> Result<RemoteHead, Range<Offset>> {
+    if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
+        return Err(gap.clone());
+    }
+    // Old metadata hands out producer ids again. A new producer's batches would then pass for duplicates.
+    chain.head.producers.expire(Millis(0), i64::MIN);
+    Ok(chain.head)
+}
