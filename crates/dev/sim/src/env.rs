@@ -32,6 +32,8 @@ pub(crate) enum Risk {
 /// An event that the checks or the trace need to know.
 #[derive(Clone, Debug)]
 pub(crate) enum Note {
+    /// A broker whose disk answers sends a heartbeat with these reports.
+    Reports(Vec<(TopicPartitionId, LeaderEpoch)>),
     /// A controller has received the report about a log without a leader in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
     /// This broker starts to lead in this epoch.
@@ -44,6 +46,8 @@ pub(crate) enum Note {
     Repairs { copied: Copied },
     /// A damaged replica gave up all its records.
     StartedOver { tp: TopicPartitionId },
+    /// A follower sets these offsets aside, because its leader has other holes.
+    TookHole { tp: TopicPartitionId, offsets: Range<Offset> },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.

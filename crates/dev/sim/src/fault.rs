@@ -68,6 +68,8 @@ faults! {
     TwoLeaders = "two-leaders", by "one-leader-per-epoch", with [];
     /// Leaders do not check the sequence numbers of idempotent producers.
     SkipSequenceCheck = "skip-sequence-check", by "producer-batches-in-order", with [];
+    /// Leaders take any batch of an unknown producer, although they have refused the one before it.
+    ForgetRefusals = "forget-refusals", by "producer-batches-in-order", with [stormy, deletes];
     /// A new leader starts with an empty producer table.
     ForgetProducers = "forget-producers", by "producer-batches-in-order", with [];
     /// A follower truncates its log to its own high watermark, as before KIP-101.
@@ -138,6 +140,10 @@ faults! {
     FollowerSkipsSync = "follower-skips-sync", by "in-sync-have-synced", with [always_syncs, blackouts];
     /// Brokers do not report their logs, so the last known leader leads after a crash of all replicas.
     ElectLastLeader = "elect-last-leader", by "most-complete-leads", with [blackouts];
+    /// Heartbeats lack the reports about some logs without a leader.
+    WithholdReports = "withhold-reports", by "logs-are-reported", with [blackouts];
+    /// The controller gives up the wait for absent replicas before the timeout.
+    EndWaitEarly = "end-wait-early", by "most-complete-leads", with [blackouts, ends_recovery_wait];
     /// A start treats the loss of synced records like a torn end.
     HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
     /// A voter with a new disk votes before it has caught up.
@@ -161,6 +167,9 @@ faults! {
         with [share_groups, stormy, always_syncs];
     /// A leader takes the holes in the stored state for accepted records (KAFKA-18494).
     SkipHoles = "skip-holes", by "share-start-passes-finished", with [share_groups, stormy, always_syncs];
+    /// A leader tells the share coordinator nothing about its log, as in Kafka.
+    HideLogHistory = "hide-log-history", by "share-start-passes-finished",
+        with [share_groups, stormy, unclean, blackouts];
     /// A leader takes a write of state for stored, although it has failed.
     IgnoreFailedWrite = "ignore-failed-write", by "share-confirmed-stays",
         with [share_groups, stormy, always_syncs];

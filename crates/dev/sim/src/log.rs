@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_replica_core::{
-    BatchInfo, LeaderEpochs, ProducerTable, TransactionEnd,
+    BatchInfo, Holes, LeaderEpochs, ProducerTable, TransactionEnd,
     recovery::{Epochs, Loss},
     retention::StoredSegment,
 };
@@ -127,6 +127,10 @@ pub(crate) struct Log {
     pub(crate) loss: Option<Loss>,
     /// The stored history with which the replica last became leader.
     pub(crate) history: Epochs,
+    /// The stored holes of elected logs.
+    pub(crate) holes: Holes,
+    /// The healthy batches in `-stray` directories.
+    kept: Vec<Batch>,
     /// `replication-offset-checkpoint`.
     high_watermark: Offset,
 }
@@ -145,12 +149,18 @@ impl Log {
 
     /// Returns the records from `from` on that can be read from the local log start without a gap.
     pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, Entry)> {
-        let entries = (self.start..self.end).map_while(|offset| Some((offset, self.entry(offset)?)));
+        let entries = (self.start..self.hole().unwrap_or(self.end))
+            .map_while(|offset| Some((offset, self.entry(offset)?)));
         entries.filter(|(offset, _)| *offset >= from).collect()
     }
 
     pub(crate) fn end(&self) -> Offset {
         self.end
+    }
+
+    /// Returns the hole of the stored loss.
+    pub(crate) fn hole(&self) -> Option<Offset> {
+        self.loss?.hole
     }
 
     pub(crate) fn recovery_point(&self) -> Offset {
@@ -213,9 +223,18 @@ impl Log {
         let recovery_point = offset;
         let checkpoint = Some(offset);
         let loss = self.loss;
-        let history = std::mem::take(&mut self.history);
-        *self =
-            Self { start: offset, end: offset, recovery_point, checkpoint, loss, history, ..Self::default() };
+        let Self { history, holes, kept, .. } = std::mem::take(self);
+        *self = Self {
+            start: offset,
+            end: offset,
+            recovery_point,
+            checkpoint,
+            loss,
+            history,
+            holes,
+            kept,
+            ..Self::default()
+        };
     }
 
     /// Returns the batches that are not deleted, each as a segment of one byte.

@@ -8,7 +8,7 @@ use ottla_groups as groups;
 use ottla_metadata::Image;
 use ottla_raft::VoterChange;
 use ottla_replica_core::{
-    AbortedTransaction, EpochEnd, FetchPosition,
+    AbortedTransaction, EpochEnd, FetchPosition, Holes,
     fetcher::{PartitionFetch, SessionRequest},
 };
 use ottla_share_core::state;
@@ -20,6 +20,7 @@ use crate::{
     balancer::Described,
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
+    network::Turn,
     sharing::ShareRequest,
     tiering::LocalStart,
 };
@@ -31,6 +32,10 @@ pub(crate) struct FetchPartition {
     pub(crate) position: FetchPosition,
     /// Log start of the follower; -1 for consumers.
     pub(crate) log_start: Offset,
+    /// Epoch of the follower's holes, if it asks for their comparison.
+    pub(crate) hole_epoch: Option<LeaderEpoch>,
+    /// True if a damaged replica asks.
+    pub(crate) repairs: bool,
 }
 
 impl FetchPartition {
@@ -38,7 +43,7 @@ impl FetchPartition {
     pub(crate) fn of_consumer(tp: TopicPartitionId, from: Offset) -> Self {
         let position =
             FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };
-        Self { tp, position, log_start: -1 }
+        Self { tp, position, log_start: -1, hole_epoch: None, repairs: false }
     }
 }
 
@@ -48,6 +53,7 @@ pub(crate) struct FetchedPartition {
     pub(crate) tp: TopicPartitionId,
     pub(crate) error: ErrorCode,
     pub(crate) diverging: Option<EpochEnd>,
+    pub(crate) holes: Option<Holes>,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
     pub(crate) batches: Vec<Batch>,
@@ -150,6 +156,7 @@ pub(crate) enum Message {
     },
     /// A Produce with acks=all.
     Produce {
+        turn: Turn,
         id: u64,
         tp: TopicPartitionId,
         batch: Batch,

@@ -43,7 +43,6 @@ enum Replacement {
     Due,
     /// This voter is cut off, so that it lags.
     Lagging(NodeId),
-    Done,
 }
 
 impl Nemesis {
@@ -88,12 +87,15 @@ pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// True if the quorum keeps a majority without this node's disk. While voters come and go, any one may be
-/// needed.
+/// True if the quorum keeps a majority without this node's disk.
 fn is_dispensable(world: &World, node: NodeId) -> bool {
     let controllers = &world.known.controllers;
-    let is_whole = |id| world.nodes.get(id).is_some_and(|it| !it.disk.quorum.is_replacement);
-    !controllers.contains(&node) || (!world.variant.joiners && controllers.iter().all(is_whole))
+    let is_whole = |id: &NodeId| {
+        world.nodes.get(id).is_some_and(|it| {
+            it.disk.quorum.replacements == 0 || it.controller.as_ref().is_some_and(|it| it.has_returned(*id))
+        })
+    };
+    !controllers.contains(&node) || (world.variant.keeps_founders() && controllers.iter().all(is_whole))
 }
 
 /// Causes one fault, or ends the network cuts.
@@ -207,14 +209,13 @@ pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
     world.oracle.hit(node, hit, Cause::LostFiles);
 }
 
-/// Gives a node an empty disk. A run has one such fault, because no quorum survives the loss of its majority.
+/// Gives a node an empty disk. Controllers take turns, because no quorum survives the loss of its majority.
 ///
 /// The worst moment for a voter comes if another one lags, and the third is then out of reach. So the first
 /// call for a voter only cuts that voter off. The next fault replaces the disk of another voter.
 fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     let mut voters = world.known.controllers.clone();
     let replaced = match world.nemesis.replacement {
-        Replacement::Done => return,
         Replacement::Due if !is_dispensable(world, node) => return,
         Replacement::Lagging(lagging) if !is_dispensable(world, lagging) => {
             return world.nemesis.replacement = Replacement::Due;
@@ -232,7 +233,7 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
             voters[0]
         }
     };
-    world.nemesis.replacement = Replacement::Done;
+    world.nemesis.replacement = Replacement::Due;
     crash(world, replaced, End::Killed);
     let hit = world.nodes.get_mut(&replaced).expect("the node exists").disk.replace();
     world.oracle.hit(replaced, hit, Cause::LostFiles);

@@ -24,6 +24,8 @@ pub(crate) struct Network {
     pub(crate) delay: (i64, i64),
     /// By the side that opened the connection, and the other side.
     connections: BTreeMap<(Addr, Addr), Connection>,
+    /// Number of delivered batches, by [`Turn::connection`].
+    delivered: BTreeMap<u64, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,6 +33,20 @@ struct Connection {
     broken_until: u64,
     /// Arrival of the last request and of the last response.
     last: [u64; 2],
+}
+
+/// The place of a batch on its connection. Leaders rely on a connection to skip no batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Turn {
+    pub(crate) connection: u64,
+    /// Number of earlier batches.
+    pub(crate) number: u64,
+}
+
+impl Turn {
+    pub(crate) fn first(connection: u64) -> Self {
+        Self { connection, number: 0 }
+    }
 }
 
 /// The fate of a message on a connection.
@@ -116,6 +132,14 @@ impl Network {
         }
         *connection = Connection { broken_until: now + 500, last: [0; 2] };
         Some(now + 500)
+    }
+
+    /// Counts a batch as delivered. False if a pause or a refusal has held back an earlier one.
+    pub(crate) fn take_turn(&mut self, turn: Turn) -> bool {
+        let delivered = self.delivered.entry(turn.connection).or_default();
+        let is_next = *delivered == turn.number;
+        *delivered += u64::from(is_next);
+        is_next
     }
 
     pub(crate) fn cut(&mut self, from: Addr, to: Addr) {

@@ -69,11 +69,13 @@ fn topics(world: &mut World) -> Vec<Wanted> {
     if variant.share_groups {
         topics.extend([(SHARE_STATE_TOPIC, 2), (DEAD_LETTERS, 1), (JOBS, 2)]);
     }
+    let is_unclean =
+        |name: &str| if is_internal_topic(name) { variant.unclean_internal } else { variant.unclean };
     let wanted = |(name, partitions): (&str, i32)| Wanted {
         name: name.to_owned(),
         partitions,
         min_isr: i32::try_from(world.rng.between(1, 2)).expect("few"),
-        unclean: variant.unclean && !is_internal_topic(name) && world.rng.permille(700),
+        unclean: is_unclean(name) && world.rng.permille(700),
     };
     topics.into_iter().map(wanted).collect()
 }

@@ -13,7 +13,7 @@ use ottla_raft::{
 };
 use ottla_replica_core::recovery::{REPORTS_TAG, decode_reports};
 use ottla_state_machine::Token;
-use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
@@ -52,8 +52,8 @@ pub(crate) struct QuorumDisk {
     /// Number of batches at the end of `facts` that are not committed. Always 0 without the fault
     /// `apply-uncommitted`.
     premature: usize,
-    /// True if this disk replaces a lost one.
-    pub(crate) is_replacement: bool,
+    /// Number of disks that this node has lost.
+    pub(crate) replacements: i32,
 }
 
 impl std::fmt::Debug for QuorumDisk {
@@ -69,7 +69,7 @@ impl QuorumDisk {
 
     /// Returns the empty disk that replaces this one.
     pub(crate) fn successor(&self) -> Self {
-        Self { is_replacement: true, ..Self::default() }
+        Self { replacements: self.replacements + 1, ..Self::default() }
     }
 
     fn end(&self) -> Offset {
@@ -127,6 +127,8 @@ impl Keys for Unsynced {
 
 /// `broker.session.timeout.ms`.
 pub(crate) const SESSION_MS: i64 = 900;
+/// The short `ottla.unclean.recovery.timeout.ms`. As in a real cluster, a dead broker is fenced before it.
+pub(crate) const RECOVERY_TIMEOUT_MS: i64 = SESSION_MS + 100;
 /// Time between two announcements of a controller to the others.
 const ANNOUNCE_MS: i64 = 300;
 /// Time after which a snapshot without confirmation counts as lost.
@@ -167,8 +169,8 @@ fn varint(mut number: u64) -> Vec<u8> {
 fn settings(env: &Env<'_>) -> Arc<Settings> {
     let mut config = ottla_config::Settings::default();
     if env.variant.ends_recovery_wait {
-        // As in a real cluster, a dead broker is fenced before the timeout.
-        let timeout_ms = (SESSION_MS + 100).to_string();
+        let timeout_ms =
+            if env.has(PlantedFault::EndWaitEarly) { 1 } else { RECOVERY_TIMEOUT_MS }.to_string();
         config.set("ottla.unclean.recovery.timeout.ms", &timeout_ms, ottla_config::Origin::Argument);
     }
     Arc::new(Settings {
@@ -196,12 +198,10 @@ fn codec() -> Codec<Faulty> {
     }
 }
 
-/// Tells the oracle of the reports about logs in a heartbeat.
-fn note_reports(env: &mut Env<'_>, request: &BrokerHeartbeatRequest) {
+/// Returns the logs that a heartbeat reports, each with its leader epoch.
+pub(crate) fn reported(request: &BrokerHeartbeatRequest) -> Vec<(TopicPartitionId, LeaderEpoch)> {
     let reports = request.unknown_tagged_fields.get(&REPORTS_TAG).and_then(|bytes| decode_reports(bytes));
-    for (tp, report) in reports.unwrap_or_default() {
-        env.note(Note::Reported { broker_epoch: request.broker_epoch, tp, epoch: report.leader_epoch });
-    }
+    reports.into_iter().flatten().map(|(tp, report)| (tp, report.leader_epoch)).collect()
 }
 
 fn directory(node: NodeId) -> Uuid {
@@ -222,7 +222,7 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
     let node = env.node;
     let dynamic = env.variant.is_dynamic();
     // An operator formats a new disk with the old command, or without voters and with a new directory id.
-    let is_new = disk.is_replacement && env.variant.changes_directory;
+    let is_new = disk.replacements > 0 && env.variant.changes_directory;
     let fixed = |id: &NodeId| Voter { id: *id, directory_id: Uuid::nil(), endpoints: Vec::new() };
     let founders = &controllers[..FOUNDERS.min(controllers.len())];
     let initial_voters = match (dynamic, founders.contains(&node) && !is_new) {
@@ -231,7 +231,11 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
         (true, false) if env.has(PlantedFault::JoinerFounds) => InitialVoters::Dynamic(vec![voter(node)]),
         (true, false) => InitialVoters::Join,
     };
-    let mut options = Options::new(node, directory(if is_new { node + 100 } else { node }), initial_voters);
+    let mut options = Options::new(
+        node,
+        directory(if is_new { node + 100 * disk.replacements } else { node }),
+        initial_voters,
+    );
     options.endpoints = if dynamic { voter(node).endpoints } else { Vec::new() };
     options.max_bytes_between_snapshots = 5_000;
     options.max_entries = 60;
@@ -274,7 +278,7 @@ impl Controller {
         }
         let options = options(env, controllers, &disk.quorum);
         let directory = options.directory_id;
-        if env.has(PlantedFault::WipedVoterVotes) && disk.quorum.is_replacement {
+        if env.has(PlantedFault::WipedVoterVotes) && disk.quorum.replacements > 0 {
             // The first start creates raft's state. A member that rejoins has the key `r`.
             drop(open(env, options.clone(), disk.quorum.disk.open()));
             let forget = vec![Change::DeleteRange(b"r".to_vec(), b"s".to_vec())];
@@ -308,6 +312,14 @@ impl Controller {
         self.core.quorum(Millis(0)).voters.iter().map(|voter| voter.id).collect()
     }
 
+    /// True if this controller has caught up, and has replaced the voter of its old disk. The manual
+    /// tells operators to wait for both.
+    pub(crate) fn has_returned(&self, node: NodeId) -> bool {
+        let voters = self.core.quorum(Millis(0)).voters;
+        let is_own = |id: Uuid| id.is_nil() || id == self.directory;
+        !self.core.is_rejoining() && voters.iter().any(|voter| voter.id == node && is_own(voter.directory_id))
+    }
+
     fn leader(&self) -> Option<NodeId> {
         self.core.leader()
     }
@@ -333,7 +345,9 @@ impl Controller {
             Message::Command { id, command } => {
                 if let Command::BrokerHeartbeat(request) = &*command {
                     self.heard.insert(request.broker_id.0, request.broker_epoch);
-                    note_reports(env, request);
+                    for (tp, epoch) in reported(request) {
+                        env.note(Note::Reported { broker_epoch: request.broker_epoch, tp, epoch });
+                    }
                 }
                 let token = Token(env.id());
                 self.asked.insert(token, (from, id));

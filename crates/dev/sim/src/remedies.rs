@@ -16,7 +16,9 @@ pub(crate) fn apply(world: &mut World) {
 fn abort_hanging_transactions(world: &mut World) {
     let mut aborts = Vec::new();
     let brokers = world.nodes.values().filter_map(|node| node.broker.as_ref());
-    for replica in brokers.flat_map(|broker| broker.replicas.values()).filter(|it| it.leads().is_some()) {
+    for replica in
+        brokers.flat_map(|broker| broker.replicas.values()).filter(|it| it.partition.leads().is_some())
+    {
         let Some(topic) = world.oracle.image.topic_by_id(replica.tp.topic) else { continue };
         for (producer_id, state) in replica.partition.producers().iter() {
             if state.transaction_start().is_some()
@@ -44,25 +46,34 @@ fn restore_last_copies(world: &mut World) {
         for (tp, log) in &node.disk.logs {
             let has_source = |last| {
                 let mut logs = world.nodes.values().filter_map(|other| other.disk.logs.get(tp));
-                // A replica serves no records after its hole.
-                let serves =
-                    |other: &Log| other.loss.and_then(|loss| loss.hole).is_none_or(|hole| last < hole);
                 logs.any(|other| {
-                    // A replica starts over only from a log without any damage.
-                    let is_healthy =
-                        other.damage.keys().all(|at| *at != last && log.damage[&last].is_copyable);
-                    is_healthy && serves(other) && other.entry(last) == log.entry(last)
+                    if !log.damage[&last].is_copyable {
+                        // A replica starts over only from a whole log without any damage.
+                        return other.damage.is_empty()
+                            && other.loss.is_none()
+                            && other.entry(last) == log.entry(last);
+                    }
+                    let serves = other.loss.is_some()
+                        || other.end() <= last
+                        || (other.entry(last) == log.entry(last) && !other.damage.contains_key(&last));
+                    serves && other.unconfirmed(last).and_then(|batch| batch.entry(last)) == log.entry(last)
                 })
             };
             let is_hopeless = |last: &i64| {
-                let has_lost_copy = world.oracle.is_destroyed_beside(*id, *tp, *last)
+                let has_lost_copy = log.damage[last].follows_scrub
+                    || world.oracle.is_destroyed_beside(*id, *tp, *last)
                     || world
                         .oracle
                         .removals(*tp)
                         .iter()
                         .skip(log.damage[last].removals)
                         .any(|from| from <= last);
-                *last < world.oracle.deleted_before(*tp) || (has_lost_copy && !has_source(*last))
+                // Compacted logs cannot be merged, so two with such damage do not help each other.
+                let mut others = world.nodes.iter().filter(|(other, _)| *other != id);
+                let is_mutual = !log.damage[last].is_copyable
+                    && others.any(|(_, other)| other.disk.logs.get(tp).is_some_and(Log::must_start_over));
+                *last < world.oracle.deleted_before(*tp)
+                    || ((has_lost_copy || is_mutual) && !has_source(*last))
             };
             restored.extend(log.damage.keys().copied().filter(is_hopeless).map(|last| (*id, *tp, last)));
         }

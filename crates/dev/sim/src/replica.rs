@@ -4,14 +4,14 @@
 //! appends, fetches and acknowledgements.
 
 use ottla_replica_core::{
-    Admitted, BatchInfo, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin,
-    Partition, ProducerTable, RemoteHead, ReplicaLog, Role, Rules, View, WaitingAcks, recovery::Epochs,
+    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition,
+    ProducerTable, RemoteHead, ReplicaLog, Rules, View, WaitingAcks, recovery::Epochs,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
 use crate::{
     PlantedFault,
-    broker::ShardId,
+    broker::{ShardId, no_records},
     env::{Addr, Env, Note},
     log::{Batch, Log, Payload, unplaced},
     message::{FetchPartition, FetchedPartition, Reader},
@@ -52,10 +52,10 @@ struct Sync {
 pub(crate) struct Replica {
     pub(crate) tp: TopicPartitionId,
     pub(crate) partition: Partition,
-    /// The history that the log has stored.
-    pub(crate) history: Epochs,
     waiting: WaitingAcks<Ticket>,
     syncs: Vec<Sync>,
+    /// Finished tickets that the broker has not answered yet.
+    pub(crate) done: Vec<Done>,
     seen_high_watermark: Offset,
 }
 
@@ -70,56 +70,25 @@ impl Replica {
             log.producers(),
         )
         .with_remote_start(log.remote_start())
+        .with_holes(log.holes.clone())
         .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
-        let history = log.history.clone();
         let waiting = WaitingAcks::default();
-        Self { tp, partition, history, waiting, syncs: Vec::new(), seen_high_watermark }
-    }
-
-    pub(crate) fn leads(&self) -> Option<LeaderEpoch> {
-        match self.partition.role() {
-            Role::Leader(epoch) => Some(epoch),
-            Role::Follower { .. } => None,
-        }
-    }
-
-    /// Returns the leader to fetch from and its epoch.
-    pub(crate) fn follows(&self) -> Option<(NodeId, LeaderEpoch)> {
-        match self.partition.role() {
-            Role::Follower { leader, leader_epoch }
-                if ![NO_LEADER, self.partition.node()].contains(&leader) =>
-            {
-                Some((leader, leader_epoch))
-            }
-            _ => None,
-        }
-    }
-
-    pub(crate) fn epoch(&self) -> LeaderEpoch {
-        match self.partition.role() {
-            Role::Leader(epoch) | Role::Follower { leader_epoch: epoch, .. } => epoch,
-        }
+        Self { tp, partition, waiting, syncs: Vec::new(), done: Vec::new(), seen_high_watermark }
     }
 
     /// Passes an event to the core and carries out the effects, like `Replica::on` of
     /// `ottla-replica-manager`.
-    pub(crate) fn on(
-        &mut self,
-        env: &mut Env<'_>,
-        log: &mut Log,
-        event: Event,
-        done: &mut Vec<Done>,
-    ) -> Option<IsrProposal> {
-        let before = self.leads();
+    pub(crate) fn on(&mut self, env: &mut Env<'_>, log: &mut Log, event: Event) -> Option<IsrProposal> {
+        let before = self.partition.leads();
         let mut effects = Effects::default();
         let is_repair = matches!(event, Event::StartOver);
         if is_repair {
-            self.acknowledge_synced(env, log, done);
+            self.acknowledge_synced(env, log);
         }
         self.partition.on(env.now, event, &mut effects);
         self.perform(env, log, &mut effects, is_repair);
-        if let Some(epoch) = self.leads()
+        if let Some(epoch) = self.partition.leads()
             && before != Some(epoch)
         {
             if env.has(PlantedFault::ForgetProducers) {
@@ -128,21 +97,26 @@ impl Replica {
             }
             env.note(Note::Led { tp: self.tp, epoch, high_watermark: self.seen_high_watermark });
         }
-        self.publish(env, log, &effects, done);
+        self.publish(env, log, &effects);
         effects.propose_isr
     }
 
     /// Tells the oracles of the records that go, and lets the core change the log.
     fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects, is_repair: bool) {
+        let hole = self.partition.loss().and_then(|loss| loss.hole);
+        if let Some(hole) = hole.filter(|hole| log.hole() != Some(*hole)) {
+            env.note(Note::TookHole { tp: self.tp, offsets: hole..log.end() });
+            self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
+        }
         let cuts = effects.truncate_to.is_some() || effects.start_over_at.is_some();
+        if cuts || effects.start_from.is_some() {
+            log.keep_after_hole();
+        }
         if cuts && is_repair {
             env.note(Note::StartedOver { tp: self.tp });
         } else if cuts {
             let removed = log.entries_from(effects.truncate_to.unwrap_or(0));
-            env.note(Note::Truncated { tp: self.tp, epoch: self.epoch(), removed });
-        }
-        if let Some(history) = &effects.store_history {
-            self.history.clone_from(history);
+            env.note(Note::Truncated { tp: self.tp, epoch: self.partition.leader_epoch(), removed });
         }
         self.partition.perform(log, effects);
         if cuts {
@@ -167,20 +141,14 @@ impl Replica {
     }
 
     /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica-manager`.
-    pub(crate) fn delete_before(
-        &mut self,
-        env: &mut Env<'_>,
-        log: &mut Log,
-        to: Offset,
-        done: &mut Vec<Done>,
-    ) {
-        env.note(Note::Deletes { tp: self.tp, epoch: self.epoch(), to });
+    pub(crate) fn delete_before(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
+        env.note(Note::Deletes { tp: self.tp, epoch: self.partition.leader_epoch(), to });
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
         self.perform(env, log, &mut effects, false);
-        self.publish(env, log, &effects, done);
+        self.publish(env, log, &effects);
     }
 
-    fn publish(&mut self, env: &mut Env<'_>, log: &Log, effects: &Effects, done: &mut Vec<Done>) {
+    fn publish(&mut self, env: &mut Env<'_>, log: &Log, effects: &Effects) {
         if !effects.moved {
             return;
         }
@@ -188,70 +156,57 @@ impl Replica {
         let to = self.partition.high_watermark();
         if to > from {
             self.seen_high_watermark = to;
-            let epoch = self.epoch();
-            let leads = self.leads().is_some();
+            let epoch = self.partition.leader_epoch();
+            let leads = self.partition.leads().is_some();
             env.note(Note::HighWatermark { tp: self.tp, epoch, leads, from, to });
         }
         if effects.resigned {
             let tp = self.tp;
-            done.extend(self.waiting.take_all().map(|it| (tp, it, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+            self.done.extend(self.waiting.take_all().map(|it| (tp, it, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
         }
-        self.acknowledge(env, log, done);
+        self.acknowledge(env, log);
     }
 
     /// Stops the replica and fails all requests that wait for it, like `Replica::retire` of
     /// `ottla-replica-manager`.
-    pub(crate) fn retire(&mut self, env: &mut Env<'_>, log: &mut Log, done: &mut Vec<Done>) {
-        let leader_epoch = self.epoch();
-        self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch }, done);
+    pub(crate) fn retire(&mut self, env: &mut Env<'_>, log: &mut Log) {
+        let leader_epoch = self.partition.leader_epoch();
+        self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch });
         let syncs = std::mem::take(&mut self.syncs).into_iter().map(|sync| sync.ticket);
-        done.extend(syncs.map(|ticket| (self.tp, ticket, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+        self.done.extend(syncs.map(|ticket| (self.tp, ticket, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 
-    fn acknowledge(&mut self, env: &mut Env<'_>, log: &Log, done: &mut Vec<Done>) {
+    fn acknowledge(&mut self, env: &mut Env<'_>, log: &Log) {
         while let Some((end, ticket)) = self.waiting.take_replicated(&self.partition) {
-            self.sync_or_acknowledge(env, log, end, ticket, done);
+            self.sync_or_acknowledge(env, log, end, ticket);
         }
     }
 
     /// Ends the syncs that a later one has overtaken. The real driver serves all tickets with one sync, so
     /// none of these waits when the log is cleared.
-    fn acknowledge_synced(&mut self, env: &mut Env<'_>, log: &Log, done: &mut Vec<Done>) {
+    fn acknowledge_synced(&mut self, env: &mut Env<'_>, log: &Log) {
         let synced: Vec<Sync> = self.syncs.extract_if(.., |sync| sync.end <= log.recovery_point()).collect();
         for sync in synced {
-            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket, done);
+            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket);
         }
     }
 
     /// Acknowledges the replicated records before `end`, after a sync if they need one.
-    fn sync_or_acknowledge(
-        &mut self,
-        env: &mut Env<'_>,
-        log: &Log,
-        end: Offset,
-        ticket: Ticket,
-        done: &mut Vec<Done>,
-    ) {
+    fn sync_or_acknowledge(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, ticket: Ticket) {
         let skips = env.has(PlantedFault::NoSyncWhenAlone)
             || (env.has(PlantedFault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
         let needs_sync = env.variant.always_syncs || (self.partition.is_alone() && !skips);
         if needs_sync && log.recovery_point() < end {
             let due = env.now.plus(env.rng.between(1, SYNC_MS));
-            self.syncs.push(Sync { due, epoch: self.epoch(), end, ticket });
+            self.syncs.push(Sync { due, epoch: self.partition.leader_epoch(), end, ticket });
         } else {
-            self.acknowledged(env, (self.epoch(), end), ticket, done);
+            self.acknowledged(env, (self.partition.leader_epoch(), end), ticket);
         }
     }
 
-    fn acknowledged(
-        &self,
-        env: &mut Env<'_>,
-        (epoch, end): (LeaderEpoch, Offset),
-        ticket: Ticket,
-        done: &mut Vec<Done>,
-    ) {
+    fn acknowledged(&mut self, env: &mut Env<'_>, (epoch, end): (LeaderEpoch, Offset), ticket: Ticket) {
         env.note(Note::Acknowledges { tp: self.tp, epoch, end });
-        done.push((self.tp, ticket, ErrorCode::NONE));
+        self.done.push((self.tp, ticket, ErrorCode::NONE));
     }
 
     /// Appends as leader, like `Replica::append` of `ottla-replica-manager`. Returns the base offset.
@@ -261,7 +216,6 @@ impl Replica {
         log: &mut Log,
         mut batch: Batch,
         (origin, ticket): (Origin, impl FnOnce(Offset) -> Ticket),
-        done: &mut Vec<Done>,
     ) -> Result<Offset, ErrorCode> {
         if env.hangs || env.is_full {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -271,16 +225,9 @@ impl Replica {
         let admitted = self.partition.admit(&batch.facts, origin, true).map_err(|refusal| refusal.code())?;
         match admitted {
             Admitted::Append { base_offset, leader_epoch } => {
-                batch.facts.last_offset += base_offset - batch.facts.base_offset;
-                batch.facts.base_offset = base_offset;
-                batch.leader_epoch = leader_epoch;
-                let facts = batch.facts;
-                let end = batch.end();
-                log.append(batch);
-                let mut effects = Effects::default();
-                self.partition.appended((env.now, env.wall), &facts, origin, end, &mut effects);
-                self.publish(env, log, &effects, done);
-                self.wait(env, log, facts.last_offset + 1, ticket(base_offset), done);
+                place(&mut batch, base_offset, leader_epoch);
+                self.write(env, log, batch, origin);
+                self.wait(env, log, log.end(), ticket(base_offset));
                 Ok(base_offset)
             }
             Admitted::Duplicate { last_offset, .. }
@@ -289,21 +236,28 @@ impl Replica {
                 Err(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
             }
             Admitted::Duplicate { base_offset, last_offset, .. } => {
-                self.wait(env, log, last_offset + 1, ticket(base_offset), done);
+                self.wait(env, log, last_offset + 1, ticket(base_offset));
                 Ok(base_offset)
             }
         }
     }
 
+    fn write(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch, origin: Origin) {
+        let mut effects = Effects::default();
+        self.partition.appended((env.now, env.wall), &batch.facts, origin, batch.end(), &mut effects);
+        log.append(batch);
+        self.publish(env, log, &effects);
+    }
+
     /// Acknowledges an append with acks=all when everything before `end` is durable.
-    fn wait(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, ticket: Ticket, done: &mut Vec<Done>) {
+    fn wait(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, ticket: Ticket) {
         let replicated = self.partition.high_watermark() >= end;
         if env.has(PlantedFault::AckBeforeReplication) {
-            done.push((self.tp, ticket, ErrorCode::NONE));
+            self.done.push((self.tp, ticket, ErrorCode::NONE));
         } else if !replicated {
             self.waiting.add(end, ticket);
         } else {
-            self.sync_or_acknowledge(env, log, end, ticket, done);
+            self.sync_or_acknowledge(env, log, end, ticket);
         }
     }
 
@@ -313,25 +267,18 @@ impl Replica {
     }
 
     /// Finishes syncs, and looks for lagging followers.
-    pub(crate) fn on_time(
-        &mut self,
-        env: &mut Env<'_>,
-        log: &mut Log,
-        done: &mut Vec<Done>,
-    ) -> Option<IsrProposal> {
-        let (due, later) = std::mem::take(&mut self.syncs).into_iter().partition(|sync| sync.due <= env.now);
-        self.syncs = later;
-        let due: Vec<Sync> = due;
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, log: &mut Log) -> Option<IsrProposal> {
+        let due: Vec<Sync> = self.syncs.extract_if(.., |sync| sync.due <= env.now).collect();
         for sync in due {
             log.sync_to(sync.end);
-            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket, done);
+            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket);
         }
         if self.partition.deadline().is_none_or(|at| at > env.now) {
             return None;
         }
         let mut effects = Effects::default();
         self.partition.on_deadline(env.now, &mut effects);
-        self.publish(env, log, &effects, done);
+        self.publish(env, log, &effects);
         effects.propose_isr
     }
 
@@ -343,27 +290,14 @@ impl Replica {
         log: &mut Log,
         reader: Reader,
         asked: &FetchPartition,
-        done: &mut Vec<Done>,
     ) -> (FetchedPartition, Option<IsrProposal>) {
-        let mut found = FetchedPartition {
-            tp: self.tp,
-            error: ErrorCode::NONE,
-            diverging: None,
-            high_watermark: self.partition.high_watermark(),
-            log_start: self.partition.log_start(),
-            batches: Vec::new(),
-            aborted: Vec::new(),
-        };
+        let mut found = no_records(self.tp, ErrorCode::NONE);
+        found.high_watermark = self.partition.high_watermark();
+        found.log_start = self.partition.log_start();
         match self.check(env, asked.position) {
             Ok(None) => {}
-            Ok(Some(end)) => {
-                found.diverging = Some(end);
-                return (found, None);
-            }
-            Err(error) => {
-                found.error = error;
-                return (found, None);
-            }
+            Ok(diverging) => return (FetchedPartition { diverging, ..found }, None),
+            Err(error) => return (FetchedPartition { error, ..found }, None),
         }
         if asked.position.from < self.partition.local_start() {
             // The broker reads remote records for consumers.
@@ -384,14 +318,18 @@ impl Replica {
                     found.error = error;
                     return (found, None);
                 }
+                if asked.hole_epoch.is_some_and(|epoch| epoch != self.partition.holes().epoch()) {
+                    found.holes = Some(self.partition.holes().clone());
+                    return (found, None);
+                }
                 let early = env.has(PlantedFault::HighWatermarkEarly);
                 let offset = if early { self.partition.log_end() } else { asked.position.from };
                 let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
-                proposal = self.on(env, log, Event::FollowerFetched(fetch), done);
+                proposal = self.on(env, log, Event::FollowerFetched(fetch));
                 if View::of(&self.partition).needs_empty_batch(offset)
                     && log.read(offset, log.end(), 1).is_empty()
                 {
-                    self.append_empty_batch(env, log, done);
+                    self.append_empty_batch(env, log);
                 }
                 self.partition.log_end()
             }
@@ -407,17 +345,12 @@ impl Replica {
         (found, proposal)
     }
 
-    fn append_empty_batch(&mut self, env: &mut Env<'_>, log: &mut Log, done: &mut Vec<Done>) {
-        let facts = BatchInfo {
-            base_offset: log.end(),
-            last_offset: log.end(),
-            ..unplaced((-1, -1, -1), 1, env.wall)
-        };
+    fn append_empty_batch(&mut self, env: &mut Env<'_>, log: &mut Log) {
+        let facts = unplaced((-1, -1, -1), 1, env.wall);
         let payload = Payload::Values(Vec::new()).into();
-        log.append(Batch { facts, tp: self.tp, leader_epoch: self.epoch(), content: env.id(), payload });
-        let mut effects = Effects::default();
-        self.partition.appended((env.now, env.wall), &facts, Origin::Coordinator, None, &mut effects);
-        self.publish(env, log, &effects, done);
+        let mut batch = Batch { facts, tp: self.tp, leader_epoch: -1, content: env.id(), payload };
+        place(&mut batch, log.end(), self.partition.leader_epoch());
+        self.write(env, log, batch, Origin::Coordinator);
     }
 
     fn check(&self, env: &Env<'_>, mut position: FetchPosition) -> Result<Option<EpochEnd>, ErrorCode> {
@@ -428,10 +361,7 @@ impl Replica {
             position.current_leader_epoch = -1;
             position.last_fetched_epoch = -1;
         }
-        let epochs = self.partition.epochs();
-        let log_end = self.partition.log_end();
-        let divergence = || epochs.divergence(position.last_fetched_epoch, position.from, log_end);
-        View::of(&self.partition).check_fetch(&position, divergence)
+        View::of(&self.partition).check_fetch(&position, || self.partition.divergence(&position))
     }
 
     /// Appends batches from the leader, like `Replica::append_as_follower` of `ottla-replica-manager`.
@@ -440,9 +370,7 @@ impl Replica {
         env: &mut Env<'_>,
         log: &mut Log,
         (batches, leader_start): (Vec<Batch>, Offset),
-        done: &mut Vec<Done>,
     ) {
-        self.on(env, log, Event::LeaderAnswered { log_start: leader_start }, done);
         for batch in batches {
             let facts = batch.facts;
             let leader_epoch = batch.leader_epoch;
@@ -457,9 +385,16 @@ impl Replica {
             log.append(batch);
             env.note(Note::Copied { tp: self.tp, base_offset: facts.base_offset, leader_epoch });
             self.partition.replicated(env.wall, &facts, leader_epoch, transaction_end, &mut effects);
-            self.publish(env, log, &effects, done);
+            self.publish(env, log, &effects);
         }
     }
+}
+
+/// Gives a batch its offsets and its leader epoch.
+pub(crate) fn place(batch: &mut Batch, base_offset: Offset, leader_epoch: LeaderEpoch) {
+    batch.facts.last_offset += base_offset - batch.facts.base_offset;
+    batch.facts.base_offset = base_offset;
+    batch.leader_epoch = leader_epoch;
 }
 
 impl ReplicaLog for Log {
@@ -490,6 +425,10 @@ impl ReplicaLog for Log {
 
     fn store_history(&mut self, history: Epochs) {
         self.history = history;
+    }
+
+    fn store_holes(&mut self, partition: &Partition) {
+        self.holes = partition.holes().clone();
     }
 
     fn store_loss(&mut self, partition: &Partition) {

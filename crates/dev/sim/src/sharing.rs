@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+pub(crate) use ottla_share_core::delivery::Outcome;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use crate::log::{Batch, Payload};
@@ -14,15 +15,6 @@ pub(crate) const JOBS: &str = "jobs";
 pub(crate) const DEAD_LETTERS: &str = "dlq.jobs";
 /// `share.record.lock.duration.ms`.
 pub(crate) const LOCK_MS: i32 = 300;
-
-/// An acknowledge type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Accept,
-    Release,
-    Reject,
-    Renew,
-}
 
 /// A request of a share consumer to the leader of one partition.
 #[derive(Clone, Debug)]

@@ -56,7 +56,7 @@ options! {
     blackouts: 400,
     /// Nodes lose synced files while they are stopped.
     loses_files: 300,
-    /// A node gets an empty disk, perhaps a voter.
+    /// Nodes get empty disks, also voters.
     replaces_disks: 300,
     /// The quorum is dynamic, even if no voter is added or removed.
     dynamic: 400,
@@ -97,6 +97,8 @@ options! {
     two_dirs: 300,
     /// The wall clock of one machine steps by days.
     steps_clock: 250,
+    /// Most internal topics have `unclean.leader.election.enable`.
+    unclean_internal: 150,
 }
 
 impl Variant {
@@ -120,6 +122,11 @@ impl Variant {
     /// True if the voters of the quorum have directory ids (KIP-853).
     pub(crate) fn is_dynamic(&self) -> bool {
         self.dynamic || self.joiners
+    }
+
+    /// True if the first three voters stay. A smaller quorum cannot do without any disk.
+    pub(crate) fn keeps_founders(&self) -> bool {
+        !self.joiners || self.replaces_disks
     }
 
     pub(crate) fn has_classic_group(&self) -> bool {

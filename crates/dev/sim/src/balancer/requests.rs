@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_balancer_core::{Actions, Resource, Setting};
-use ottla_codec::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, IncrementalAlterConfigsRequest,
-    TopicName,
-    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
-    elect_leaders_request::TopicPartitions,
-    incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+use ottla_codec::{
+    messages::{
+        AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+        TopicName,
+        alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
+        elect_leaders_request::TopicPartitions,
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+    },
+    text::wire,
 };
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::ResourceType;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
-
-use crate::broker::text;
 
 /// Returns the commands of one step, in order. `shrinks` is a planted fault: moves keep one replica.
 pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
@@ -44,15 +45,15 @@ pub(super) fn succeeded(answer: &Answer) -> bool {
 pub(crate) fn configure(settings: &[Setting]) -> Command {
     let mut configs: BTreeMap<&Resource, Vec<AlterableConfig>> = BTreeMap::new();
     for Setting { resource, key, value } in settings {
-        let config = AlterableConfig::default().with_name(text(key)).with_value(value.as_deref().map(text));
+        let config = AlterableConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire));
         // Operation 0 sets a key, and 1 deletes it.
         configs.entry(resource).or_default().push(config.with_config_operation(value.is_none().into()));
     }
     let resources = configs.into_iter().map(|(resource, configs)| {
         let (kind, name) = match resource {
-            Resource::Topic(name) => (ResourceType::TOPIC, text(name)),
-            Resource::Cluster => (ResourceType::BROKER, text("")),
-            Resource::Broker(id) => (ResourceType::BROKER, text(&id.to_string())),
+            Resource::Topic(name) => (ResourceType::TOPIC, wire(name)),
+            Resource::Cluster => (ResourceType::BROKER, wire("")),
+            Resource::Broker(id) => (ResourceType::BROKER, wire(&id.to_string())),
         };
         AlterConfigsResource::default()
             .with_resource_type(kind.0)
@@ -69,7 +70,7 @@ fn reassign(reassignments: &[(TopicPartition, Option<Vec<NodeId>>)], shrinks: bo
         let replicas = replicas.as_ref().map(|ids| ids.iter().take(kept).copied().map(BrokerId).collect());
         let partition =
             ReassignablePartition::default().with_partition_index(name.partition).with_replicas(replicas);
-        ReassignableTopic::default().with_name(TopicName(text(&name.topic))).with_partitions(vec![partition])
+        ReassignableTopic::default().with_name(TopicName(wire(&name.topic))).with_partitions(vec![partition])
     });
     let mut request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
     request.unknown_tagged_fields.insert(ottla_codec::SAFE_CANCEL_TAG, Default::default());
@@ -79,7 +80,7 @@ fn reassign(reassignments: &[(TopicPartition, Option<Vec<NodeId>>)], shrinks: bo
 fn elect(elections: &[TopicPartition]) -> Command {
     let topics = elections.iter().map(|name| {
         TopicPartitions::default()
-            .with_topic(TopicName(text(&name.topic)))
+            .with_topic(TopicName(wire(&name.topic)))
             .with_partitions(vec![name.partition])
     });
     // Type 0 elects the preferred leaders.

@@ -5,11 +5,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_replica_core::{Origin, TransactionEnd};
+use ottla_replica_core::{BatchInfo, Origin, TransactionEnd};
 use ottla_state_machine::{Coordinator, Decision, DecisionOf, Marker, Refusal, Shard, Token, Transactional};
-use ottla_types::{
-    ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId, partition_for_key,
-};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::Broker;
 use crate::{
@@ -53,14 +51,6 @@ pub(super) trait Simulated: Coordinator<Command: Clone> + Sized {
 /// A partition and a number that is unique among all shards. If an answer arrives late, the number shows
 /// that it belongs to an earlier shard of the partition.
 pub(crate) type ShardId = (i32, u64);
-
-/// Returns the partition that a key belongs to, and its leader: the broker with the key's coordinator.
-pub(crate) fn coordinator_of(image: &Image, topic: &str, key: &str) -> Option<(TopicPartitionId, NodeId)> {
-    let topic = image.topic(topic)?;
-    let partition = partition_for_key(key, topic.partition_count());
-    let leader = topic.partition(partition)?.leader;
-    (leader != NO_LEADER).then_some((TopicPartitionId { topic: topic.id, partition }, leader))
-}
 
 /// A partition of a coordinator's topic that this broker leads.
 pub(super) struct Led<C: Coordinator> {
@@ -131,12 +121,7 @@ impl Broker {
         disk: &mut Disk,
         image: &Image,
     ) {
-        let topic = image.topic(C::TOPIC);
-        let here = topic.iter().flat_map(|topic| topic.iter().map(|(index, it)| (topic.id, index, it)));
-        let mine: BTreeMap<TopicPartitionId, LeaderEpoch> = here
-            .filter(|(_, _, it)| it.leader == self.id)
-            .map(|(topic, partition, it)| (TopicPartitionId { topic, partition }, it.leader_epoch))
-            .collect();
+        let mine = image.led_by(C::TOPIC, self.id);
         let shards = C::shards(self);
         shards.retain(|_, led| {
             let stays = mine.get(&led.tp).is_some_and(|epoch| led.shard.continue_in(*epoch));
@@ -254,7 +239,7 @@ impl Broker {
         let log = disk.logs.get(&tp)?;
         // A load that cannot read the log is tried again.
         let is_readable = !env.hangs && log.damage.is_empty();
-        let replica = self.replicas.get(&tp).filter(|it| is_readable && it.leads() == Some(epoch));
+        let replica = self.replicas.get(&tp).filter(|it| is_readable && it.partition.leads() == Some(epoch));
         let readable = replica.map_or(-1, |it| it.partition.high_watermark());
         let end = C::shards(self).get_mut(&index)?.due_load(env, readable, log.end())?;
         let mut core = C::new(self);
@@ -303,14 +288,12 @@ impl Broker {
         for records in split::<C>(env, &decision.records) {
             let (origin, batch) = batch::<C>(env, tp, records);
             let position = before + (accepted + records.len()) as u64;
-            let mut appended = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-            self.with_replica(env, disk, tp, |replica, env, log, done| {
-                if replica.leads() == Some(epoch) {
-                    let ticket = |_| Ticket::Records { shard, position };
-                    appended = replica.append(env, log, batch, (origin, ticket), done);
-                }
-                None
-            });
+            let ticket = |_| Ticket::Records { shard, position };
+            let leader = self.replicas.get_mut(&tp).filter(|it| it.partition.leads() == Some(epoch));
+            let appended = match leader.zip(disk.logs.get_mut(&tp)) {
+                Some((replica, log)) => replica.append(env, log, batch, (origin, ticket)),
+                None => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            };
             if let Err(error) = appended {
                 result = Err(Refusal { accepted, error });
                 break;
@@ -349,9 +332,7 @@ fn batch<C: Simulated>(env: &mut Env<'_>, tp: TopicPartitionId, records: &[C::Re
     let payload = Arc::new(Payload::Records(encoded.collect()));
     let mut facts = unplaced((-1, -1, -1), i32::try_from(records.len()).expect("few"), env.wall);
     if let Some(Transactional { producer_id, producer_epoch, .. }) = C::transaction(&records[0]) {
-        facts.producer_id = producer_id;
-        facts.epoch = producer_epoch;
-        facts.transactional = true;
+        facts = BatchInfo { producer_id, epoch: producer_epoch, transactional: true, ..facts };
     }
     (Origin::Coordinator, Batch { facts, tp, leader_epoch: -1, content: env.id(), payload })
 }
@@ -364,11 +345,8 @@ pub(super) fn marker_batch(
     Marker { commit, coordinator_epoch, transaction_version }: Marker,
 ) -> (Origin, Batch) {
     use ottla_replica_core::Marker::{Abort, Commit};
-    let mut facts = unplaced((-1, -1, -1), 1, env.wall);
-    facts.producer_id = producer_id;
-    facts.epoch = epoch;
-    facts.transactional = true;
-    facts.control = true;
+    let plain = unplaced((-1, -1, -1), 1, env.wall);
+    let facts = BatchInfo { producer_id, epoch, transactional: true, control: true, ..plain };
     let end = TransactionEnd { marker: if commit { Commit } else { Abort }, coordinator_epoch };
     let payload = Arc::new(Payload::End(end));
     let origin = Origin::Marker { coordinator_epoch, transaction_version };

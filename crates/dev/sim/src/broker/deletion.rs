@@ -36,10 +36,10 @@ impl Broker {
         before: Offset,
     ) {
         let mut before = if env.hangs { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(before) };
-        self.with_replica(env, disk, tp, |replica, env, log, done| {
+        self.with_replica(env, disk, tp, |replica, env, log| {
             before = before.and_then(|before| replica.partition.start_after_deletion(before));
             if let Ok(to) = before {
-                replica.delete_before(env, log, to, done);
+                replica.delete_before(env, log, to);
             }
             None
         });
@@ -53,7 +53,8 @@ impl Broker {
     pub(super) fn answer_deletions(&mut self, env: &mut Env<'_>) {
         let early = env.has(PlantedFault::AnswerDeletionEarly);
         self.deletions.retain(|Deletion { client: (to, id), tp, before }| {
-            let leader = self.replicas.get(tp).and_then(|replica| Some((replica, replica.leads()?)));
+            let leader =
+                self.replicas.get(tp).and_then(|replica| Some((replica, replica.partition.leads()?)));
             let result = match leader {
                 Some((replica, epoch)) => {
                     let low_watermark = replica.partition.low_watermark();
@@ -76,23 +77,17 @@ impl Broker {
         if env.variant.tiers {
             return;
         }
-        let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
-        for tp in tps {
+        for (tp, replica) in &mut self.replicas {
             let Some(bytes) = retention_bytes(&self.image, tp.topic) else { continue };
-            self.with_replica(env, disk, tp, |replica, env, log, done| {
-                let partition = &replica.partition;
-                let uncommitted_too = env.has(PlantedFault::DeleteUncommitted);
-                let stored = StoredLog {
-                    segments: &log.segments(),
-                    log_start: partition.log_start(),
-                    log_end: partition.log_end(),
-                    high_watermark: if uncommitted_too { log.end() } else { partition.high_watermark() },
-                };
-                if let Some(expired) = stored.expired(RetentionLimits { ms: -1, bytes }, env.wall) {
-                    replica.delete_before(env, log, expired.log_start, done);
-                }
-                None
-            });
+            let Some(log) = disk.logs.get_mut(tp) else { continue };
+            let segments = log.segments();
+            let mut stored = StoredLog::of(&replica.partition, &segments);
+            if env.has(PlantedFault::DeleteUncommitted) {
+                stored.high_watermark = log.end();
+            }
+            if let Some(expired) = stored.expired(RetentionLimits { ms: -1, bytes }, env.wall) {
+                replica.delete_before(env, log, expired.log_start);
+            }
         }
     }
 }

@@ -135,8 +135,7 @@ impl Feed {
             let batches = std::mem::take(&mut self.unfinished);
             self.replay(batches.into(), Some(id.epoch));
         }
-        self.image.position.offset = id.end_offset - 1;
-        self.image.position.epoch = id.epoch;
+        self.image.end_snapshot(id.end_offset, id.epoch);
         self.end = LogEnd { offset: id.end_offset, epoch: id.epoch };
     }
 

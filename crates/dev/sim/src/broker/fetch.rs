@@ -123,7 +123,7 @@ impl Broker {
     pub(super) fn follow(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
         self.fetchers.values_mut().for_each(|fetcher| fetcher.core.remove(&tp));
         if let Some(replica) = self.replicas.get(&tp)
-            && let Some((leader, epoch)) = replica.follows()
+            && let Some((leader, epoch)) = replica.partition.follows()
         {
             let syncs = env.variant.always_syncs && !env.has(PlantedFault::FollowerSkipsSync);
             let new = || Fetcher {
@@ -132,11 +132,8 @@ impl Broker {
                 wake: None,
                 appends: Vec::new(),
             };
-            self.fetchers.entry(leader).or_insert_with(new).core.assign(
-                tp,
-                epoch,
-                replica.partition.position(),
-            );
+            let fetcher = self.fetchers.entry(leader).or_insert_with(new);
+            fetcher.core.assign(tp, epoch, replica.partition.position());
         }
         self.fetchers.retain(|_, fetcher| !fetcher.core.is_empty());
     }
@@ -145,7 +142,7 @@ impl Broker {
     pub(super) fn log_moved(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
         let replica = &self.replicas[&tp];
         for fetcher in self.fetchers.values_mut() {
-            fetcher.core.stuck(&tp, replica.epoch(), replica.partition.position(), env.now);
+            fetcher.core.stuck(&tp, replica.partition.leader_epoch(), replica.partition.position(), env.now);
         }
     }
 
@@ -181,7 +178,9 @@ impl Broker {
             for (_, sent, found) in fetcher.appends.extract_if(.., |(due, ..)| *due <= now) {
                 let Some(replica) = self.replicas.get(&found.tp) else { continue };
                 let position = replica.partition.position();
-                if replica.follows() == Some((leader, sent.leader_epoch)) && position.log_end == sent.offset {
+                if replica.partition.follows() == Some((leader, sent.leader_epoch))
+                    && position.log_end == sent.offset
+                {
                     self.append(env, disk, &mut fetcher.core, sent, found);
                 } else {
                     fetcher.core.stuck(&found.tp, sent.leader_epoch, position, now);
@@ -257,25 +256,37 @@ impl Broker {
         sent: PartitionFetch,
         found: FetchedPartition,
     ) {
-        let FetchedPartition { tp, diverging, high_watermark, log_start, batches, .. } = found;
+        let FetchedPartition { tp, diverging, holes, high_watermark, log_start, batches, .. } = found;
         if env.hangs || (env.is_full && !batches.is_empty()) {
             return core.pause(&tp, false, env.now);
         }
         let assigned = self.image.partition_by_id(tp.topic, tp.partition);
         let is_newcomer = assigned.is_some_and(|it| it.newcomers().any(|node| node == self.id));
-        self.with_replica(env, disk, tp, |replica, env, log, done| {
-            if let Some(end) = diverging {
-                return replica.on(env, log, Event::Diverged(end), done);
+        let is_eligible = assigned.is_some_and(|it| it.is_eligible(self.id));
+        let correction = diverging.map(Event::Diverged).or(holes.map(|holes| Event::HolesDiffer {
+            holes,
+            log_start,
+            is_eligible,
+        }));
+        let is_corrected = correction.is_some();
+        self.with_replica(env, disk, tp, |replica, env, log| {
+            if let Some(event) = correction {
+                return replica.on(env, log, event);
             }
-            replica.append_as_follower(env, log, (batches, log_start), done);
+            replica.on(env, log, Event::LeaderAnswered { log_start });
+            // A cut among remote records makes the log start over, so the response no longer fits.
+            if replica.partition.log_end() != sent.offset {
+                return None;
+            }
+            replica.append_as_follower(env, log, (batches, log_start));
             if is_newcomer && log.end() >= high_watermark {
                 log.sync_to(log.end());
             }
-            replica.on(env, log, Event::LeaderProgress { high_watermark, log_start }, done)
+            replica.on(env, log, Event::LeaderProgress { high_watermark, log_start })
         });
         let epoch = sent.leader_epoch;
         let position = self.replicas[&tp].partition.position();
-        if diverging.is_some() && position.log_end == sent.offset {
+        if is_corrected && position.log_end == sent.offset {
             core.stuck(&tp, epoch, position, env.now);
         } else {
             core.progressed(&tp, epoch, position);
@@ -295,7 +306,7 @@ impl Broker {
         local_start: Option<LocalStart>,
     ) {
         let Some(Range { start, end }) = range else { return core.pause(&tp, true, env.now) };
-        let followed = self.replicas.get(&tp).and_then(|replica| replica.follows());
+        let followed = self.replicas.get(&tp).and_then(|replica| replica.partition.follows());
         if env.hangs || followed.is_none_or(|(_, now)| now != epoch) {
             return core.pause(&tp, false, env.now);
         }
@@ -308,8 +319,7 @@ impl Broker {
             }
             local => {
                 let leader_start = local.map_or(start, |local| local.offset);
-                let event = Event::OutOfRange { leader_start, leader_end: end };
-                self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+                self.tell(env, disk, tp, Event::OutOfRange { leader_start, leader_end: end });
             }
         }
         core.located(&tp, epoch, self.replicas[&tp].partition.position(), env.now);

@@ -5,22 +5,21 @@
 
 use std::sync::Arc;
 
-use ottla_replica_core::{Brokers, Effects, Event, LeaderTerm, Partition, RemoteHead};
+use ottla_replica_core::{Brokers, Effects, Event, HeldLog, LeaderTerm, RemoteHead};
 use ottla_state_machine::Marker;
 use ottla_tiered_core::{
-    Segments,
-    repair::{Step, next_step, segment_before},
+    repair::{Step, plan, resumed_head},
     scan::Chain,
 };
-use ottla_types::{ErrorCode, TopicPartitionId};
+use ottla_types::TopicPartitionId;
 
-use super::{Broker, coordinator::marker_batch, hosting::rules};
+use super::{Broker, coordinator::marker_batch, hosting::run_rules};
 use crate::{
     disk::Disk,
     env::{Env, Note},
-    log::Log,
-    replica::Replica,
-    tiering::{Object, TierEvent},
+    log::{Batch, Log},
+    replica::{Replica, place},
+    tiering::TierEvent,
 };
 
 impl Broker {
@@ -33,90 +32,61 @@ impl Broker {
     }
 
     fn release(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) -> Option<()> {
-        let partition = &self.replicas[&tp].partition;
+        let replica = self.replicas.get_mut(&tp)?;
+        let log = disk.logs.get_mut(&tp)?;
+        let epoch = replica.partition.held_in()?;
         let topic = self.image.topic_by_id(tp.topic)?;
-        let assigned =
-            topic.partition(tp.partition).filter(|it| Some(it.leader_epoch) == partition.held_in())?;
-        let term = LeaderTerm::of(assigned, Brokers::of(&self.image), rules(&self.image, &topic.name));
-        let newer = newer_log(env, self.tiers.segments(tp)?, partition).ok()?;
-        let older = lost_head(env, self.tiers.segments(tp)?, partition).ok()?;
-        self.with_replica(env, disk, tp, |replica, env, log, done| {
-            if let Some((head, last)) = newer {
-                replica.continue_after(env, log, head, last.whole_log.clone());
-                abort_open_transactions(env, replica, log);
-                let producers = last.producers.iter().map(|(id, _)| id).collect();
-                env.note(Note::Tiers {
-                    tp,
-                    event: TierEvent::Resumed(log.start()..log.local_start(), producers),
-                });
-            } else if let Some((head, last)) = older {
-                log.attach_head(&head, &last.whole_log);
-                replica.partition.head_attached(&head, log.producers(), &mut Effects::default());
-                env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(head.local_start) });
+        let assigned = topic.partition(tp.partition).filter(|it| it.leader_epoch == epoch)?;
+        let segments = self.tiers.segments(tp)?;
+        let mut whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
+        Chain::sort(&mut whole);
+        let held = HeldLog::of(&replica.partition);
+        let own = &held.lineage;
+        match plan(&held, epoch, &whole, segments.deleted_end()) {
+            Step::Lead => {}
+            // The metadata of a run never goes back, so this leader is replaced already.
+            Step::SkipEpochs(_) => return None,
+            Step::StartAt(start) => resume(env, replica, log, RemoteHead::empty_at(start), &[]),
+            Step::ContinueAfter(last) => {
+                let object = env.remote.get(env.rng, last.id).ok()?;
+                let producers = object.producers.at_local_start(last.offsets.end, &object.aborted);
+                let chain =
+                    Chain::new(whole, object.epochs.entries(), producers, own.log_start..own.local_start);
+                let head = resumed_head(own, chain, segments.deleted_end()).ok()?;
+                resume(env, replica, log, head, &object.whole_log);
             }
-            replica.on(env, log, Event::Lead(term), done)
-        });
+            Step::AttachHead(last) => {
+                let object = env.remote.get(env.rng, last.id).ok()?;
+                let end = last.offsets.end.min(own.local_start);
+                let producers = object.producers.at_local_start(end, &object.aborted);
+                let head = Chain::head_of(own, &whole, last, object.epochs.entries(), producers);
+                if head.extends(replica.partition.log_start()) {
+                    log.attach_head(&head, &object.whole_log);
+                    replica.partition.head_attached(&head, log.producers(), &mut Effects::default());
+                    env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(head.local_start) });
+                }
+            }
+        }
+        let rules = run_rules(env.variant, &self.image, &topic.name);
+        self.tell(env, disk, tp, Event::Lead(LeaderTerm::of(assigned, Brokers::of(&self.image), rules)));
         Some(())
     }
 }
 
-fn abort_open_transactions(env: &mut Env<'_>, replica: &mut Replica, log: &mut Log) {
-    let producers = replica.partition.producers().clone();
-    for (id, producer) in producers.iter().filter(|(_, one)| one.transaction_start().is_some()) {
+/// Replaces the log, and aborts the open transactions of `head`. `remote` has its batches for the oracle.
+fn resume(env: &mut Env<'_>, replica: &mut Replica, log: &mut Log, head: RemoteHead, remote: &[Batch]) {
+    let producers = head.producers.iter().map(|(id, _)| id).collect();
+    let open: Vec<_> = head.producers.to_abort().collect();
+    replica.continue_after(env, log, head, remote.to_vec());
+    for producer in open {
         let marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
-        let (_, mut batch) = marker_batch(env, replica.tp, (id, producer.epoch().max(0)), marker);
-        batch.facts.base_offset = log.end();
-        batch.facts.last_offset = log.end();
-        batch.leader_epoch = replica.epoch();
-        replica.partition.replicated(
-            env.wall,
-            &batch.facts,
-            batch.leader_epoch,
-            batch.end(),
-            &mut Effects::default(),
-        );
+        let (_, mut batch) = marker_batch(env, replica.tp, producer, marker);
+        let epoch = replica.partition.leader_epoch();
+        place(&mut batch, log.end(), epoch);
+        replica.partition.replicated(env.wall, &batch.facts, epoch, batch.end(), &mut Effects::default());
         log.append(batch);
     }
     log.sync_to(log.end());
-}
-
-/// Returns the head of the bucket's log if the replica is behind it, with its last segment for the oracle.
-fn newer_log(
-    env: &mut Env<'_>,
-    segments: &Segments,
-    partition: &Partition,
-) -> Result<Option<(RemoteHead, Arc<Object>)>, ErrorCode> {
-    let log = partition.lineage();
-    let epoch = partition.held_in().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    let mut whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
-    Chain::sort(&mut whole);
-    let object = match next_step(&log, partition.is_incomplete(), epoch, &whole) {
-        Step::Lead => return Ok(None),
-        // The metadata of a run never goes back, so this leader is replaced already.
-        Step::SkipEpochs(_) => return Err(ErrorCode::FENCED_LEADER_EPOCH),
-        Step::ContinueAfter(last) => env.remote.get(env.rng, last.id)?,
-    };
-    let producers = object.producers.at_local_start(object.segment.offsets.end, &object.aborted);
-    let chain = Chain::new(whole, object.epochs.entries(), producers, log.log_start..log.local_start);
-    Ok(Some((chain.head, object)))
-}
-
-/// Returns the head that replaces lost first files, with its last segment for the oracle.
-fn lost_head(
-    env: &mut Env<'_>,
-    segments: &Segments,
-    partition: &Partition,
-) -> Result<Option<(RemoteHead, Arc<Object>)>, ErrorCode> {
-    if !partition.lacks_first_files() {
-        return Ok(None);
-    }
-    let log = partition.lineage();
-    let whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
-    let Some(last) = segment_before(&log, &whole) else {
-        return Ok(None);
-    };
-    let object = env.remote.get(env.rng, last.id)?;
-    let producers = object.producers.at_local_start(log.local_start, &object.aborted);
-    let head = Chain::head_of(&log, &whole, last, object.epochs.entries(), producers);
-    Ok(head.extends(partition.log_start()).then_some((head, object)))
+    let event = TierEvent::Resumed(log.start()..log.local_start(), producers);
+    env.note(Note::Tiers { tp: replica.tp, event });
 }

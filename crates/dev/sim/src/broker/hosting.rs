@@ -65,10 +65,9 @@ impl Broker {
             self.reconnect_fetchers(&before);
             let brokers = Brokers::of(image);
             let leading: Vec<_> =
-                self.replicas.values().filter(|it| it.leads().is_some()).map(|it| it.tp).collect();
+                self.replicas.values().filter(|it| it.partition.leads().is_some()).map(|it| it.tp).collect();
             for tp in leading {
-                let event = Event::Brokers(brokers.clone());
-                self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+                self.tell(env, disk, tp, Event::Brokers(brokers.clone()));
             }
         }
         if !Arc::ptr_eq(&before.configs, &image.configs) {
@@ -106,7 +105,8 @@ impl Broker {
 
     pub(super) fn stop_replica(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) {
         if let (Some(mut replica), Some(log)) = (self.replicas.remove(&tp), disk.logs.get_mut(&tp)) {
-            replica.retire(env, log, &mut self.done);
+            replica.retire(env, log);
+            self.done.extend(replica.done);
         }
         self.proposals.remove(&tp);
         self.repairs.remove(&tp);
@@ -160,13 +160,13 @@ impl Broker {
         };
         let is_tiered =
             env.variant.tiers && image.topic_by_id(tp.topic).is_some_and(|it| !is_internal_topic(&it.name));
-        let followed = self.replicas[&tp].follows();
-        self.with_replica(env, disk, tp, |replica, env, log, done| {
-            let follows_anew =
-                replica.epoch() != assigned.leader_epoch && assigned.leader != replica.partition.node();
+        let followed = self.replicas[&tp].partition.follows();
+        self.with_replica(env, disk, tp, |replica, env, log| {
+            let follows_anew = replica.partition.leader_epoch() != assigned.leader_epoch
+                && assigned.leader != replica.partition.node();
             let leader_epoch = assigned.leader_epoch;
-            if assigned.has_elected(replica.partition.node(), replica.epoch()) {
-                replica.on(env, log, Event::PrepareToLead { leader_epoch }, done);
+            if assigned.has_elected(replica.partition.node(), replica.partition.leader_epoch()) {
+                replica.on(env, log, Event::PrepareToLead { leader_epoch });
             }
             let event = match event {
                 Event::Lead(term) if is_tiered && replica.partition.doubt(&term).is_some() => {
@@ -174,15 +174,15 @@ impl Broker {
                 }
                 other => other,
             };
-            let proposal = replica.on(env, log, event, done);
+            let proposal = replica.on(env, log, event);
             if follows_anew && env.has(PlantedFault::TruncateToHighWatermark) {
                 let to = replica.partition.high_watermark();
                 let end = ottla_replica_core::EpochEnd { epoch: i32::MAX, end_offset: to };
-                replica.on(env, log, Event::Diverged(end), done);
+                replica.on(env, log, Event::Diverged(end));
             }
             proposal
         });
-        if self.replicas[&tp].follows() != followed {
+        if self.replicas[&tp].partition.follows() != followed {
             self.follow(env, tp);
         }
     }
@@ -191,8 +191,7 @@ impl Broker {
         let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
         for tp in tps {
             let Some(topic) = image.topic_by_id(tp.topic) else { continue };
-            let event = Event::RulesChanged(run_rules(env.variant, image, &topic.name));
-            self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+            self.tell(env, disk, tp, Event::RulesChanged(run_rules(env.variant, image, &topic.name)));
         }
     }
 }
@@ -206,6 +205,6 @@ pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
 }
 
 /// Returns the [`rules`] of a topic, with the lag that this run allows.
-fn run_rules(variant: &Variant, image: &Image, topic: &str) -> Rules {
+pub(super) fn run_rules(variant: &Variant, image: &Image, topic: &str) -> Rules {
     Rules { replica_lag_time_max_ms: if variant.cuts { LONG_LAG_MS } else { LAG_MS }, ..rules(image, topic) }
 }

@@ -25,10 +25,7 @@ impl Broker {
         if self.altering.as_ref().is_some_and(|altering| altering.deadline <= env.now) {
             if env.has(PlantedFault::ForgetProposal) {
                 for (tp, asked) in self.altering.take().into_iter().flat_map(|altering| altering.asked) {
-                    let event = Event::IsrAnswered { asked, answer: IsrAnswer::Refused };
-                    self.with_replica(env, disk, tp, |replica, env, log, done| {
-                        replica.on(env, log, event, done)
-                    });
+                    self.tell(env, disk, tp, Event::IsrAnswered { asked, answer: IsrAnswer::Refused });
                 }
             }
             self.retry_alter(env);
@@ -105,8 +102,7 @@ impl Broker {
                 }
                 IsrOutcome::Dropped(_) => continue,
             };
-            let event = Event::IsrAnswered { asked, answer };
-            self.with_replica(env, disk, tp, |replica, env, log, done| replica.on(env, log, event, done));
+            self.tell(env, disk, tp, Event::IsrAnswered { asked, answer });
         }
     }
 }

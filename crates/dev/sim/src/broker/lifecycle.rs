@@ -1,13 +1,12 @@
 //! A broker's life cycle: registration, heartbeats and controlled shutdown.
 
 use ottla_codec::{
-    StrBytes,
     messages::{
-        BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest,
-        broker_registration_request as registration,
+        BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest, broker_registration_request::Listener,
     },
+    text::wire,
 };
-use ottla_controller_core::{Answer, Command, supported_features};
+use ottla_controller_core::{Answer, Command, registration_request};
 use ottla_replica_core::{
     recovery::{REPORTS_TAG, encode_reports},
     standing::STANDING_TAG,
@@ -17,8 +16,10 @@ use ottla_types::{ErrorCode, NodeId};
 use super::{Asked, Broker, REQUEST_TIMEOUT_MS, dirs::log_dir};
 use crate::{
     PlantedFault,
+    disk::Disk,
     env::{Env, Note},
     message::Message,
+    quorum::reported,
 };
 
 /// The cluster id of every simulated cluster.
@@ -35,10 +36,6 @@ pub(crate) enum Lifecycle {
     Leaving,
 }
 
-pub(crate) fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}
-
 impl Broker {
     /// Starts a controlled shutdown.
     pub(crate) fn leave(&mut self, env: &mut Env<'_>) {
@@ -48,7 +45,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn ask_controller(&mut self, env: &mut Env<'_>) {
+    pub(super) fn ask_controller(&mut self, env: &mut Env<'_>, disk: &Disk) {
         if self.asked.as_ref().is_some_and(|asked| asked.deadline <= env.now) {
             self.asked = None;
             self.try_another(env, None);
@@ -58,7 +55,7 @@ impl Broker {
         }
         let command = match self.lifecycle {
             Lifecycle::Registering => Command::RegisterBroker(self.registration(env)),
-            Lifecycle::Running | Lifecycle::Leaving => Command::BrokerHeartbeat(self.heartbeat(env)),
+            Lifecycle::Running | Lifecycle::Leaving => Command::BrokerHeartbeat(self.heartbeat(env, disk)),
         };
         let id = env.id();
         env.send(self.hint, Message::Command { id, command: Box::new(command) });
@@ -66,7 +63,7 @@ impl Broker {
     }
 
     /// Returns a heartbeat with the reports about all logs that have no leader.
-    fn heartbeat(&self, env: &mut Env<'_>) -> BrokerHeartbeatRequest {
+    fn heartbeat(&self, env: &mut Env<'_>, disk: &Disk) -> BrokerHeartbeatRequest {
         let mut heartbeat = BrokerHeartbeatRequest::default()
             .with_broker_id(BrokerId(self.id))
             .with_broker_epoch(self.epoch)
@@ -79,34 +76,27 @@ impl Broker {
         if env.has(PlantedFault::ElectLastLeader) {
             return heartbeat;
         }
-        let reports = self.replicas.iter();
-        let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report(&it.history)?)));
+        let reports = self.replicas.iter().skip(usize::from(env.has(PlantedFault::WithholdReports)));
+        let reports =
+            reports.filter_map(|(tp, it)| Some((*tp, it.partition.report(&disk.logs[tp].history)?)));
         let reports: Vec<_> = if env.variant.single { Vec::new() } else { reports.collect() };
         for (tp, report) in &reports {
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
         }
         heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports));
+        if !env.hangs {
+            env.note(Note::Reports(reported(&heartbeat)));
+        }
         heartbeat
     }
 
     fn registration(&self, env: &Env<'_>) -> BrokerRegistrationRequest {
-        let features = supported_features().into_iter().map(|feature| {
-            registration::Feature::default()
-                .with_name(text(&feature.name))
-                .with_min_supported_version(feature.min)
-                .with_max_supported_version(feature.max)
-        });
-        let listener =
-            registration::Listener::default().with_name(text("PLAINTEXT")).with_host(text("simulated"));
+        let listener = Listener::default().with_name(wire("PLAINTEXT")).with_host(wire("simulated"));
         let claims = env.has(PlantedFault::ClaimCleanShutdown) || env.has(PlantedFault::IgnoreBrokerEpochs);
-        BrokerRegistrationRequest::default()
-            .with_broker_id(BrokerId(self.id))
-            .with_cluster_id(text(CLUSTER))
-            .with_incarnation_id(self.incarnation)
+        registration_request(self.id, CLUSTER, self.incarnation)
             .with_listeners(vec![listener])
-            .with_features(features.collect())
             .with_log_dirs((0..env.variant.dirs()).map(|dir| log_dir(self.id, dir)).collect())
-            .with_rack(env.variant.rack(self.id).map(StrBytes::from_string))
+            .with_rack(env.variant.rack(self.id).as_deref().map(wire))
             .with_previous_broker_epoch(if claims { self.last_epoch } else { self.previous_epoch })
     }
 

@@ -29,7 +29,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
-use ottla_replica_core::{IsrProposal, standing::Standing};
+use ottla_replica_core::{Event, IsrProposal, refused::Refused, standing::Standing};
 use ottla_share_core::state::ShareStates;
 use ottla_transactions::Transactions;
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition, TopicPartitionId};
@@ -43,10 +43,11 @@ use crate::{
     replica::{Done, Replica, Ticket},
 };
 
-pub(crate) use coordinator::{ShardId, coordinator_of};
+pub(crate) use coordinator::ShardId;
 pub(crate) use deletion::RETENTION_BYTES;
 pub(crate) use hosting::{CORDONED_DIRS, UNCLEAN_ELECTION, rules};
-pub(crate) use lifecycle::{CLUSTER, Lifecycle, text};
+pub(crate) use lifecycle::{CLUSTER, Lifecycle};
+pub(crate) use serve::no_records;
 pub(crate) use transactions::MarkerResult;
 pub(crate) use writes::Write;
 
@@ -90,6 +91,7 @@ pub(crate) struct Broker {
     altering: Option<isr::Altering>,
     alter_retry: Millis,
     parked: Vec<serve::Parked>,
+    refused: Refused,
     /// The fetch session of each follower.
     sessions: BTreeMap<NodeId, sessions::Session>,
     deletions: Vec<deletion::Deletion>,
@@ -111,6 +113,7 @@ pub(crate) struct Broker {
     repairs: BTreeMap<TopicPartitionId, repair::Case>,
     tiers: tiers::Tiers,
     next_checkpoint: Millis,
+    /// The tickets of stopped replicas.
     done: Vec<Done>,
 }
 
@@ -146,6 +149,7 @@ impl Broker {
             altering: None,
             alter_retry: env.now,
             parked: Vec::new(),
+            refused: Refused::default(),
             sessions: BTreeMap::new(),
             deletions: Vec::new(),
             groups: BTreeMap::new(),
@@ -192,7 +196,9 @@ impl Broker {
             Message::Replicated { .. } | Message::Located { .. } => {
                 self.leader_answered(env, disk, from, message)
             }
-            Message::Produce { id, tp, batch } => self.produce(env, disk, (from, id), tp, batch),
+            Message::Produce { turn, id, tp, batch } => {
+                self.produce(env, disk, (from, id), (turn.connection, tp), &batch)
+            }
             Message::DeleteRecords { id, tp, before } => {
                 self.delete_records(env, disk, (from, id), tp, before)
             }
@@ -270,7 +276,7 @@ impl Broker {
         let tps: Vec<TopicPartitionId> =
             if env.hangs { Vec::new() } else { self.replicas.keys().copied().collect() };
         for tp in tps {
-            self.with_replica(env, disk, tp, |replica, env, log, done| replica.on_time(env, log, done));
+            self.with_replica(env, disk, tp, |replica, env, log| replica.on_time(env, log));
         }
         if self.next_checkpoint <= env.now {
             self.next_checkpoint = env.now.plus(500);
@@ -313,7 +319,8 @@ impl Broker {
         self.run_queues(env);
         self.ask_share_coordinators(env, disk);
         loop {
-            let done = std::mem::take(&mut self.done);
+            let mut done = std::mem::take(&mut self.done);
+            self.replicas.values_mut().for_each(|replica| done.append(&mut replica.done));
             if done.is_empty() {
                 break;
             }
@@ -323,7 +330,7 @@ impl Broker {
         }
         self.serve_parked(env, disk);
         self.answer_deletions(env);
-        self.ask_controller(env);
+        self.ask_controller(env, disk);
         if let Some(feed) = &mut self.feed {
             feed.ask(env);
         }
@@ -362,16 +369,20 @@ impl Broker {
         }
     }
 
-    /// Runs `work` on a replica. Keeps the proposed in-sync set and the finished tickets.
+    fn tell(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId, event: Event) {
+        self.with_replica(env, disk, tp, |replica, env, log| replica.on(env, log, event));
+    }
+
+    /// Runs `work` on a replica. Keeps the proposed in-sync set.
     fn with_replica(
         &mut self,
         env: &mut Env<'_>,
         disk: &mut Disk,
         tp: TopicPartitionId,
-        work: impl FnOnce(&mut Replica, &mut Env<'_>, &mut crate::log::Log, &mut Vec<Done>) -> Option<IsrProposal>,
+        work: impl FnOnce(&mut Replica, &mut Env<'_>, &mut crate::log::Log) -> Option<IsrProposal>,
     ) {
         let (Some(replica), Some(log)) = (self.replicas.get_mut(&tp), disk.logs.get_mut(&tp)) else { return };
-        if let Some(proposal) = work(replica, env, log, &mut self.done) {
+        if let Some(proposal) = work(replica, env, log) {
             self.proposals.insert(tp, proposal);
         }
     }

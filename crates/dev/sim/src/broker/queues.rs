@@ -4,9 +4,11 @@ mod writes;
 
 use std::sync::Arc;
 
+use ottla_replica_core::Partition;
 use ottla_share_core::{
-    DeadLetterSettings, DeliverySettings, RecordState, ReleaseDelay, ShareKey, StateBatch, StoredState,
-    delivery::{self, Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
+    DeadLetterSettings, DeliverySettings, LogHistory, RecordState, ReleaseDelay, ShareKey, StateBatch,
+    StoredState,
+    delivery::{Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
     errors::is_missing,
     state::{Command, Read},
 };
@@ -62,24 +64,32 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
     }
 }
 
+fn history(env: &Env<'_>, partition: &Partition) -> LogHistory {
+    LogHistory::of(if env.has(PlantedFault::HideLogHistory) { &[] } else { partition.epochs().entries() })
+}
+
 impl Broker {
     /// Serves ShareFetch and ShareAcknowledge. The first request begins to load the share partition.
     pub(super) fn serve_share(
         &mut self,
         env: &mut Env<'_>,
-        disk: &Disk,
+        disk: &mut Disk,
         client: (Addr, u64),
         request: ShareRequest,
     ) {
         let ShareRequest { member, tp, action } = request;
-        let leader =
-            if env.hangs { None } else { self.replicas.get(&tp).and_then(|it| Some((it, it.leads()?))) };
-        let (Some((replica, epoch)), Some(log)) = (leader, disk.logs.get(&tp)) else {
+        let leader = if env.hangs {
+            None
+        } else {
+            self.replicas.get(&tp).and_then(|it| Some((it, it.partition.leads()?)))
+        };
+        let (Some((replica, epoch)), Some(log)) = (leader, disk.logs.get_mut(&tp)) else {
             return answer(env, client, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         };
         let queue = self.queues.entry(tp).or_insert_with(|| {
             let queue = Queue::new(env.id(), tp, epoch);
-            let read = Command::Read(Read { key: queue.key(), leader_epoch: epoch });
+            let history = history(env, &replica.partition);
+            let read = Command::Read(Read { key: queue.key(), leader_epoch: epoch, history });
             self.state_store.ask(env, queue.id, queue.key(), read);
             queue
         });
@@ -107,16 +117,16 @@ impl Broker {
     /// Drops the queues of lost partitions, and starts the work of the others.
     pub(super) fn run_queues(&mut self, env: &mut Env<'_>) {
         self.queues.retain(|tp, queue| {
-            let leader = self.replicas.get(tp).and_then(|it| Some((it.leads()?, it.partition.log_start())));
+            let leader = self.replicas.get(tp).and_then(|it| Some((it.partition.leads()?, &it.partition)));
             let continues =
                 |(epoch, _): &(_, _)| queue.core.as_mut().is_none_or(|core| core.continue_in(*epoch));
-            let Some((_, log_start)) = leader.filter(continues) else {
+            let Some((_, partition)) = leader.filter(continues) else {
                 queue.close(env);
                 return false;
             };
-            queue.follow_time_and_log(env, log_start);
+            queue.follow_time_and_log(env, partition.log_start());
             queue.write_letters(env, &self.image);
-            queue.write_state(env, &mut self.state_store);
+            queue.write_state(env, &mut self.state_store, partition);
             true
         });
     }
@@ -197,8 +207,8 @@ impl Queue {
 
     fn acknowledge(&mut self, env: &mut Env<'_>, member: Arc<str>, request: Unconfirmed) {
         let Some(core) = &mut self.core else { return };
-        let all: Vec<_> =
-            request.outcomes.iter().map(|(offset, outcome)| acknowledgement(*offset, *outcome)).collect();
+        let one = |&(offset, outcome): &(Offset, _)| Acknowledgement { offsets: offset..offset + 1, outcome };
+        let all: Vec<_> = request.outcomes.iter().map(one).collect();
         let needs_write = match env.with_ctx(|ctx| core.acknowledge(ctx, &member, &all)) {
             Ok(needs_write) => needs_write,
             Err(error) => return answer(env, request.client, Err(error.code)),
@@ -228,28 +238,19 @@ fn answer(env: &mut Env<'_>, (to, id): (Addr, u64), result: Result<Vec<Offset>, 
     env.send(to, Message::Shared { id, result });
 }
 
-fn acknowledgement(offset: Offset, outcome: Outcome) -> Acknowledgement {
-    let outcome = match outcome {
-        Outcome::Accept => delivery::Outcome::Accept,
-        Outcome::Release => delivery::Outcome::Release,
-        Outcome::Reject => delivery::Outcome::Reject,
-        Outcome::Renew => delivery::Outcome::Renew,
-    };
-    Acknowledgement { offsets: offset..offset + 1, outcome }
-}
-
 /// Offers the batches before `end` to a fetch. Returns the acquired offsets.
 fn acquire(
     env: &Env<'_>,
     core: &mut SharePartition,
     mut fetch: Acquisition,
-    log: &Log,
+    log: &mut Log,
     end: Offset,
 ) -> Vec<Offset> {
     let mut sent = 0;
     while sent < BATCHES
         && let Some(wanted) = core.wanted(&fetch)
         && let Some(batch) = log.read(wanted.from, end, 1).pop()
+        && log.is_sound(batch.facts.base_offset..batch.facts.last_offset + 1)
     {
         let offsets = batch.facts.base_offset..batch.facts.last_offset + 1;
         let keys = wanted.keys_of(&offsets).map(|offsets| {

@@ -73,8 +73,8 @@ impl Broker {
         let object = env.remote.get(env.rng, segment.id).ok()?;
         let producers = object.producers.at_local_start(offset, &object.aborted);
         let head = RemoteHead { log_start, local_start: offset, epochs: object.epochs.clone(), producers };
-        self.with_replica(env, disk, tp, |replica, env, log, done| {
-            let proposal = replica.on(env, log, Event::MovedToRemote(Box::new(head)), done);
+        self.with_replica(env, disk, tp, |replica, env, log| {
+            let proposal = replica.on(env, log, Event::MovedToRemote(Box::new(head)));
             if log.local_start() == offset {
                 log.stand_for(earlier);
                 env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) });

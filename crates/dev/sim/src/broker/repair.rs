@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::{Partition, directory};
+use ottla_metadata::Partition;
 use ottla_replica_core::{
     Event,
-    repair::{Copied, Facts, Repair, Served, SourceRead, Step},
+    repair::{Copied, Facts, Repair, Served, SourceRead, Step, is_candidate},
 };
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
@@ -58,6 +58,12 @@ impl Case {
             (Job::Copy { results, untried }, found) => {
                 if let Some(((_, last), found)) = untried.pop().zip(found.ok())
                     && let Some(copy) = found.batches.first()
+                    && is_candidate(
+                        log.epochs(),
+                        copy.facts.last_offset,
+                        copy.leader_epoch,
+                        found.high_watermark,
+                    )
                 {
                     let copied = log.repair(last, copy);
                     env.note(Note::Repairs { copied });
@@ -96,6 +102,7 @@ impl Case {
         let id = env.id();
         let mut asked = FetchPartition::of_consumer(replica.tp, from.max(own.local_start()));
         asked.position.leader_only = false;
+        asked.repairs = true;
         env.send(to, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });
         self.job = Some((job, Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }));
     }
@@ -110,10 +117,10 @@ impl Broker {
             if !env.rng.permille(100) {
                 continue;
             }
-            self.with_replica(env, disk, tp, |replica, env, log, done| {
+            self.with_replica(env, disk, tp, |replica, env, log| {
                 log.damage.values_mut().for_each(|damage| damage.is_found = true);
                 if log.damage.is_empty() {
-                    replica.on(env, log, Event::Scrubbed { leader_epoch }, done)
+                    replica.on(env, log, Event::Scrubbed { leader_epoch })
                 } else {
                     None
                 }
@@ -155,16 +162,9 @@ impl Broker {
         if case.job.is_some() || env.notes.iter().any(has_advanced) {
             return Some(());
         }
-        let pretends = env.has(PlantedFault::StartOverInSync) && case.repair.withdraws();
-        let facts = Facts {
-            node: self.id,
-            leader: partition.leader,
-            replicas: &partition.replicas,
-            isr: &partition.isr,
-            min_isr: rules(&self.image, &topic.name).min_insync_replicas,
-            is_withdrawn: partition.directory_of(self.id) == Some(directory::WITHDRAWN) || pretends,
-            has_loss: replica.partition.loss().is_some(),
-        };
+        let min_isr = rules(&self.image, &topic.name).min_insync_replicas;
+        let mut facts = Facts::of(self.id, partition, min_isr, replica.partition.loss().is_some());
+        facts.is_withdrawn |= env.has(PlantedFault::StartOverInSync) && case.repair.withdraws();
         let step = case.repair.next(env.now, &facts);
         if !matches!(step, Step::Wait(_)) {
             env.trace_line(|| format!("repair of {}: {step:?}, {facts:?}", short(tp)));
@@ -176,9 +176,7 @@ impl Broker {
                 case.run(env, replica, Job::Read { source, read: SourceRead::default() })
             }
             Step::StartOver => {
-                self.with_replica(env, disk, tp, |replica, env, log, done| {
-                    replica.on(env, log, Event::StartOver, done)
-                });
+                self.tell(env, disk, tp, Event::StartOver);
                 self.log_moved(env, tp);
             }
             Step::Done => return None,

@@ -1,10 +1,11 @@
 //! Requests that brokers serve: Produce, and Fetch with long polls.
 
-use ottla_replica_core::Origin;
-use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
+use ottla_replica_core::{Origin, View, refused::Stream};
+use ottla_types::{ErrorCode, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::Broker;
 use crate::{
+    PlantedFault,
     disk::Disk,
     env::{Addr, Env, Note},
     log::Batch,
@@ -33,18 +34,41 @@ impl Broker {
         env: &mut Env<'_>,
         disk: &mut Disk,
         (to, id): (Addr, u64),
-        tp: TopicPartitionId,
-        batch: Batch,
+        stream: (u64, TopicPartitionId),
+        batch: &Batch,
     ) {
-        let mut result = None;
-        self.with_replica(env, disk, tp, |replica, env, log, done| {
-            let ticket = |base_offset| Ticket::Produce { to, id, base_offset };
-            result = Some(replica.append(env, log, batch, (Origin::Client, ticket), done));
-            None
-        });
-        if let Err(code) = result.unwrap_or_else(|| Err(self.why_absent(env, tp.topic))) {
-            env.send(to, Message::Produced { id, result: Err(code) });
+        let mut result = self.append_batch(env, disk, (to, id), stream, (batch, Origin::ClientFromZero));
+        if result == Err(ErrorCode::UNKNOWN_PRODUCER_ID) {
+            result = self.append_batch(env, disk, (to, id), stream, (batch, Origin::Client));
         }
+        if result.is_err() {
+            env.send(to, Message::Produced { id, result });
+        }
+    }
+
+    /// Appends a client's batch. The error may be that of an earlier batch.
+    fn append_batch(
+        &mut self,
+        env: &mut Env<'_>,
+        disk: &mut Disk,
+        (to, id): (Addr, u64),
+        (connection, tp): (u64, TopicPartitionId),
+        (batch, origin): (&Batch, Origin),
+    ) -> Result<Offset, ErrorCode> {
+        let ticket = |base_offset| Ticket::Produce { to, id, base_offset };
+        let result = match self.replicas.get_mut(&tp).zip(disk.logs.get_mut(&tp)) {
+            Some((replica, log)) => replica.append(env, log, batch.clone(), (origin, ticket)),
+            None => Err(self.why_absent(env, tp.topic)),
+        };
+        if env.has(PlantedFault::ForgetRefusals) {
+            return result;
+        }
+        result.map_err(|code| {
+            let stream = || Stream { connection, topic: (tp.topic, "".into()), partition: tp.partition };
+            let replica = self.replicas.get(&tp);
+            let epoch = replica.and_then(|it| it.partition.epoch_if_no_appends(batch.facts.producer_id));
+            self.refused.answer(env.now, stream, &batch.facts, code, epoch)
+        })
     }
 
     pub(super) fn serve_fetch(
@@ -79,12 +103,19 @@ impl Broker {
         let mut found = Vec::with_capacity(parked.partitions.len());
         for asked in self.parked[at].partitions.clone() {
             let mut one = None;
-            self.with_replica(env, disk, asked.tp, |replica, env, log, done| {
-                let (read, proposal) = replica.read(env, log, reader, &asked, done);
+            self.with_replica(env, disk, asked.tp, |replica, env, log| {
+                let (mut read, proposal) = replica.read(env, log, reader, &asked);
+                let is_unconfirmed = asked.repairs
+                    && !env.hangs
+                    && View::of(&replica.partition).may_have_unconfirmed(asked.position.from);
+                if is_unconfirmed && let Some(batch) = log.unconfirmed(asked.position.from) {
+                    read.error = ErrorCode::NONE;
+                    read.batches = vec![batch.clone()];
+                }
                 one = Some(read);
                 proposal
             });
-            let mut read = one.unwrap_or_else(|| absent(asked.tp, self.why_absent(env, asked.tp.topic)));
+            let mut read = one.unwrap_or_else(|| no_records(asked.tp, self.why_absent(env, asked.tp.topic)));
             if read.error == ErrorCode::NONE
                 && read.diverging.is_none()
                 && let Err(error) = self.read_remote(env, disk, (reader, asked.position.from), &mut read)
@@ -97,7 +128,10 @@ impl Broker {
             found.push(read);
         }
         let news = |it: &FetchedPartition| {
-            it.error != ErrorCode::NONE || it.diverging.is_some() || !it.batches.is_empty()
+            it.error != ErrorCode::NONE
+                || it.diverging.is_some()
+                || it.holes.is_some()
+                || !it.batches.is_empty()
         };
         if late || found.iter().any(news) {
             let Parked { to, id, session, .. } = self.parked.remove(at);
@@ -130,17 +164,18 @@ impl Broker {
                 Reader::Follower { .. } => log.end(),
             };
             let moved = asked.position.current_leader_epoch >= 0
-                && asked.position.current_leader_epoch != replica.epoch();
-            replica.leads().is_none() || moved || end > asked.position.from
+                && asked.position.current_leader_epoch != replica.partition.leader_epoch();
+            replica.partition.leads().is_none() || moved || end > asked.position.from
         })
     }
 }
 
-fn absent(tp: TopicPartitionId, error: ErrorCode) -> FetchedPartition {
+pub(crate) fn no_records(tp: TopicPartitionId, error: ErrorCode) -> FetchedPartition {
     FetchedPartition {
         tp,
         error,
         diverging: None,
+        holes: None,
         high_watermark: -1,
         log_start: -1,
         batches: Vec::new(),

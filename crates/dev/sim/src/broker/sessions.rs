@@ -64,7 +64,9 @@ impl Broker {
                 last_fetched_epoch: if env.has(PlantedFault::SkipTruncation) { -1 } else { fetch.last_epoch },
                 leader_only: true,
             };
-            FetchPartition { tp: *tp, position, log_start: fetch.log_start }
+            let compares = fetch.may_have_other_holes();
+            let hole_epoch = compares.then_some(fetch.hole_epoch);
+            FetchPartition { tp: *tp, position, log_start: fetch.log_start, hole_epoch, repairs: false }
         });
         let reader = Reader::Follower { broker, broker_epoch };
         let session = Some(session.id);
@@ -82,7 +84,7 @@ impl Broker {
     ) {
         let local_starts = partitions.iter().filter_map(|(tp, _)| self.local_start(disk, *tp)).collect();
         let ranges = partitions.into_iter().map(|(tp, epoch)| {
-            let leader = self.replicas.get(&tp).filter(|replica| replica.leads() == Some(epoch));
+            let leader = self.replicas.get(&tp).filter(|replica| replica.partition.leads() == Some(epoch));
             (tp, epoch, leader.map(|it| it.partition.log_start()..it.partition.log_end()))
         });
         env.send(to, Message::Located { id, ranges: ranges.collect(), local_starts });

@@ -19,7 +19,7 @@ use ottla_types::{ApiError, ErrorCode, Millis, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
 
 use super::{
     Broker,
-    coordinator::{Led, ShardId, Simulated, coordinator_of},
+    coordinator::{Led, ShardId, Simulated},
 };
 use crate::{disk::Disk, env::Env, message::Message};
 
@@ -72,7 +72,7 @@ impl StateStore {
 
     /// Asks the group whether a member has a partition that has no state.
     pub(super) fn ask_group(&mut self, env: &mut Env<'_>, image: &Image, key: ShareKey) {
-        let Some((tp, to)) = coordinator_of(image, OFFSETS_TOPIC, &key.group) else { return };
+        let Some((tp, to)) = image.coordinator_of(OFFSETS_TOPIC, &key.group) else { return };
         let id = env.id();
         let command = Box::new(DescribeShareGroup(key.group.clone()).command());
         env.send(to, Message::Group { id, partition: tp.partition, command });
@@ -131,7 +131,7 @@ impl Broker {
                 continue;
             }
             let id = env.id();
-            if let Some((tp, to)) = coordinator_of(&self.image, SHARE_STATE_TOPIC, &request.key.to_string()) {
+            if let Some((tp, to)) = self.image.coordinator_of(SHARE_STATE_TOPIC, &request.key.to_string()) {
                 let command = Box::new(request.command.clone());
                 env.send(to, Message::ShareState { id, partition: tp.partition, command });
             }

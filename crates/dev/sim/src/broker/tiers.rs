@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_replica_core::{
-    Event, Partition,
+    Event, Partition, SegmentEnd,
     retention::{RetentionLimits, StoredLog},
 };
 use ottla_tiered_core::{
@@ -27,7 +27,7 @@ use crate::{
     disk::Disk,
     env::{Env, Note},
     log::Log,
-    replica::{Done, Replica},
+    replica::Replica,
     tiering::{GRACE_MS, Object, Reply, Request, TierEvent},
 };
 
@@ -118,8 +118,8 @@ impl Broker {
             let topic = self.image.topic_by_id(tp.topic).filter(|topic| !is_internal_topic(&topic.name));
             let (Some(topic), Some(log)) = (topic, disk.logs.get_mut(&tp)) else { continue };
             let segments = tiers.catalog.of(tp);
-            offload(env, segments, replica, log, &mut self.done);
-            if replica.leads().is_none() {
+            offload(env, segments, replica, log);
+            if replica.partition.leads().is_none() {
                 continue;
             }
             let lineage = replica.partition.lineage();
@@ -128,14 +128,16 @@ impl Broker {
             let local = LocalLog { lineage: &lineage, segments: &files, last_stable_offset };
             if let Some(base) = segments.next_copy(&local, CopyLag::default(), env.wall) {
                 let end = local.segments_from(base)[1].base;
-                let copy = || copy_job(env, (&topic.name, tp), &replica.partition, log, (base, end));
-                tiers.copies.entry(tp).or_insert_with(copy);
+                if log.is_sound(base..end) {
+                    let copy = || copy_job(env, (&topic.name, tp), &replica.partition, log, (base, end));
+                    tiers.copies.entry(tp).or_insert_with(copy);
+                }
             }
             let limits =
                 RetentionLimits { ms: -1, bytes: retention_bytes(&self.image, tp.topic).unwrap_or(-1) };
-            let (start, requests) = expire(env, segments, &local, replica.epoch(), limits);
+            let (start, requests) = expire(env, segments, &local, replica.partition.leader_epoch(), limits);
             if start > lineage.log_start {
-                replica.delete_before(env, log, start, &mut self.done);
+                replica.delete_before(env, log, start);
             }
             if !requests.is_empty() && replica.partition.log_start() >= start {
                 tiers.deletions.entry(tp).or_insert_with(|| Job::of(requests));
@@ -145,13 +147,7 @@ impl Broker {
 }
 
 /// Deletes the local segments that are copied and synced. `local.retention.bytes` changes all the time.
-fn offload(
-    env: &mut Env<'_>,
-    segments: &Segments,
-    replica: &mut Replica,
-    log: &mut Log,
-    done: &mut Vec<Done>,
-) {
+fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &mut Log) {
     if env.rng.permille(300) {
         log.sync_rolled();
     }
@@ -163,12 +159,7 @@ fn offload(
         segments.copied_end(&lineage)
     };
     let files = log.stored_files();
-    let stored = StoredLog {
-        segments: &files,
-        log_start: lineage.local_start,
-        log_end: lineage.log_end,
-        high_watermark: replica.partition.high_watermark(),
-    };
+    let stored = StoredLog::of(&replica.partition, &files);
     let limits = RetentionLimits { ms: -1, bytes: env.rng.between(0, 16) };
     let Some(expired) = stored.offloaded(limits, env.wall, copied_end.min(log.recovery_point())) else {
         return;
@@ -178,7 +169,7 @@ fn offload(
     }
     if expired.log_start > lineage.local_start {
         log.offload(lineage.log_start, expired.log_start);
-        replica.on(env, log, Event::Offloaded { to: expired.log_start }, done);
+        replica.on(env, log, Event::Offloaded { to: expired.log_start });
         env.note(Note::Tiers { tp: replica.tp, event: TierEvent::Offloaded });
     }
 }
@@ -191,13 +182,7 @@ fn copy_job(
     log: &Log,
     (base, end): (Offset, Offset),
 ) -> Job {
-    let mut epochs = partition.epochs().clone();
-    epochs.truncate_to(end);
-    let mut own_epochs = epochs.clone();
-    own_epochs.advance_start(base);
-    let mut aborted: Vec<_> = partition.producers().aborted(base, end).collect();
-    let producers = partition.producers().at_local_start(end, &aborted);
-    aborted.retain(|one| one.last_offset < end);
+    let state = SegmentEnd::of(partition, end, partition.producers().aborted(base, end).collect());
     let segment = RemoteSegment {
         id: SegmentId(Uuid::from_u64_pair(env.rng.next(), env.id())),
         topic: Arc::clone(topic),
@@ -205,8 +190,8 @@ fn copy_job(
         offsets: base..end,
         max_timestamp: env.wall.0,
         size: u32::try_from(end - base).expect("few"),
-        epochs: own_epochs.entries().to_vec(),
-        has_no_aborts: aborted.is_empty(),
+        epochs: state.epochs_from(base),
+        has_no_aborts: state.aborted.is_empty(),
         custom: None,
         broker: env.node,
         // The wall clocks differ by more than the grace time of a run.
@@ -215,6 +200,7 @@ fn copy_job(
     let added = Record::Added(segment.clone());
     let finished = change(env, &segment, SegmentState::CopyFinished);
     let whole_log = log.read(0, end, usize::MAX);
+    let SegmentEnd { epochs, producers, aborted } = state;
     let object =
         Object { segment, batches: log.read(base, end, usize::MAX), whole_log, epochs, producers, aborted };
     Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])

@@ -38,6 +38,7 @@ struct Sent {
 pub(crate) type MarkerResult = ((ProducerId, TopicPartition), ErrorCode);
 
 /// The state of transactions on a broker, except for the coordinators.
+#[derive(Default)]
 pub(super) struct TransactionParts {
     ids: Arc<ProducerIds>,
     queue: MarkerQueue<ShardId>,
@@ -54,14 +55,7 @@ impl TransactionParts {
         let ids = Arc::new(ProducerIds::default());
         let first = i64::try_from(env.id()).expect("few") * PRODUCER_IDS;
         ids.refill(first..first + PRODUCER_IDS);
-        Self {
-            ids,
-            queue: MarkerQueue::default(),
-            sent: BTreeMap::new(),
-            joining: BTreeMap::new(),
-            writing: BTreeMap::new(),
-            appending: BTreeMap::new(),
-        }
+        Self { ids, ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Millis> {

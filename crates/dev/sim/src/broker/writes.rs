@@ -12,7 +12,7 @@ use ottla_types::{
 
 use super::{
     Broker, REQUEST_TIMEOUT_MS,
-    coordinator::{ShardId, coordinator_of, marker_batch},
+    coordinator::{ShardId, marker_batch},
     transactions::MarkerResult,
 };
 use crate::{
@@ -65,7 +65,7 @@ impl Broker {
         let tp = match &write {
             Write::Batch(tp, _) => Some(*tp),
             Write::Offsets(commit) => {
-                coordinator_of(&self.image, OFFSETS_TOPIC, &commit.group_id).map(|(tp, _)| tp)
+                self.image.coordinator_of(OFFSETS_TOPIC, &commit.group_id).map(|(tp, _)| tp)
             }
         };
         let replica = tp.and_then(|tp| self.replicas.get_mut(&tp));
@@ -74,7 +74,7 @@ impl Broker {
         }) else {
             return self.write_verified(env, disk, client, &producer, write);
         };
-        let coordinator = coordinator_of(&self.image, TRANSACTIONS_TOPIC, &producer.transactional_id);
+        let coordinator = self.image.coordinator_of(TRANSACTIONS_TOPIC, &producer.transactional_id);
         let id = env.id();
         let deadline = env.now.plus(REQUEST_TIMEOUT_MS);
         let (at, coordinator) = coordinator.map_or((0, self.id), |(at, leader)| (at.partition, leader));
@@ -139,9 +139,9 @@ impl Broker {
         write: Write,
     ) {
         match write {
-            Write::Batch(tp, batch) => self.produce(env, disk, client, tp, batch),
+            Write::Batch(tp, batch) => self.produce(env, disk, client, (0, tp), &batch),
             Write::Offsets(commit) => {
-                let group = coordinator_of(&self.image, OFFSETS_TOPIC, &commit.group_id);
+                let group = self.image.coordinator_of(OFFSETS_TOPIC, &commit.group_id);
                 let partition = group.map_or(-1, |(tp, _)| tp.partition);
                 let command = if env.has(PlantedFault::CommitOffsetsEarly) {
                     commit.command()
@@ -199,9 +199,9 @@ impl Broker {
         if let Some(topic) = self.image.topic(&partition.topic) {
             let tp = TopicPartitionId { topic: topic.id, partition: partition.partition };
             let (origin, batch) = marker_batch(env, tp, producer, marker);
-            self.with_replica(env, disk, tp, |replica, env, log, done| {
+            self.with_replica(env, disk, tp, |replica, env, log| {
                 let ticket = |base_offset| Ticket::Produce { to, id, base_offset };
-                result = replica.append(env, log, batch, (origin, ticket), done);
+                result = replica.append(env, log, batch, (origin, ticket));
                 None
             });
         }

@@ -17,11 +17,19 @@ pub(crate) struct Auditor {
     positions: BTreeMap<TopicPartitionId, Offset>,
     asked: Option<(u64, Millis)>,
     next: Millis,
+    /// The partition whose last response had records. Long polls of the others would slow its reads.
+    behind: Option<i32>,
 }
 
 impl Auditor {
     pub(crate) fn new() -> Self {
-        Self { cluster: Cluster::new(), positions: BTreeMap::new(), asked: None, next: Millis(0) }
+        Self {
+            cluster: Cluster::new(),
+            positions: BTreeMap::new(),
+            asked: None,
+            next: Millis(0),
+            behind: None,
+        }
     }
 
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, message: Message) {
@@ -54,6 +62,7 @@ impl Auditor {
         let from = *position;
         let to = last.facts.last_offset + 1;
         *position = to;
+        self.behind = Some(found.tp.partition);
         let mut starts = found.aborted;
         starts.sort_by_key(|aborted| aborted.first_offset);
         let mut starts = starts.into_iter().peekable();
@@ -88,8 +97,10 @@ impl Auditor {
             self.cluster.refresh();
         }
         let Some(topic) = self.cluster.image.topic(OUTPUT) else { return self.cluster.refresh() };
-        let partition = env.rng.between(0, i64::from(topic.partition_count()) - 1);
-        let tp = TopicPartitionId { topic: topic.id, partition: i32::try_from(partition).expect("few") };
+        let drawn = env.rng.between(0, i64::from(topic.partition_count()) - 1);
+        let behind = if known.draining { self.behind.take() } else { None };
+        let partition = behind.unwrap_or(i32::try_from(drawn).expect("few"));
+        let tp = TopicPartitionId { topic: topic.id, partition };
         let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
         if env.variant.tiers && !known.draining && env.rng.permille(200) {
             // Old records are in the bucket.

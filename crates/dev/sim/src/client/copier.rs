@@ -16,7 +16,7 @@ use ottla_types::{
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};
 use crate::{
-    broker::{Write, coordinator_of},
+    broker::Write,
     env::{Addr, Env, Note},
     log::{Batch, Payload, unplaced},
     message::{FetchPartition, Message, Reader},
@@ -362,8 +362,8 @@ impl Copier {
     /// Returns a request and the broker that serves it.
     fn request(&mut self, env: &mut Env<'_>, id: u64, call: Call) -> Option<(NodeId, Message)> {
         let image = Arc::clone(&self.cluster.image);
-        let (at, coordinator) = coordinator_of(&image, TRANSACTIONS_TOPIC, &self.transactional_id)?;
-        let (group, group_coordinator) = coordinator_of(&image, OFFSETS_TOPIC, GROUP)?;
+        let (at, coordinator) = image.coordinator_of(TRANSACTIONS_TOPIC, &self.transactional_id)?;
+        let (group, group_coordinator) = image.coordinator_of(OFFSETS_TOPIC, GROUP)?;
         let client_version = if self.has_epochs { 2 } else { 0 };
         let producer = Producer {
             transactional_id: self.transactional_id.clone(),

@@ -17,7 +17,6 @@ use settings::{Protocol, Settings, Subscription};
 
 use super::{Cluster, Known};
 use crate::{
-    broker::coordinator_of,
     env::{Addr, Env, Note},
     holding::{Assignable, Confirmation, Holding, TIMEOUT_MS},
     message::Message,
@@ -267,7 +266,7 @@ impl ModernMember {
     }
 
     fn coordinator(&self) -> Option<Addr> {
-        coordinator_of(&self.cluster.image, OFFSETS_TOPIC, self.settings.group).map(|(_, leader)| leader)
+        self.cluster.image.coordinator_of(OFFSETS_TOPIC, self.settings.group).map(|(_, leader)| leader)
     }
 
     /// Sends a request and waits for its response.
@@ -280,7 +279,7 @@ impl ModernMember {
 
     /// Returns the id of the request, or `None` if the coordinator is unknown.
     fn send(&mut self, env: &mut Env<'_>, command: Command) -> Option<u64> {
-        let Some((tp, to)) = coordinator_of(&self.cluster.image, OFFSETS_TOPIC, self.settings.group) else {
+        let Some((tp, to)) = self.cluster.image.coordinator_of(OFFSETS_TOPIC, self.settings.group) else {
             self.cluster.refresh();
             return None;
         };

@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ottla_codec::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, TopicName,
-    UpdateFeaturesRequest,
-    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
-    create_partitions_request::CreatePartitionsTopic,
-    create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    delete_topics_request::DeleteTopicState,
-    elect_leaders_request::TopicPartitions,
-    incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
-    update_features_request::FeatureUpdateKey,
+use ottla_codec::{
+    messages::{
+        AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
+        DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, TopicName,
+        UpdateFeaturesRequest,
+        alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
+        create_partitions_request::CreatePartitionsTopic,
+        create_topics_request::{CreatableTopic, CreatableTopicConfig},
+        delete_topics_request::DeleteTopicState,
+        elect_leaders_request::TopicPartitions,
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+        update_features_request::FeatureUpdateKey,
+    },
+    text::wire,
 };
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::feature;
@@ -22,7 +25,7 @@ use uuid::Uuid;
 
 use super::{CLIENT_TIMEOUT_MS, INPUT, Known as World, OUTPUT};
 use crate::{
-    broker::{RETENTION_BYTES, UNCLEAN_ELECTION, text},
+    broker::{RETENTION_BYTES, UNCLEAN_ELECTION},
     env::{Env, Note, Risk},
     message::Message,
     quorum::{FOUNDERS, voter},
@@ -178,14 +181,14 @@ impl Operator {
     fn create(&self, wanted: &Wanted) -> Command {
         let Wanted { name, partitions, min_isr, unclean } = wanted;
         let set = |name, value: &str| {
-            CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
+            CreatableTopicConfig::default().with_name(wire(name)).with_value(Some(wire(value)))
         };
         let mut configs = vec![set("min.insync.replicas", &min_isr.to_string())];
         if *unclean {
             configs.push(set(UNCLEAN_ELECTION, "true"));
         }
         let topic = CreatableTopic::default()
-            .with_name(TopicName(text(name)))
+            .with_name(TopicName(wire(name)))
             .with_num_partitions(*partitions)
             .with_replication_factor(self.factor)
             .with_configs(configs);
@@ -218,7 +221,7 @@ impl Operator {
             2 if !is_internal_topic(&name) && partitions < 5 => {
                 self.topics[at].partitions += 1;
                 let topic = CreatePartitionsTopic::default()
-                    .with_name(TopicName(text(&name)))
+                    .with_name(TopicName(wire(&name)))
                     .with_count(partitions + 1)
                     .with_assignments(None);
                 Command::CreatePartitions(CreatePartitionsRequest::default().with_topics(vec![topic]))
@@ -243,7 +246,7 @@ impl Operator {
                     .with_partition_index(index)
                     .with_replicas((!cancels).then_some(chosen));
                 let topic = ReassignableTopic::default()
-                    .with_name(TopicName(text(&name)))
+                    .with_name(TopicName(wire(&name)))
                     .with_partitions(vec![partition]);
                 let mut request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
                 if self.variant.balances {
@@ -261,7 +264,8 @@ impl Operator {
         if self.voters.is_empty() {
             self.voters.extend(&known.controllers[..FOUNDERS]);
         }
-        let Some(node) = env.rng.pick(&known.controllers) else { return };
+        let kept = if self.variant.keeps_founders() { FOUNDERS } else { 0 };
+        let Some(node) = env.rng.pick(&known.controllers[kept..]) else { return };
         let voter = voter(node);
         let change = if !self.voters.contains(&node) {
             VoterChange::Add { voter, wait: env.rng.permille(500), timeout_ms: 2_000 }
@@ -302,7 +306,7 @@ impl Operator {
         let by_id = if id.is_some() && env.rng.permille(500) { id } else { None };
         let topic = match by_id {
             Some(id) => DeleteTopicState::default().with_name(None).with_topic_id(id),
-            None => DeleteTopicState::default().with_name(Some(TopicName(text(&name)))),
+            None => DeleteTopicState::default().with_name(Some(TopicName(wire(&name)))),
         };
         Command::DeleteTopics(DeleteTopicsRequest::default().with_topics(vec![topic]))
     }
@@ -318,24 +322,24 @@ impl Operator {
 
 fn elect_uncleanly(env: &mut Env<'_>, risk: Risk, name: &str, partitions: Vec<i32>) -> Command {
     env.note(Note::Risks { risk, topic: name.into(), partitions: partitions.clone() });
-    let topic = TopicPartitions::default().with_topic(TopicName(text(name))).with_partitions(partitions);
+    let topic = TopicPartitions::default().with_topic(TopicName(wire(name))).with_partitions(partitions);
     Command::ElectLeaders(
         ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(Some(vec![topic])),
     )
 }
 
 fn configure(topic: &str, name: &str, value: &str) -> Command {
-    let config = AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)));
+    let config = AlterableConfig::default().with_name(wire(name)).with_value(Some(wire(value)));
     let resource = AlterConfigsResource::default()
         .with_resource_type(2)
-        .with_resource_name(text(topic))
+        .with_resource_name(wire(topic))
         .with_configs(vec![config]);
     Command::IncrementalAlterConfigs(IncrementalAlterConfigsRequest::default().with_resources(vec![resource]))
 }
 
 fn set_transaction_version(version: i16) -> Command {
     let update = FeatureUpdateKey::default()
-        .with_feature(text(feature::TRANSACTION_VERSION))
+        .with_feature(wire(feature::TRANSACTION_VERSION))
         .with_max_version_level(version)
         // Type 2 is a safe downgrade, for the new cluster. Type 1 is a later upgrade.
         .with_upgrade_type(if version < 2 { 2 } else { 1 });

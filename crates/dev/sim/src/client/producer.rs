@@ -13,6 +13,7 @@ use crate::{
     env::{Addr, Env, Note},
     log::{Batch, Payload, unplaced},
     message::Message,
+    network::Turn,
     sharing::DEAD_LETTERS,
 };
 
@@ -22,6 +23,7 @@ struct Unacknowledged {
     number: u64,
     batch: Batch,
     asked: Option<(u64, Millis, Addr)>,
+    was_sent: bool,
 }
 
 /// The batches for one partition. Each partition has its own producer id.
@@ -32,6 +34,8 @@ struct Queue {
     next_value: u64,
     next_number: u64,
     pending: VecDeque<Unacknowledged>,
+    /// The place of the next batch on each open connection.
+    connections: BTreeMap<Addr, Turn>,
     retry: Millis,
     /// True if a batch with this producer id was acknowledged, so that leaders know it.
     known: bool,
@@ -88,6 +92,7 @@ impl Producer {
     /// Marks all batches in flight to that broker for a retry.
     fn disconnected(&mut self, env: &Env<'_>, from: Addr) {
         self.cluster.disconnected(env.now);
+        self.partitions.values_mut().for_each(|queue| queue.connections.retain(|to, _| *to != from));
         for it in self.partitions.values_mut().flat_map(|queue| &mut queue.pending) {
             if it.asked.is_some_and(|(_, _, to)| to == from) {
                 it.asked = None;
@@ -171,6 +176,7 @@ impl Producer {
             next_value: 0,
             next_number: 0,
             pending: VecDeque::new(),
+            connections: BTreeMap::new(),
             retry: Millis(0),
             known: false,
             gone: 0,
@@ -189,7 +195,12 @@ impl Producer {
         queue.next_sequence += count;
         let batch = Batch { facts, tp, leader_epoch: -1, content: env.id(), payload };
         queue.next_number += 1;
-        queue.pending.push_back(Unacknowledged { number: queue.next_number, batch, asked: None });
+        queue.pending.push_back(Unacknowledged {
+            number: queue.next_number,
+            batch,
+            asked: None,
+            was_sent: false,
+        });
     }
 
     pub(crate) fn deadline(&self) -> Millis {
@@ -212,13 +223,15 @@ impl Producer {
 }
 
 impl Queue {
-    /// Returns the number of the first batch that may not be sent yet.
+    /// Returns the number of the first batch that may not be sent yet. Leaders remember five batches.
     ///
-    /// Leaders remember the last five batches of a producer. From an unknown producer they accept any first
-    /// sequence number, as Kafka does. So only one batch is in flight until the leader knows this producer.
+    /// Real clients repeat no batch while an earlier one is unanswered. Only leaders that do not know the
+    /// producer rely on that, so this client stops to care after its first acknowledgement.
     fn window(&self) -> u64 {
-        let in_flight = if self.known { IN_FLIGHT as u64 } else { 1 };
-        self.pending.front().map_or(u64::MAX, |first| first.number + in_flight)
+        let mut later = self.pending.iter().skip_while(|it| it.asked.is_none());
+        let held = later.find(|it| !self.known && it.asked.is_none() && it.was_sent);
+        let end = self.pending.front().map_or(u64::MAX, |first| first.number + IN_FLIGHT as u64);
+        held.map_or(end, |held| held.number)
     }
 
     /// Marks all batches for a retry if a request has timed out, because a real client then closes the
@@ -226,6 +239,7 @@ impl Queue {
     fn time_out(&mut self, now: Millis) -> bool {
         let late = self.pending.iter().any(|it| it.asked.is_some_and(|(_, deadline, _)| deadline <= now));
         if late {
+            self.connections.clear();
             self.pending.iter_mut().for_each(|it| it.asked = None);
             self.retry = now.plus(30);
         }
@@ -242,7 +256,10 @@ impl Queue {
         for it in self.pending.iter_mut().filter(|it| it.asked.is_none() && it.number < window) {
             let id = env.id();
             it.asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS), leader));
-            env.send(leader, Message::Produce { id, tp, batch: it.batch.clone() });
+            it.was_sent = true;
+            let turn = self.connections.entry(leader).or_insert(Turn::first(id));
+            env.send(leader, Message::Produce { turn: *turn, id, tp, batch: it.batch.clone() });
+            turn.number += 1;
         }
         late
     }

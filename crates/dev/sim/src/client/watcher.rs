@@ -9,7 +9,6 @@ use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, TopicId};
 
 use super::{Cluster, Known};
 use crate::{
-    broker::coordinator_of,
     env::{Addr, Env, Note},
     message::Message,
 };
@@ -60,7 +59,7 @@ impl Watcher {
             return;
         }
         self.next = env.now.plus(PACE_MS);
-        let Some((tp, coordinator)) = coordinator_of(&self.cluster.image, OFFSETS_TOPIC, &self.group) else {
+        let Some((tp, coordinator)) = self.cluster.image.coordinator_of(OFFSETS_TOPIC, &self.group) else {
             return self.cluster.refresh();
         };
         let topic =

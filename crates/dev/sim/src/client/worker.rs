@@ -15,7 +15,6 @@ use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Cluster, Known};
 use crate::{
-    broker::coordinator_of,
     env::Env,
     message::Message,
     sharing::{Action, GROUP, JOBS, LOCK_MS, Outcome, ShareRequest},
@@ -170,7 +169,7 @@ impl Worker {
             self.epoch = self.epoch.min(JOIN_EPOCH);
         }
         self.next_heartbeat = env.now.plus(PATIENCE_MS);
-        let Some((tp, to)) = coordinator_of(&self.cluster.image, OFFSETS_TOPIC, GROUP) else {
+        let Some((tp, to)) = self.cluster.image.coordinator_of(OFFSETS_TOPIC, GROUP) else {
             return self.cluster.refresh();
         };
         let member = MemberHeartbeat {

@@ -1,5 +1,7 @@
 //! Damaged batches. Reads and the scrub find them, like `verify.rs` and `scrub.rs` of `ottla-storage`.
 
+use std::ops::Range;
+
 use ottla_replica_core::repair::Copied;
 use ottla_types::{ErrorCode, Offset};
 
@@ -15,6 +17,8 @@ pub(crate) struct Damage {
     pub(crate) is_found: bool,
     /// Number of allowed removals of copies before the damage.
     pub(crate) removals: usize,
+    /// True if the damage came after the scrub on which a running move relies.
+    pub(crate) follows_scrub: bool,
 }
 
 impl Log {
@@ -35,6 +39,31 @@ impl Log {
         self.damage.entry(batches[at].facts.last_offset).and_modify(|damage| damage.is_found = true);
         batches.truncate(at);
         if at == 0 { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(batches) }
+    }
+
+    /// True if no batch that ends in `offsets` is damaged. Otherwise the process has found the first one.
+    pub(crate) fn is_sound(&mut self, offsets: Range<Offset>) -> bool {
+        let Some((_, damage)) = self.damage.range_mut(offsets).next() else { return true };
+        damage.is_found = true;
+        false
+    }
+
+    /// Keeps the healthy batches after a hole, like `kept.rs` of `ottla-storage`.
+    pub(crate) fn keep_after_hole(&mut self) {
+        let Some(hole) = self.hole() else { return };
+        let later = self.read(hole.max(self.start), self.end, usize::MAX).into_iter();
+        self.kept.extend(later.filter(|batch| !self.damage.contains_key(&batch.facts.last_offset)));
+    }
+
+    /// Returns a healthy batch of the log or of its kept segments, like `unconfirmed.rs` of `ottla-storage`.
+    pub(crate) fn unconfirmed(&self, offset: Offset) -> Option<&Batch> {
+        let own = self.batch_at(offset).filter(|batch| !self.damage.contains_key(&batch.facts.last_offset));
+        own.or_else(|| self.kept.iter().rfind(|batch| batch.entry(offset).is_some()))
+    }
+
+    /// True if the log has damage that no copy can repair.
+    pub(crate) fn must_start_over(&self) -> bool {
+        self.damage.values().any(|damage| !damage.is_copyable)
     }
 
     /// Finds some of the damage.

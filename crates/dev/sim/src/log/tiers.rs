@@ -59,6 +59,7 @@ impl Log {
     /// Puts the remote records of `head` before the local ones. `remote` has their batches, and may have
     /// more.
     pub(crate) fn attach_head(&mut self, head: &RemoteHead, remote: &[Batch]) {
+        self.epochs.advance_start(self.local_start());
         self.advance_start(head.local_start);
         self.files.iter_mut().for_each(|file| file.base = file.base.max(head.local_start));
         self.remote_start = Some(head.log_start);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use ottla_types::{NodeId, OFFSETS_TOPIC};
 
 use super::isolate;
-use crate::{broker::coordinator_of, env::Addr, oracle::Violation, quorum::SESSION_MS, world::World};
+use crate::{env::Addr, oracle::Violation, quorum::SESSION_MS, world::World};
 
 /// Longest time in microseconds until the cluster has worked around a cut. After that, the run fails. It is
 /// shorter than `replica.lag.time.max.ms` of these runs.
@@ -66,7 +66,7 @@ pub(crate) fn replace_coordinator(
     run_for(world, EXPIRY_US)?;
     world.network.mend();
     // The operator may have moved the coordinator meanwhile.
-    let Some((_, victim)) = coordinator_of(&world.oracle.image, OFFSETS_TOPIC, group) else { return Ok(()) };
+    let Some((_, victim)) = world.oracle.image.coordinator_of(OFFSETS_TOPIC, group) else { return Ok(()) };
     members.for_each(|member| world.network.cut(member, victim));
     isolate(world, victim, &nodes);
     run_for(world, SESSION_MS.unsigned_abs() * 1000 + REJOINING_US)?;

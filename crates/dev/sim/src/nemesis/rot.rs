@@ -40,22 +40,24 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     for log in world.nodes.values_mut().filter_map(|node| node.disk.logs.get_mut(&tp)) {
         log.sync_to(last + 1);
     }
-    let may_go =
-        |node| partition.adding_replicas.contains(node) || partition.removing_replicas.contains(node);
-    let mut others = partition
-        .isr
-        .iter()
-        .filter(|node| **node != victim && world.nodes.contains_key(node) && !may_go(*node));
+    let mut others = partition.isr.iter().filter(|node| **node != victim && world.nodes.contains_key(node));
     others.find(|node| {
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
             // A replica that is about to start over does not count. Neither does a log that a start may cut:
             // after a power cut, it can have a gap until the broker opens it.
-            let stays = log.damage.iter().all(|(at, damage)| *at != last && damage.is_copyable);
+            let stays =
+                log.damage.iter().all(|(at, damage)| *at != last && (damage.is_copyable || !damage.is_found));
             let is_open = world.nodes[*node].broker.as_ref().is_some_and(|it| it.replicas.contains_key(&tp));
             stays && is_open && log.entry(last) == entry && log.durable_end() > last
         })
     })?;
+    let replica = world.nodes[&victim].broker.as_ref().and_then(|it| it.replicas.get(&tp));
+    // The report of a stopped leader may still be on its way.
+    let follows_scrub = replica.map_or(partition.leader == victim && partition.awaits_sync(), |it| {
+        it.partition.awaited_sync().is_some()
+    });
     let damage = Damage {
+        follows_scrub,
         is_copyable: world.rng.permille(750),
         is_found: false,
         removals: world.oracle.removals(tp).len(),

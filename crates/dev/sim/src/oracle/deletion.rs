@@ -10,7 +10,7 @@ impl History {
     /// True if `log` has the committed record at `offset`, or was allowed to delete it.
     pub(super) fn is_in(&self, log: &Log, offset: Offset) -> bool {
         let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
-        let has = || log.entry(offset).unwrap_or(Entry::GAP) == committed || self.may_differ(offset);
+        let has = || log.entry(offset).unwrap_or(Entry::GAP) == committed || self.has_two_copies(offset);
         let is_deleted = || offset < self.deleted || self.deleted_late.contains(&(offset, committed));
         (offset < log.start() && is_deleted()) || (offset < log.end() && has())
     }
@@ -36,7 +36,12 @@ impl Oracle {
         if history.unclean.is_past(epoch) {
             let log = disks.log(node, tp);
             let records = (history.deleted..to).filter_map(|offset| Some((offset, log?.entry(offset)?)));
-            history.deleted_late.extend(records);
+            let was_committed = |(offset, entry): &(Offset, Entry)| {
+                let committed = usize::try_from(*offset).ok().and_then(|at| history.committed.get(at));
+                committed.is_some_and(|it| it.0 == *entry)
+                    || history.unclean.is_lost(*offset, entry.content, entry.index)
+            };
+            history.deleted_late.extend(records.filter(was_committed));
             return Ok(());
         }
         let committed = Offset::try_from(history.len()).expect("few");

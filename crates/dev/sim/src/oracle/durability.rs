@@ -1,7 +1,12 @@
 //! Checks of the promise in `docs/durability.md`, by what the disks really hold.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
+use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
@@ -10,9 +15,11 @@ use crate::{disk::Destroyed, log::Log};
 /// The reason why a disk lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// A power cut or a failed sync. A replica that starts over or dies counts like that.
+    /// A power cut, a failed sync, or the death of the node.
     Crash,
     LostFiles,
+    /// Damage has made the replica start over.
+    Damage,
 }
 
 /// Records that a node has lost, and not synced again.
@@ -30,9 +37,11 @@ pub(super) struct Durability {
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
+    /// The offset up to which each replica has had the committed records.
+    held: BTreeMap<NodeId, Offset>,
     hits: Vec<Hit>,
-    /// The first offset of each allowed removal of copies: by an election that has lost records, or by a move
-    /// whose fresh copy was damaged before the move ended.
+    /// The first offset of each allowed removal of copies: by an election that has lost records, or by the
+    /// cancellation of an unfinished copy.
     pub(super) removals: Vec<Offset>,
 }
 
@@ -41,9 +50,26 @@ impl Durability {
         self.copied.insert((base_offset, leader_epoch));
     }
 
+    /// Notes that `node` has the committed records before `end`.
+    pub(super) fn holds(&mut self, node: NodeId, end: Offset) {
+        let held = self.held.entry(node).or_default();
+        *held = end.max(*held);
+    }
+
+    /// Notes that `node` removes the records from `offset` on, by a checked move or truncation.
+    pub(super) fn gives_up(&mut self, node: NodeId, offset: Offset) {
+        self.held.entry(node).and_modify(|held| *held = offset.min(*held));
+    }
+
+    /// True if a fault has taken the record at `offset` from `node`.
+    pub(super) fn is_hit(&self, node: NodeId, offset: Offset) -> bool {
+        self.hits_at(offset).any(|hit| hit.node == node)
+    }
+
     /// Checks that the faults explain the loss of the record at `offset` from all disks.
     ///
-    /// Power cuts may destroy an acknowledged record only without `always`, and only on several nodes.
+    /// A fault must have hit each replica that had the record. Power cuts may destroy an acknowledged record
+    /// only without `always`, and only if several nodes are hit. Damage alone destroys none.
     pub(super) fn check_loss(
         &self,
         tp: TopicPartitionId,
@@ -51,12 +77,21 @@ impl Durability {
         always: bool,
     ) -> Result<(), Violation> {
         let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
-        let was_in_lost_file = self.hits_at(offset).any(|hit| hit.cause == Cause::LostFiles);
-        if offset >= self.acknowledged || was_in_lost_file || (nodes.len() > 1 && !always) {
+        let has = |cause| self.hits_at(offset).any(|hit| hit.cause == cause);
+        let is_beyond_promise = has(Cause::LostFiles) || (has(Cause::Crash) && nodes.len() > 1 && !always);
+        let are_all_hit = self.held.iter().all(|(node, held)| *held <= offset || nodes.contains(node));
+        if offset >= self.acknowledged || (is_beyond_promise && are_all_hit) {
             return Ok(());
         }
-        let what = format!("{tp:?}: the acknowledged record at {offset} is gone after {:?}", self.hits);
+        let Self { held, hits, .. } = self;
+        let what =
+            format!("{tp:?}: the acknowledged record at {offset} is gone from {held:?} after {hits:?}");
         wrong("acknowledged-survives", what)
+    }
+
+    /// Notes that a follower has these offsets only in a `-stray` directory, until it has fetched them again.
+    pub(super) fn set_aside(&mut self, node: NodeId, offsets: Range<Offset>) {
+        self.hits.push(Hit { node, offsets, cause: Cause::LostFiles });
     }
 
     fn hits_at(&self, offset: Offset) -> impl Iterator<Item = &Hit> {
@@ -84,6 +119,7 @@ impl Durability {
     /// Notes an allowed loss of the records from `offset` on. New records get the offsets from `log_end` on.
     pub(super) fn lost_from(&mut self, offset: Offset, log_end: Offset) {
         self.acknowledged = self.acknowledged.min(offset);
+        self.held.values_mut().for_each(|held| *held = offset.min(*held));
         self.hits.iter_mut().for_each(|hit| hit.offsets.end = hit.offsets.end.min(log_end));
     }
 }
@@ -129,7 +165,9 @@ impl Oracle {
         else {
             return Ok(());
         };
-        for member in partition.isr.iter().filter(|member| !self.damaged.contains(member)) {
+        let is_excused =
+            |member: &NodeId| self.damaged.contains(member) && durability.is_hit(*member, end - 1);
+        for member in partition.isr.iter().filter(|member| !is_excused(member)) {
             let durable = disks.log(*member, tp).map_or(0, Log::durable_end);
             if durable < end {
                 let what =
@@ -145,6 +183,19 @@ impl Oracle {
         for (tp, offsets) in destroyed {
             self.damaged.insert(node);
             self.partitions.entry(tp).or_default().durability.hits.push(Hit { node, offsets, cause });
+        }
+    }
+
+    /// Notes the replicas that a decision has removed.
+    pub(super) fn note_removed(&mut self, before: &Image, tps: &[TopicPartitionId]) {
+        for tp in tps {
+            let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
+            let (Some(old), Some(after), Some(history)) = (old, after, self.partitions.get_mut(tp)) else {
+                continue;
+            };
+            for node in old.replicas.iter().filter(|node| !after.is_replica(**node)) {
+                history.durability.gives_up(*node, 0);
+            }
         }
     }
 
@@ -174,7 +225,7 @@ impl Oracle {
         self.starts_over += 1;
         let history = self.partitions.entry(tp).or_default();
         let offsets = 0..history.end();
-        history.durability.hits.push(Hit { node, offsets, cause: Cause::Crash });
+        history.durability.hits.push(Hit { node, offsets, cause: Cause::Damage });
         let is_in_sync =
             self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.is_in_sync(node));
         if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
@@ -218,6 +269,19 @@ mod tests {
     fn excused(durability: &Durability) -> Vec<Offset> {
         let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
         (0..10).filter(|offset| durability.check_loss(tp, *offset, false).is_ok()).collect()
+    }
+
+    #[test]
+    fn excuses_a_loss_only_when_each_copy_is_hit() {
+        let hits = vec![
+            Hit { node: 1, offsets: 0..6, cause: Cause::LostFiles },
+            Hit { node: 2, offsets: 3..4, cause: Cause::Crash },
+            Hit { node: 3, offsets: 0..10, cause: Cause::Damage },
+            Hit { node: 4, offsets: 0..10, cause: Cause::Damage },
+        ];
+        let mut durability = Durability { acknowledged: 10, hits, ..Durability::default() };
+        durability.holds(2, 5);
+        assert_eq!(excused(&durability), [3, 5]);
     }
 
     #[test]

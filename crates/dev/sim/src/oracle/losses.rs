@@ -47,13 +47,20 @@ impl Risks {
 }
 
 impl Oracle {
-    /// True if the batch at `base` has the producer, epoch and sequences of `sent`, and the coordinator has
+    /// True if another batch at `base` has the producer epoch and sequences of `sent`, and the coordinator has
     /// lost that epoch. It then hands the epoch out again, and no leader can tell the two batches apart.
-    pub(super) fn has_twin(&self, tp: TopicPartitionId, base: Offset, sent: &BatchInfo) -> bool {
+    pub(super) fn has_twin(
+        &self,
+        tp: TopicPartitionId,
+        (base, content): (Offset, u64),
+        sent: &BatchInfo,
+    ) -> bool {
         let identity = |it: &BatchInfo| (it.producer_id, it.epoch, it.first_sequence, it.last_sequence);
         let mut batches = self.partitions.get(&tp).into_iter().flat_map(|history| &history.batches);
         self.transactions.may_repeat((sent.producer_id, sent.epoch))
-            && batches.any(|it| it.facts.base_offset == base && identity(&it.facts) == identity(sent))
+            && batches.any(|it| {
+                it.facts.base_offset == base && it.content != content && identity(&it.facts) == identity(sent)
+            })
     }
 
     /// Notes an allowed loss in a partition. `batches` were committed, and later leaders may have or lack

@@ -11,8 +11,8 @@
 //! - If no in-sync or eligible replica is left, the next leader has all committed records that any replica
 //!   still has. Its log then defines what is committed (see `unclean`).
 //! - An unclean election may lose more, if the topic or the operator allows it.
-//! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync. This counts
-//!   like a power cut of that node.
+//! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync.
+//! - A fault explains only the loss of the copy that it has hit.
 //!
 //! A replica may lack records that were deleted on request or by retention (see `deletion`). A replica of a
 //! tiered topic has its older records in the bucket (see `tiers`).
@@ -26,9 +26,11 @@ mod deletion;
 mod durability;
 mod facts;
 mod groups;
+mod holes;
 mod losses;
 mod ownership;
 mod partition;
+mod reports;
 mod shares;
 mod tiers;
 mod topics;
@@ -106,8 +108,7 @@ pub(crate) struct Oracle {
     partitions: BTreeMap<TopicPartitionId, partition::History>,
     /// The active controller of each term.
     active_controllers: BTreeMap<LeaderEpoch, NodeId>,
-    /// The reports about logs that have reached the active controller: broker epoch, partition, leader epoch.
-    reports: BTreeSet<(i64, TopicPartitionId, LeaderEpoch)>,
+    reports: reports::Reports,
     topics: topics::Topics,
     risks: losses::Risks,
     /// The true time of the latest note.
@@ -135,6 +136,7 @@ impl Oracle {
     ) -> Result<(), Violation> {
         self.now = now;
         if self.variant.tiers {
+            self.note_remote(node, note, disks);
             self.tiers.on(node, note, &self.partitions, disks)?;
         }
         match note {
@@ -156,7 +158,9 @@ impl Oracle {
                 self.advanced(node, *tp, (*epoch, *leads), (*from, *to), disks)
             }
             Note::Truncated { tp, epoch, removed } => {
-                self.partitions.entry(*tp).or_default().truncated(node, *tp, *epoch, removed)
+                let history = self.partitions.entry(*tp).or_default();
+                removed.iter().for_each(|(offset, _)| history.durability.gives_up(node, *offset));
+                history.truncated(node, *tp, *epoch, removed)
             }
             Note::Copied { tp, base_offset, leader_epoch } => {
                 self.partitions.entry(*tp).or_default().durability.copied(*base_offset, *leader_epoch);
@@ -166,11 +170,16 @@ impl Oracle {
                 self.repairs += usize::from(*copied == Copied::All);
                 Ok(())
             }
+            Note::TookHole { tp, offsets } => self.took_hole(node, *tp, offsets),
             Note::StartedOver { tp } => self.started_over(node, *tp, disks),
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
             Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
-            Note::Acked { tp, base_offset, sent, .. } if self.has_twin(*tp, *base_offset, sent) => Ok(()),
+            Note::Acked { tp, base_offset, content, sent, .. }
+                if self.has_twin(*tp, (*base_offset, *content), sent) =>
+            {
+                Ok(())
+            }
             Note::Acked { tp, base_offset, content, sent, from } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.acked(*from, *tp, (*base_offset, *content, sent.last_offset + 1))
@@ -210,14 +219,14 @@ impl Oracle {
             Note::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
             Note::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
             Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
+            Note::Reports(sent) => reports::check_sent(node, sent, disks),
             Note::Reported { broker_epoch, tp, epoch } => {
-                if self.active_controllers.values().next_back() == Some(&node) {
-                    self.reports.insert((*broker_epoch, *tp, *epoch));
-                }
+                let is_active = self.active_controllers.values().next_back() == Some(&node);
+                self.reports.received(now, *broker_epoch, (*tp, *epoch), is_active);
                 Ok(())
             }
             Note::Active { term } => {
-                self.reports.clear();
+                self.reports.controller_changed();
                 let first = *self.active_controllers.entry(*term).or_insert(node);
                 if first != node {
                     let what = format!("controllers {first} and {node} are both active in term {term}");

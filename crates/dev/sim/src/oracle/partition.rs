@@ -34,6 +34,8 @@ pub(super) struct History {
     pub(super) skipped: Offset,
     /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
     pub(super) resumed: Vec<(Offset, Vec<i64>)>,
+    /// A replica has relied on the bucket for the records before this offset.
+    pub(super) remote_end: Offset,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
 }
@@ -128,7 +130,7 @@ impl History {
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
             let is_lost = self.unclean.is_lost(offset, content, index);
             // A later leader may have the batch in the place of a gap, and answers its retry as a duplicate.
-            if entry != Some((content, index)) && !is_lost && !self.may_differ(offset) {
+            if entry != Some((content, index)) && !is_lost && !self.has_two_copies(offset) {
                 let what = format!(
                     "{tp:?}: node {from} acknowledged batch {content} at {offset}; committed is {entry:?}"
                 );
@@ -152,7 +154,7 @@ impl History {
         let mut next = from;
         for batch in batches {
             let base = batch.facts.base_offset;
-            if (next..base).any(|offset| !self.is_gap(offset) && !self.may_differ(offset)) {
+            if (next..base).any(|offset| !self.may_skip(offset)) {
                 return wrong(
                     "consumed-is-committed",
                     format!("{tp:?}: a consumer at offset {next} received offset {base}"),
@@ -163,7 +165,7 @@ impl History {
                     Entry { leader_epoch: batch.leader_epoch, content: batch.content, index: offset - base };
                 let committed = self.committed.get(at(offset)).map(|(entry, _)| *entry);
                 let lost = self.unclean.is_lost(offset, entry.content, entry.index);
-                if committed != Some(entry) && !lost && !self.may_differ(offset) {
+                if committed != Some(entry) && !lost && !self.has_two_copies(offset) {
                     let what =
                         format!("{tp:?}: a consumer read {entry:?} at {offset}; committed is {committed:?}");
                     return wrong("consumed-is-committed", what);
@@ -196,11 +198,10 @@ impl History {
         // leader if its batches were deleted before the leader could copy them.
         let first = if self.unclean.has_happened() { facts.first_sequence } else { 0 };
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
-        // The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
-        // election can take all of these.
+        // A replica that was behind the bucket forgets its producers (docs/tiered-storage.md).
         let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&facts.producer_id));
-        let skipped = lacking.map(|(offset, _)| *offset).fold(self.skipped, Offset::max);
-        let forgotten = if self.unclean.has_happened() { self.deleted.max(skipped) } else { self.deleted };
+        let deleted = if self.unclean.has_happened() { self.deleted.max(self.skipped) } else { self.deleted };
+        let forgotten = lacking.map(|(offset, _)| *offset).fold(deleted, Offset::max);
         // A batch behind a gap is committed again. It was checked against the losses of its own time.
         let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
         if *next != facts.first_sequence && *end > forgotten && !is_checked {
@@ -258,6 +259,10 @@ impl Oracle {
             return Ok(());
         }
         history.durability.repaired(node, to.min(log.durable_end()));
+        let assigned = self.image.partition_by_id(tp.topic, tp.partition);
+        if let Some(assigned) = assigned.filter(|it| leads && it.leader_epoch == epoch) {
+            assigned.isr.iter().for_each(|member| history.durability.holds(*member, to));
+        }
         let known = Offset::try_from(history.len()).expect("few");
         for offset in from..to.min(known) {
             if !history.is_in(log, offset) {
@@ -311,8 +316,9 @@ impl Oracle {
                 self.groups.committed(&batch);
                 self.shares.group_changed(&batch);
             } else {
+                let elected = history.unclean.epoch.unwrap_or(0);
                 // A leader takes dead letters until it learns that their topic is deleted.
-                self.shares.committed(topic.map_or("", |topic| &topic.name), &batch);
+                self.shares.committed(topic.map_or("", |topic| &topic.name), elected, &batch);
             }
         }
         self.note_replacements(tp, disks);
@@ -334,8 +340,8 @@ impl Oracle {
         partition.isr.iter().try_for_each(|member| self.has_all(*member, tp, (from, to), disks))
     }
 
-    /// Checks that one in-sync replica has the committed records in this range. Skips a replica that lost
-    /// records by a fault of its disk and has not registered since.
+    /// Checks that one in-sync replica has the committed records in this range. It may lack those that a
+    /// fault has taken from its disk, until it registers again.
     pub(super) fn has_all(
         &self,
         member: NodeId,
@@ -344,10 +350,13 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let Some(history) = self.partitions.get(&tp) else { return Ok(()) };
-        if self.damaged.contains(&member) || history.awaits_unclean() {
+        if history.awaits_unclean() {
             return Ok(());
         }
         match history.lacks(disks.log(member, tp), from, to) {
+            Some(offset) if self.damaged.contains(&member) && history.durability.is_hit(member, offset) => {
+                Ok(())
+            }
             Some(offset) => {
                 let has = disks.log(member, tp).map(|log| log.start()..log.end());
                 let deleted = history.deleted;
@@ -419,13 +428,13 @@ impl Oracle {
                     let start = leader.first_offset().max(log.first_offset());
                     let differs = (start..leader.end()).find(|offset| {
                         leader.entry(*offset) != log.entry(*offset)
-                            && !committed.is_some_and(|it| it.may_differ(*offset))
+                            && !committed.is_some_and(|it| it.has_two_copies(*offset))
                     });
                     // The leader's log may begin with a gap.
                     let keeps_deleted = (log.first_offset()..leader.first_offset()).any(|offset| {
                         offset < leader.start()
                             || (log.entry(offset).is_some()
-                                && !committed.is_some_and(|it| it.may_differ(offset)))
+                                && !committed.is_some_and(|it| it.has_two_copies(offset)))
                     });
                     if log.end() != leader.end() || keeps_deleted || differs.is_some() {
                         let ranges = [leader, log].map(|log| log.start()..log.end());

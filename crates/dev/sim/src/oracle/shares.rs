@@ -10,8 +10,8 @@
 //!   An accept may be lost with its leader. The record is then open again, from its next delivery on.
 //! - In the end, the stored start offset has passed all committed records.
 //!
-//! An allowed loss of records excuses their offsets. New records there are excused only if the group had got
-//! that far. After a loss of the group's state, the outcomes so far may be forgotten.
+//! An allowed loss of records excuses only those records. New records at their offsets are checked like all
+//! others. After a loss of the group's state, the outcomes so far may be forgotten.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,16 +46,16 @@ struct Lock {
 struct Queue {
     /// The key of each committed record.
     keys: BTreeMap<Offset, Option<u64>>,
-    /// The highest end of a committed batch.
+    /// The highest end of a committed batch or gap.
     end: Offset,
     /// Records before this offset may be deleted.
     deleted: Offset,
     /// Offsets of lost records.
     lost: BTreeSet<Offset>,
-    /// Offsets of lost records that have new ones, and that the group had not reached.
-    reused: BTreeSet<Offset>,
-    /// No leader has delivered or passed an offset from this one on.
-    reached: Offset,
+    /// The offset and the leader epoch of each lost record. Another election can bring it back.
+    ever_lost: BTreeSet<(Offset, LeaderEpoch)>,
+    /// Offsets of lost records, with the epoch of the unclean election after which new ones came there.
+    reused: BTreeMap<Offset, LeaderEpoch>,
     /// A loss of state may have taken the outcomes of these offsets.
     forgotten: BTreeSet<Offset>,
     accepted: BTreeSet<Offset>,
@@ -82,8 +82,9 @@ struct Leader<'a> {
 }
 
 impl Shares {
-    /// Notes a committed batch of the group's topic or of its dead letters.
-    pub(super) fn committed(&mut self, topic: &str, batch: &Batch) {
+    /// Notes a committed batch of the group's topic or of its dead letters. `epoch` is that of the last
+    /// unclean election.
+    pub(super) fn committed(&mut self, topic: &str, epoch: LeaderEpoch, batch: &Batch) {
         if let Payload::DeadLetters { source, offsets } = &*batch.payload {
             let queue = self.queues.entry(*source).or_default();
             let new = offsets.iter().filter(|offset| queue.dead_letters.insert(**offset));
@@ -95,22 +96,25 @@ impl Shares {
             }
             queue.keys.extend(keys(batch));
             queue.end = queue.end.max(batch.facts.last_offset + 1);
-            let unreached = batch.facts.base_offset.max(queue.reached)..=batch.facts.last_offset;
-            queue.reused.extend(unreached.filter(|offset| queue.lost.remove(offset)));
+            for offset in batch.facts.base_offset..=batch.facts.last_offset {
+                if !queue.ever_lost.contains(&(offset, batch.leader_epoch)) && queue.lost.remove(&offset) {
+                    queue.reuse(offset, epoch);
+                }
+            }
         }
     }
 
     /// Notes the allowed loss of a batch.
     pub(super) fn lost(&mut self, topic: &str, batch: &Batch) {
         if topic == JOBS {
-            self.queues
-                .entry(batch.tp)
-                .or_default()
-                .lost
-                .extend(batch.facts.base_offset..=batch.facts.last_offset);
+            let queue = self.queues.entry(batch.tp).or_default();
+            for offset in batch.facts.base_offset..=batch.facts.last_offset {
+                queue.lost.insert(offset);
+                queue.ever_lost.insert((offset, batch.leader_epoch));
+            }
         } else {
             // A replaced leader may have taken dead letters.
-            self.committed(topic, batch);
+            self.committed(topic, batch.leader_epoch, batch);
         }
     }
 
@@ -166,10 +170,7 @@ impl Oracle {
         let deleted = self.deleted_before(tp);
         let queue = self.shares.queues.entry(tp).or_default();
         queue.deleted = deleted;
-        if self.partitions.get(&tp).is_some_and(|history| history.unclean.is_past(epoch)) {
-            // A replaced leader still works on the lost records.
-            queue.lost.append(&mut queue.reused);
-        }
+        queue.end = queue.end.max(self.partitions.get(&tp).map_or(0, |history| history.end()));
         let leader = Leader { epoch, orders_keys: self.variant.orders_keys, counts: &mut self.shares.counts };
         queue.on(leader, event).map_err(|Violation { check, what }| Violation {
             check,
@@ -193,7 +194,6 @@ impl Queue {
         match event {
             ShareEvent::Delivers { member, at, offsets } => {
                 for offset in offsets {
-                    self.reached = self.reached.max(offset + 1);
                     self.check_delivery(&mut leader, *offset, *at)?;
                     let lock = Lock { member: member.clone(), until: at.plus(LOCK_MS.into()) };
                     self.open.insert((leader.epoch, *offset), Some(lock));
@@ -213,14 +213,18 @@ impl Queue {
             ShareEvent::Confirms { outcomes } => {
                 let is_final = |it: &&(Offset, Outcome)| matches!(it.1, Outcome::Accept | Outcome::Reject);
                 for (offset, _) in outcomes.iter().filter(is_final) {
+                    if self.is_lost(leader.epoch, *offset) {
+                        continue;
+                    }
                     leader.counts.confirmed += usize::from(!self.confirmed.contains_key(offset));
                     let first = self.confirmed.entry(*offset).or_insert(leader.epoch);
                     *first = leader.epoch.min(*first);
                 }
             }
             ShareEvent::Writes { start } => {
-                self.reached = self.reached.max(*start);
-                if let Some(offset) = (self.stored_start..*start).find(|offset| !self.is_finished(*offset)) {
+                if let Some(offset) =
+                    (self.stored_start..*start).find(|offset| !self.is_finished(leader.epoch, *offset))
+                {
                     let what = format!("the start offset {start} passes the open record {offset}");
                     return wrong("share-start-passes-finished", what);
                 }
@@ -236,7 +240,10 @@ impl Queue {
                 self.open
                     .retain(|(epoch, offset), _| *epoch != leader.epoch || !self.forgotten.contains(offset));
             }
-            ShareEvent::Stored { start } => self.stored_start = self.stored_start.max(*start),
+            ShareEvent::Stored { start } => {
+                let unseen = self.reused.range(..*start).find(|(_, since)| leader.epoch < **since);
+                self.stored_start = self.stored_start.max(unseen.map_or(*start, |(offset, _)| *offset));
+            }
         }
         Ok(())
     }
@@ -245,14 +252,28 @@ impl Queue {
         self.forgotten.extend(self.delivered.keys());
     }
 
-    fn is_finished(&self, offset: Offset) -> bool {
-        self.is_over(offset) || self.accepted.contains(&offset)
+    /// Forgets the outcomes of a lost record, because a new one has its offset.
+    fn reuse(&mut self, offset: Offset, epoch: LeaderEpoch) {
+        self.reused.insert(offset, epoch);
+        self.accepted.remove(&offset);
+        self.dead_letters.remove(&offset);
+        self.confirmed.remove(&offset);
+        self.stored_start = self.stored_start.min(offset);
+    }
+
+    /// True if the leader of this epoch has a lost record at the offset. A replaced leader still works on it.
+    fn is_lost(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
+        self.lost.contains(&offset) || self.reused.get(&offset).is_some_and(|since| epoch < *since)
+    }
+
+    fn is_finished(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
+        self.is_over(epoch, offset) || self.accepted.contains(&offset)
     }
 
     /// True if no consumer needs to accept a record at this offset.
-    fn is_over(&self, offset: Offset) -> bool {
+    fn is_over(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
         let is_gap = !self.keys.contains_key(&offset) && offset < self.end;
-        offset < self.deleted || is_gap || self.lost.contains(&offset) || self.dead_letters.contains(&offset)
+        offset < self.deleted || is_gap || self.is_lost(epoch, offset) || self.dead_letters.contains(&offset)
     }
 
     fn check_delivery(
@@ -261,7 +282,7 @@ impl Queue {
         offset: Offset,
         at: Millis,
     ) -> Result<(), Violation> {
-        if self.lost.contains(&offset) {
+        if self.is_lost(leader.epoch, offset) {
             return Ok(());
         }
         let Some(key) = self.keys.get(&offset).copied() else {
@@ -289,7 +310,7 @@ impl Queue {
         leader.counts.ordered += 1;
         let is_open = |earlier: Offset| {
             let is_out = self.open.contains_key(&(leader.epoch, earlier));
-            (is_out || !self.accepted.contains(&earlier)) && !self.is_over(earlier)
+            (is_out || !self.accepted.contains(&earlier)) && !self.is_over(leader.epoch, earlier)
         };
         match self.keys.range(..offset).find(|(earlier, its)| **its == key && is_open(**earlier)) {
             Some((earlier, _)) => {
@@ -301,11 +322,14 @@ impl Queue {
 
     /// Notes an acknowledgement that the leader did not refuse. `renewed` is the lock after a renewal.
     fn take(&mut self, at: (LeaderEpoch, Offset), renewed: Lock, outcome: Outcome) -> Result<(), Violation> {
-        let offset = at.1;
+        let (epoch, offset) = at;
+        if self.is_lost(epoch, offset) {
+            return Ok(());
+        }
         let lock = self.open.get(&at).and_then(Option::as_ref);
         if lock.is_none_or(|lock| lock.member != renewed.member) {
             // A repeated acknowledgement below the start offset succeeds, and changes nothing.
-            if self.is_finished(offset) {
+            if self.is_finished(epoch, offset) {
                 return Ok(());
             }
             let what = format!("{} acknowledges offset {offset} without holding it", renewed.member);

@@ -43,9 +43,10 @@ struct Tier {
 
 impl Tier {
     /// True if a finished copy has this record. A copy from an unclean leader may have a gap in its place.
+    /// A copy has no epochs for the records that its leader had deleted, and these do not count.
     fn has(&self, offset: Offset, entry: Entry) -> bool {
         self.objects.iter().any(|(id, (object, _))| {
-            object.segment.offsets.contains(&offset)
+            object.segment.epoch_of(offset).is_some()
                 && self.states.get(id) == Some(&SegmentState::CopyFinished)
                 && object.entry(offset).is_none_or(|copied| copied == entry)
         })
@@ -60,6 +61,16 @@ impl Tier {
                 return Some(format!("no finished copy has {entry:?} at {offset}"));
             }
             (epoch != Some(entry.leader_epoch)).then(|| format!("{entry:?} at {offset} has epoch {epoch:?}"))
+        })
+    }
+
+    /// Returns an undeleted offset before a new leader's log, whose committed record is in the bucket.
+    fn given_up(&self, history: &History, log: &Log) -> Option<Offset> {
+        let first = log.entry(log.first_offset())?;
+        let mut earlier = (0..log.first_offset()).zip(&history.committed);
+        earlier.find_map(|(offset, (entry, _))| {
+            let fits = (0..=first.leader_epoch).contains(&entry.leader_epoch);
+            (offset >= self.deleted.max(log.start()) && fits && self.has(offset, *entry)).then_some(offset)
         })
     }
 
@@ -111,10 +122,15 @@ impl Tiers {
         };
         let Some(log) = disks.log(node, *tp) else { return Ok(()) };
         let tier = self.partitions.entry(*tp).or_default();
-        let is_empty =
-            |offset| histories.get(tp).is_some_and(|it| it.is_gap(offset) || it.may_differ(offset));
+        let is_empty = |offset| histories.get(tp).is_some_and(|it| it.may_skip(offset));
         match note {
-            Note::Led { .. } => tier.deleted = tier.deleted.max(log.first_offset()),
+            Note::Led { .. } => {
+                if let Some(offset) = histories.get(tp).and_then(|history| tier.given_up(history, log)) {
+                    let what = format!("{tp:?}: node {node} leads without the copied record at {offset}");
+                    return wrong("resumed-keeps-log-start", what);
+                }
+                tier.deleted = tier.deleted.max(log.first_offset());
+            }
             Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
             Note::Tiers { event, .. } => return self.happened(node, *tp, event, log),
             _ if !(tier.deleted..log.start()).all(is_empty) => {

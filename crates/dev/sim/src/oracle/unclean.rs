@@ -38,7 +38,7 @@ pub(super) struct Unclean {
     /// Elections whose leaders have not started yet, oldest first.
     awaited: Vec<Election>,
     /// Epoch of the last election that was unclean or lost records, if its leader has started.
-    epoch: Option<LeaderEpoch>,
+    pub(super) epoch: Option<LeaderEpoch>,
     /// The log end of that leader at its start. Its log may have gaps before this offset.
     pub(super) damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
@@ -46,7 +46,7 @@ pub(super) struct Unclean {
     /// Offsets in the gaps of elected logs, each with the epoch of the last such election.
     gaps: BTreeMap<Offset, LeaderEpoch>,
     /// Committed batches behind a gap of the elected log, by base offset and content, until they are
-    /// committed again. No check excuses them.
+    /// committed again. The checks of transactions and queues do not excuse them.
     pub(super) survivors: BTreeSet<(Offset, u64)>,
     /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
@@ -86,9 +86,12 @@ impl History {
     }
 
     /// Returns the offset of the first committed record that `log` lacks, or the end of the committed
-    /// records. Deleted records do not count.
+    /// records. Deleted records do not count. Nor do the gaps of earlier leaders, which no report shows.
     fn kept_by(&self, log: Option<&Log>) -> Offset {
-        self.lacks(log, 0, Offset::MAX).unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
+        let has =
+            |log: &Log, offset| self.is_in(log, offset) || (offset < log.end() && self.was_in_gap(offset));
+        let lacked = (0..self.end()).find(|offset| !log.is_some_and(|log| has(log, *offset)));
+        lacked.unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }
 
     /// True if no election can know that the record at `offset` beats the newer one in `elected`. A still
@@ -114,9 +117,8 @@ impl History {
             && !due.iter().filter_map(|node| disks.log(*node, tp)).any(has_trace)
     }
 
-    /// True if replicas may differ at `offset`. A leader with a gap there was elected without a comparison of
-    /// all logs. Its followers keep their records in the gap, or copy the gap. Either kind may lead later.
-    pub(super) fn may_differ(&self, offset: Offset) -> bool {
+    /// True if a leader with a gap at `offset` was elected without a comparison of all logs.
+    pub(super) fn was_in_gap(&self, offset: Offset) -> bool {
         let committed = usize::try_from(offset).ok().and_then(|at| self.committed.get(at));
         let was_in_gap = committed
             .zip(self.unclean.gaps.get(&offset))
@@ -209,7 +211,10 @@ impl Oracle {
         if let Some(election) = earlier.last() {
             let kept = history.kept_by(Some(log));
             if !election.allowed && kept < history.end() {
-                let has_more = |other: &&NodeId| history.kept_by(disks.log(**other, tp)) > kept;
+                let has_more = |other: &&NodeId| {
+                    let log = disks.log(**other, tp);
+                    history.kept_by(log) > kept && log.and_then(Log::hole).is_none_or(|hole| hole > kept)
+                };
                 if let Some(other) = election.due.iter().find(has_more)
                     && !history.is_untraceable(tp, kept, log, &election.due, disks)
                 {
@@ -265,7 +270,9 @@ impl Oracle {
             return Ok(());
         };
         let was_committed = |offset| match log.entry(offset) {
-            Some(entry) => history.unclean.is_lost(offset, entry.content, entry.index),
+            Some(entry) => {
+                history.unclean.lost.contains(&(offset, entry.content, entry.index, entry.leader_epoch))
+            }
             None => offset < history.unclean.damaged_before,
         };
         let end = history.end();
@@ -276,7 +283,7 @@ impl Oracle {
     }
 
     /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
-    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId], disks: &Disks<'_>) {
+    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
         for tp in tps {
             let (Some(old), Some(after)) = (
                 before.partition_by_id(tp.topic, tp.partition),
@@ -284,9 +291,8 @@ impl Oracle {
             ) else {
                 continue;
             };
-            let mut fresh = old.adding_replicas.iter().filter(|node| after.is_replica(**node));
-            let is_damaged = |node: &NodeId| disks.log(*node, *tp).is_some_and(|log| !log.damage.is_empty());
-            if after.replicas.len() < old.replicas.len() && fresh.any(is_damaged) {
+            let is_unfinished = |node: &NodeId| !(old.is_in_sync(*node) && old.awaits_sync());
+            if old.adding_replicas.iter().any(|node| !after.is_replica(*node) && is_unfinished(node)) {
                 self.partitions.entry(*tp).or_default().durability.removals.push(0);
             }
             let new_leader = after.has_leader() && after.leader_epoch != old.leader_epoch;
@@ -307,16 +313,16 @@ impl Oracle {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
                 // A hung disk, old metadata or lost messages can keep a broker from reporting its log.
                 let has_reported =
-                    |broker_epoch| self.reports.contains(&(broker_epoch, *tp, old.leader_epoch));
+                    |broker_epoch| self.reports.has_arrived(broker_epoch, (*tp, old.leader_epoch));
                 dir == directory::WITHDRAWN
                     || !before
                         .broker(*node)
                         .is_some_and(|it| it.is_active() && it.has_online_dir(dir) && has_reported(it.epoch))
             };
             // After the timeout, the election need not wait for a replica that stays away.
-            let is_due = |node: &NodeId| {
-                !((self.variant.ends_recovery_wait || is_asked(Risk::EndOfWait)) && is_away(node))
-            };
+            let has_timed_out = self.variant.ends_recovery_wait
+                && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
+            let is_due = |node: &NodeId| !((has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);

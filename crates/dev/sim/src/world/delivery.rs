@@ -61,6 +61,11 @@ impl World {
             }
             return Ok(());
         }
+        if let Message::Produce { turn, .. } = *message
+            && !self.network.take_turn(turn)
+        {
+            return Ok(());
+        }
         if self.trace.is_on() {
             let text = format!("<- {from} {}", message.name());
             self.trace_line(to, &text);

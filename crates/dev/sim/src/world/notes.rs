@@ -59,7 +59,7 @@ impl World {
     pub(super) fn check_notes(&mut self, addr: Addr, notes: Vec<Note>) -> Result<(), Violation> {
         let mut stopped = false;
         for note in notes {
-            if self.trace.is_on() && !matches!(note, Note::Copied { .. }) {
+            if self.trace.is_on() && !matches!(note, Note::Copied { .. } | Note::Reports(_)) {
                 let text = match &note {
                     Note::Trace(text) => text.clone(),
                     Note::Facts { from } => self.describe_records(addr, *from),

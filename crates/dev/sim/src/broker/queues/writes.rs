@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::Image;
+use ottla_replica_core::Partition;
 use ottla_share_core::{
     delivery::{DeadLetter, SharePartition},
     errors::is_retriable,
@@ -10,13 +11,14 @@ use ottla_share_core::{
 };
 use ottla_types::{ErrorCode, Millis, NO_LEADER, Offset, TopicPartitionId};
 
-use super::{Queue, answer};
+use super::{Queue, answer, history};
 use crate::{
     PlantedFault,
     broker::share_states::StateStore,
     env::Env,
     log::{Batch, Payload, unplaced},
     message::Message,
+    network::Turn,
     sharing::{DEAD_LETTERS, ShareEvent},
 };
 
@@ -31,8 +33,9 @@ pub(super) struct Letters {
 }
 
 impl Queue {
-    pub(super) fn write_state(&mut self, env: &mut Env<'_>, store: &mut StateStore) {
-        let Some(write) = self.core.as_mut().and_then(SharePartition::take_write) else { return };
+    pub(super) fn write_state(&mut self, env: &mut Env<'_>, store: &mut StateStore, partition: &Partition) {
+        let Some(mut write) = self.core.as_mut().and_then(SharePartition::take_write) else { return };
+        write.history = history(env, partition);
         self.writing = std::mem::take(&mut self.unwritten);
         self.note(env, ShareEvent::Writes { start: write.start });
         store.ask(env, self.id, self.key(), Command::Write(Write { key: self.key(), write }));
@@ -77,7 +80,7 @@ impl Queue {
             let tp = TopicPartitionId { topic: topic.id, partition: 0 };
             let facts = unplaced((-1, -1, -1), 1, env.wall);
             let batch = Batch { facts, tp, leader_epoch: -1, content: id, payload };
-            env.send(leader, Message::Produce { id, tp, batch });
+            env.send(leader, Message::Produce { turn: Turn::first(id), id, tp, batch });
         }
         self.letters = Some(Letters { id, letters, deadline: env.now.plus(LETTERS_MS) });
     }

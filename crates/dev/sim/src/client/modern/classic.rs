@@ -9,6 +9,7 @@ use ottla_codec::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicName,
         consumer_protocol_assignment::TopicPartition,
     },
+    text::wire,
 };
 use ottla_groups::{
     Answer, ClassicCommand, Command, Heartbeat, JoinAnswer, JoinGroup, LeaveGroup, LeavingMember, Protocol,
@@ -19,7 +20,6 @@ use ottla_types::ErrorCode;
 
 use super::ModernMember;
 use crate::{
-    broker::text,
     env::Env,
     holding::{Assignable, Confirmation, TIMEOUT_MS},
 };
@@ -67,7 +67,7 @@ impl ModernMember {
             return heartbeat.command();
         }
         self.abandon(env);
-        let subscription = ConsumerProtocolSubscription::default().with_topics(vec![text(self.topic())]);
+        let subscription = ConsumerProtocolSubscription::default().with_topics(vec![wire(self.topic())]);
         let join = JoinGroup {
             group_id: self.settings.group.into(),
             member_id: self.member_id.clone(),
@@ -136,7 +136,7 @@ impl ModernMember {
         let shift = env.rng.index(members);
         let assignments = join.members.iter().enumerate().map(|(at, member)| {
             let partitions = (0..count).skip((at + shift) % members).step_by(members).collect();
-            let topic = TopicPartition::default().with_topic(TopicName(text(self.topic())));
+            let topic = TopicPartition::default().with_topic(TopicName(wire(self.topic())));
             let topics = vec![topic.with_partitions(partitions)];
             let assignment = ConsumerProtocolAssignment::default().with_assigned_partitions(topics);
             (Arc::clone(&member.member_id), encoded(&assignment))

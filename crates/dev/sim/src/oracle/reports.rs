@@ -1,0 +1,54 @@
+//! Reports about logs without a leader. An election may skip a replica only if its report has not arrived by
+//! the timeout. Only a fault may cause that: each heartbeat must have the reports about all readable logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
+
+use super::{Disks, Violation, wrong};
+use crate::quorum::RECOVERY_TIMEOUT_MS;
+
+/// A partition, and the leader epoch in which it has no leader.
+type Wait = (TopicPartitionId, LeaderEpoch);
+
+#[derive(Default)]
+pub(super) struct Reports {
+    /// The reports that have reached the active controller, each with its broker epoch.
+    arrived: BTreeSet<(i64, Wait)>,
+    /// The time at which the first report has reached any controller.
+    began: BTreeMap<Wait, Millis>,
+}
+
+impl Reports {
+    /// Notes a report at a controller.
+    pub(super) fn received(&mut self, now: Millis, broker_epoch: i64, wait: Wait, is_active: bool) {
+        self.began.entry(wait).or_insert(now);
+        self.arrived.extend(is_active.then_some((broker_epoch, wait)));
+    }
+
+    pub(super) fn controller_changed(&mut self) {
+        self.arrived.clear();
+    }
+
+    pub(super) fn has_arrived(&self, broker_epoch: i64, wait: Wait) -> bool {
+        self.arrived.contains(&(broker_epoch, wait))
+    }
+
+    /// True if the short timeout has passed. The controller's clock may run 5 % too fast.
+    pub(super) fn has_timed_out(&self, now: Millis, wait: Wait) -> bool {
+        self.began.get(&wait).is_some_and(|began| now.since(*began) >= RECOVERY_TIMEOUT_MS * 94 / 100)
+    }
+}
+
+/// Checks that a heartbeat reports each log that is online, and has no leader in the broker's metadata.
+pub(super) fn check_sent(node: NodeId, sent: &[Wait], disks: &Disks<'_>) -> Result<(), Violation> {
+    let host = &disks.0[&node];
+    for tp in host.disk.logs.keys().filter(|tp| !host.disk.is_offline(**tp)) {
+        let partition = host.broker.as_ref().and_then(|it| it.image.partition_by_id(tp.topic, tp.partition));
+        let waiting = partition.filter(|it| !it.has_leader() && it.is_replica(node) && it.replicas.len() > 1);
+        if waiting.is_some_and(|it| !sent.contains(&(*tp, it.leader_epoch))) {
+            return wrong("logs-are-reported", format!("{tp:?}: node {node} reports only {sent:?}"));
+        }
+    }
+    Ok(())
+}
