@@ -3,7 +3,10 @@
 import pytest
 
 from harness.checks import metrics
+from harness.clients.rdkafka import produce
 from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named, rearrange, start_joined, version
+from harness.nodes.placement import make_topic_at, until_led
+from harness.nodes.restarts import start_again
 from harness.nodes.view import TOPIC_CONFIGS, configure
 from harness.ports import free_port
 from harness.waiting import until
@@ -87,6 +90,91 @@ def test_delivers_all_records_again_when_state_is_lost(new_cluster):
     with queue.session() as session:
         until("a failed load", lambda: share.error(session.fetch(MaxWaitMs=200)) == UNKNOWN_SERVER_ERROR)
     assert state.summary()["StartOffset"] == -1, "no member has the partition, so it gets no state"
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka skips the new records")
+def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster):
+    """The new log is longer than the old one before any worker comes."""
+    cluster = new_cluster("1", overrides=PLACED)
+    for number in (2, 3):
+        cluster.add(number, "broker", "ottla")
+    start_joined(cluster)
+    queue = Queue(cluster)
+    unsafe = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
+    for topic, replicas in ((OFFSETS, [1]), (STATE_TOPIC, [1]), (JOBS, [2, 3])):
+        configure(queue.nodes[1], TOPIC_CONFIGS, topic, unsafe)
+        rearrange(cluster, topic, {0: replicas})
+    until_led(cluster, JOBS, 0, 2, {2, 3})
+    with queue.session() as session:
+        queue.group.write(JOBS, 2)
+        queue.nodes[3].terminate()
+        assert (session.take(2), session.acknowledge(ack(0, 1))) == (delivered(0, 1), 0)
+        queue.leave_some_open(session)
+    queue.nodes[2].terminate()
+    start_again(queue.nodes[3])
+    until_led(cluster, JOBS, 0, 3)
+    with queue.session() as session:
+        assert queue.group.write(JOBS, 8) == 2
+        assert session.take() == delivered(2, 9)
+    assert "goes back from offset 7 to 2 of jobs-0" in queue.nodes[1].log
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka never compares the epochs of state and log")
+def test_repeats_nothing_when_a_leader_had_several_epochs(new_cluster):
+    """The removal of a replica begins an epoch, in which the leader does not read the state again."""
+    queue = Queue(new_cluster("3", overrides=PLACED).start())
+    with queue.session() as old:
+        queue.group.write(JOBS)
+        assert (old.take(), old.acknowledge(ack(0, 0))) == ({0: 1}, 0)
+        rearrange(queue.cluster, JOBS, {0: [1, 2]})
+        first = queue.leave_some_open(old)
+        queue.move(JOBS, 2)
+        with queue.session() as session:
+            queue.finish(session, first)
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka does not count failed loads")
+def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
+    """One of two share coordinators is gone. More loads wait for it than may run at a time."""
+    cluster = new_cluster("3", overrides=PLACED | {"share.coordinator.state.topic.num.partitions": "2"})
+    node = cluster.nodes[1]
+    node.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
+    node.configure()
+    make_topic_at(cluster.start(), JOBS, {index: [1] for index in range(200)})
+    client = Client(node)
+    topic_id = client.ask(*requests.metadata(12, JOBS))["Topics"][0]["TopicId"]
+
+    def coordinator(group: str, index: int = 0) -> int:
+        return share.coordinator(client.connection, f"{group}:{topic_id}:{index}", share.SHARE_KEY)[0]
+
+    def failures() -> float:
+        return metrics.of(node)[metrics.sample("ottla_share_failed_loads_total")]
+
+    def loads_before_any_failure() -> bool:
+        name = next(healthy)
+        assert share.State(client.connection, name, topic_id).initialize(1, start=0) == 0
+        before = failures()
+        with share.Session(Connection(node), name, "a", topic_id) as session:
+            assert session.take() == {0: 1}
+        return failures() == before
+
+    coordinator("stuck")
+    rearrange(cluster, STATE_TOPIC, {0: [1], 1: [3]})
+    until_led(cluster, STATE_TOPIC, 0, 1)
+    until_led(cluster, STATE_TOPIC, 1, 3)
+    healthy = iter([name for name in map(str, range(100)) if coordinator(name) == 1])
+    hanging = [index for index in range(200) if coordinator("stuck", index) == 3]
+    assert len(hanging) > 64
+    produce(node.bootstrap, JOBS, [{"value": "job", "partition": 0}])
+    cluster.nodes[3].terminate()
+    with share.Session(Connection(node), "stuck", "a", topic_id, hanging) as stuck:
+        assert stuck.poll() == {}
+        stuck.connection.send(stuck.fetch_request(MaxWaitMs=3_600_000))
+        until("a load that waits for no other one", loads_before_any_failure)
+        until("the failures of the hanging loads", lambda: failures() >= len(hanging))
 
 
 def test_keeps_state_when_leaders_and_coordinators_move(new_cluster):

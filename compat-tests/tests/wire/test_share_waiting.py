@@ -89,6 +89,33 @@ def test_sends_at_most_three_times_the_bytes(node, group, jobs, spread, batch, c
     assert 0 < metrics.of(node)[unpacked] - before <= 60 // batch + 1, "each batch is unpacked once"
 
 
+@pytest.mark.parametrize("batch", [1, *(pytest.param(size, marks=pytest.mark.long) for size in (2, 3, 7, 60, 300))])
+@pytest.mark.parametrize("size", [8, *(pytest.param(size, marks=pytest.mark.long) for size in (20, 40, 1000))])
+def test_adds_only_one_header_to_three_times_the_bytes(node, group, unique, size, batch):
+    """No response can do without a header of 61 bytes. Jobs of 40 bytes and more make up for it."""
+    group.configure(ORDER)
+    noise, count = random.Random(1), max(20, batch)
+    for name, key in (SPREADS | {"own keys": lambda at: at}).items():
+        jobs = group.prepare(group.client.create(unique(name.replace(" ", "-")), 1))
+        add(node, jobs, [{"key": f"{key(at):04}", "value": noise.randbytes(size - 4)} for at in range(count)], batch)
+        with group.session(jobs) as session:
+            sent = work(session, count)
+        assert sum(map(len, sent)) <= 3 * count * size + (61 * len(sent) if size < 40 else 0), name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("size, codec", [(4_000, "none"), (10_000, "lz4")])
+def test_sends_few_bytes_when_a_batch_exceeds_the_cache(new_broker, size, codec):
+    """One batch has 0.8 or 2 MB. The cache of unpacked batches has 1.5 MiB, and one batch may take half of it."""
+    node = new_broker({"ottla.memory.bytes": str(128 << 20), "message.max.bytes": str(4 << 20)}).start()
+    group, noise = ShareGroup(Client(node), "workers", ORDER), random.Random(1)
+    jobs = [{"key": str(at % 4), "value": noise.randbytes(size // 2) * 2} for at in range(200)]
+    sizes = {"batch_num_messages": 200, "batch_size": 4 << 20, "message_max_bytes": 4 << 20}
+    produce(node.bootstrap, group.client.create("jobs", 1), jobs, linger_ms=5000, compression_type=codec, **sizes)
+    with group.consumer("jobs") as session:
+        assert sum(map(len, work(session, 200))) <= 3 * 200 * size
+
+
 def test_sends_one_header_when_tiny_jobs_lie_far_apart(group, jobs):
     group.configure(ORDER)
     for key in range(10):
@@ -136,6 +163,26 @@ def test_sends_last_attempt_alone_in_its_response(group, unique):
                 acks[index].append(ack(at, at, RELEASE if count < 5 else ACCEPT))
             assert session.acknowledge(Topics=session.topics(acks)) == 0
             done |= {place for place, count in got.items() if count == 5}
+
+
+def test_sends_second_attempt_alone_when_worker_has_died(group, jobs):
+    group.configure({"share.delivery.count.limit": "2"})
+    group.write(jobs, 3)
+    with group.consumer(jobs) as dying:
+        assert dying.take(3) == delivered(0, 2)
+    with group.session(jobs, "b") as session:
+        assert [session.take() for _ in range(3)] == [{0: 2}, {1: 2}, {2: 2}]
+
+
+@pytest.mark.long
+def test_frees_waiting_records_when_their_workers_are_gone(new_broker):
+    """The memory lets only one group read as far as the third key."""
+    node = new_broker({"ottla.memory.bytes": str(128 << 20)}).start()
+    client = Client(node)
+    add(node, client.create("jobs", 1), [{"key": "a"}, {"key": "b"}] * 2_400 + [{"key": "c"}], 100)
+    for name in ("gone", "working"):
+        with ShareGroup(client, name, ORDER | {"ottla.share.record.lock.max.ms": "600000"}).consumer("jobs") as session:
+            assert session.take(3).keys() == {0, 1, 4_800}
 
 
 def test_shows_queue_without_workers_after_restart(node, group, jobs, unique):

@@ -19,7 +19,7 @@ use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
-    ShareKey, StateSummary, StateWrite, StoredState,
+    LogHistory, ShareKey, StateSummary, StateWrite, StoredState,
     errors::may_pass,
     state::{Delete, Initialize, Read, ShareStates, Summarize, Write},
 };
@@ -101,8 +101,9 @@ impl StateStore {
         self: &Arc<Self>,
         key: &ShareKey,
         leader_epoch: LeaderEpoch,
+        history: LogHistory,
     ) -> BoxFuture<'static, Result<StoredState, ApiError>> {
-        self.clone().ask(Read { key: key.clone(), leader_epoch }).boxed()
+        self.clone().ask(Read { key: key.clone(), leader_epoch, history }).boxed()
     }
 
     /// Merges changes into the state. Completes when they are durable.

@@ -9,7 +9,7 @@ use ottla_codec::messages::{
     read_share_group_state_request::PartitionData,
     read_share_group_state_response::{PartitionResult, ReadStateResult},
 };
-use ottla_share_core::{ShareKey, StoredState, state::Read};
+use ottla_share_core::{LogHistory, ShareKey, StoredState, state::Read};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};
@@ -28,7 +28,11 @@ impl StateApi for ReadShareGroupState {
     const RETURNS_BATCHES: bool = true;
 
     fn question(key: ShareKey, entry: PartitionData) -> Result<Read, ApiError> {
-        Ok(Read { key, leader_epoch: entry.leader_epoch })
+        Ok(Read {
+            key,
+            leader_epoch: entry.leader_epoch,
+            history: LogHistory::from_fields(&entry.unknown_tagged_fields),
+        })
     }
 
     fn success(state: StoredState) -> PartitionResult {

@@ -72,6 +72,8 @@ pub struct SharePartition {
     deadline: Option<Millis>,
     /// The latest records that came near the delivery limit together. Fetches get a share of them.
     suspected: Range<Offset>,
+    /// No record from this offset on has lost its holder without an answer. Loaded records may have.
+    unanswered_end: Offset,
     /// False while the broker has no memory for more waiting records.
     has_memory: bool,
 }
@@ -129,6 +131,7 @@ impl SharePartition {
             settings,
             state_epoch: stored.state_epoch,
             leader_epoch,
+            unanswered_end: records.end(),
             records,
             stored_start,
             latest_epoch: leader_epoch,

@@ -10,11 +10,13 @@
 
 pub mod delivery;
 pub mod errors;
+mod history;
 pub mod sessions;
 mod settings;
 pub mod state;
 mod stored;
 
+pub use history::LogHistory;
 pub use settings::{DeadLetterSettings, DeliverySettings, OffsetReset, ReleaseDelay};
 pub use stored::{RecordState, ShareKey, StateBatch, StateSummary, StateWrite, StoredState, UNKNOWN_START};
 

@@ -122,7 +122,17 @@ impl Sessions {
         partitions.rotate_left(session.fetches.checked_rem(size).unwrap_or(0));
         session.fetches = session.fetches.wrapping_add(1);
         let request = session.request;
-        Ok(Selection { partitions, is_first: fetch.epoch == OPEN && self.is_alone(member), request })
+        Ok(Selection {
+            partitions,
+            is_first: fetch.epoch == OPEN && self.of_group(&member.group).nth(1).is_none(),
+            request,
+        })
+    }
+
+    /// True if a member of the group has a session.
+    #[must_use]
+    pub fn has_group(&self, group: &Arc<str>) -> bool {
+        self.of_group(group).next().is_some()
     }
 
     /// Continues a session for ShareAcknowledge. With [`CLOSE`], only checks that it exists.
@@ -170,9 +180,12 @@ impl Sessions {
         SessionCounts { sessions: self.sessions.len(), partitions: self.partitions }
     }
 
-    fn is_alone(&self, member: &Member) -> bool {
-        let first = Member { group: member.group.clone(), id: "".into() };
-        self.sessions.range(first..).nth(1).is_none_or(|(other, _)| other.group != member.group)
+    fn of_group(&self, group: &Arc<str>) -> impl Iterator<Item = &Member> {
+        let first = Member { group: group.clone(), id: "".into() };
+        self.sessions
+            .range(first..)
+            .map(|(member, _)| member)
+            .take_while(move |member| member.group == *group)
     }
 
     /// Replaces the member's session. As in Kafka, the member keeps its records.

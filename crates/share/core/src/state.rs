@@ -33,7 +33,7 @@ use upkeep::Timers;
 const MANY: usize = 10_000;
 
 /// Memory of a share partition in bytes, without its group's id and its batches.
-const STATE_BYTES: usize = 320;
+const STATE_BYTES: usize = 440;
 /// Memory of a batch in bytes.
 const BATCH_BYTES: usize = 64;
 
@@ -67,6 +67,7 @@ pub struct ShareStates {
     loaded: usize,
     timers: Timers,
     work: Vec<Prune>,
+    notes: Vec<String>,
 }
 
 impl ShareStates {
@@ -75,7 +76,7 @@ impl ShareStates {
     pub fn new(config: StateConfig, image: Arc<Image>) -> Self {
         let states = BTreeMap::new();
         let timers = Timers::default();
-        Self { config, image, states, next_offset: 0, loaded: 0, timers, work: Vec::new() }
+        Self { config, image, states, next_offset: 0, loaded: 0, timers, work: Vec::new(), notes: Vec::new() }
     }
 
     /// Sets the offset of the next record that is loaded. Without this call, records count from 0.
@@ -132,7 +133,10 @@ impl Core for ShareStates {
     }
 
     fn accept(&mut self, records: &[Record]) {
-        records.iter().for_each(|record| self.apply(record));
+        for record in records {
+            self.notes.extend(self.note_of_loss(record));
+            self.apply(record);
+        }
     }
 
     fn deadline(&self) -> Option<Millis> {
@@ -225,7 +229,7 @@ impl Coordinator for ShareStates {
     }
 
     fn take_notes(&mut self) -> Vec<String> {
-        Vec::new()
+        std::mem::take(&mut self.notes)
     }
 }
 

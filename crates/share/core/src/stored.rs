@@ -4,6 +4,8 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
+use crate::LogHistory;
+
 /// The start offset of a share partition before its first fetch.
 pub const UNKNOWN_START: Offset = -1;
 
@@ -85,6 +87,8 @@ pub struct StateWrite {
     pub finished: i32,
     /// The records that have changed.
     pub batches: Vec<StateBatch>,
+    /// The log that has these records. The driver adds it.
+    pub history: LogHistory,
 }
 
 /// The answer of ReadShareGroupStateSummary.

@@ -199,6 +199,11 @@ impl Deliveries {
         self.waiting_bytes.load(Ordering::Relaxed) + lock(&self.unpacked).bytes()
     }
 
+    /// True if waiting records have half of their memory. From then on, a queue may be unable to grow.
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        self.waiting_bytes.load(Ordering::Relaxed) >= self.half_of_memory / 2
+    }
+
     pub(crate) fn release_all(&self, member: &Member) {
         each(&self.queues(&member.group), |queue| queue.release_all(&member.id));
     }

@@ -9,13 +9,31 @@ mod tests;
 
 use std::ops::Range;
 
-use ottla_records::{Batch, BatchBuilder, BatchHeader, RecordView, TimestampType};
+use ottla_records::{Batch, BatchBuilder, BatchHeader, Codec, RecordView, TimestampType};
 use ottla_types::Offset;
 
 pub(crate) use cache::{BatchId, Cache};
 
 /// Size in bytes from which a page takes no further record. An excerpt reads whole pages.
 const PAGE_BYTES: usize = 2 << 10;
+/// Maximum size in bytes of a batch of tiny records, and of each of them on average.
+const TINY_BATCH: usize = 1 << 10;
+const TINY_RECORD: usize = 46;
+/// Maximum number of records of a compressed tiny batch. No cache saves it from being unpacked for each one.
+const TINY_COMPRESSED: usize = 8;
+/// Bytes that a codec adds to records that it cannot compress.
+const FRAME_BYTES: usize = 32;
+
+/// True if the header is a large part of a batch. Such batches are always copied, so that they share one.
+pub(crate) fn is_tiny(header: &BatchHeader) -> bool {
+    let records = usize::try_from(header.records_count).unwrap_or(0);
+    let frame = match header.compression() {
+        Ok(Codec::None) => 0,
+        Ok(_) if records <= TINY_COMPRESSED => FRAME_BYTES,
+        _ => return false,
+    };
+    header.size_in_bytes() <= TINY_BATCH.min(BatchHeader::LEN + frame + records * TINY_RECORD)
+}
 
 /// Some records of a batch, as small uncompressed batches. So each record can be found without the others.
 #[derive(Debug)]
@@ -79,7 +97,7 @@ pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<O
     {
         each_record(source, |record| {
             if next_wanted(record.offset) == record.offset {
-                fits = size_with(&excerpt, record) < header.size_in_bytes();
+                fits = size_with(&excerpt, record) <= header.size_in_bytes();
                 if fits {
                     excerpt.append_copy(record);
                 }

@@ -4,10 +4,10 @@ mod turns;
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_replica_manager::{Isolation, OffsetQuery, Replica, View};
+use ottla_replica_manager::{Isolation, OffsetQuery, Replica};
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
-    DeliverySettings, OffsetReset, ShareKey, StoredState, UNKNOWN_START,
+    DeliverySettings, LogHistory, OffsetReset, ShareKey, StoredState, UNKNOWN_START,
     delivery::SharePartition,
     errors::{error_for_client, is_missing, is_retriable},
     state::Initialize,
@@ -120,9 +120,10 @@ impl Deliveries {
         key: &ShareKey,
         replica: &Replica,
         epoch: LeaderEpoch,
+        history: LogHistory,
     ) -> Result<StoredState, ErrorCode> {
         let store = &self.parts.state_store;
-        let read = store.read(key, epoch).await.map_err(|error| error.code);
+        let read = store.read(key, epoch, history.clone()).await.map_err(|error| error.code);
         if !read.as_ref().is_err_and(|code| is_missing(*code)) || !self.parts.groups.has_assigned(key).await {
             return read;
         }
@@ -134,15 +135,12 @@ impl Deliveries {
             key.group,
             replica.name()
         );
-        store.read(key, epoch).await.map_err(|error| error.code)
+        store.read(key, epoch, history).await.map_err(|error| error.code)
     }
 
     async fn load(&self, key: &ShareKey, replica: &Replica) -> Result<SharePartition, ErrorCode> {
-        let View { is_leader, leader_epoch: epoch, .. } = replica.view();
-        if !is_leader {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        let stored = self.read_state(key, replica, epoch).await?;
+        let (epoch, history) = replica.leader_epochs(LogHistory::of)?;
+        let stored = self.read_state(key, replica, epoch, history).await?;
         let settings = self.settings(&key.group);
         let reset =
             if stored.start > UNKNOWN_START { stored.start } else { self.first_offset(replica, &settings)? };

@@ -8,10 +8,10 @@ use ottla_net::blocking::lock;
 use ottla_replica_manager::Replica;
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
-    DeliverySettings, ShareKey,
+    DeliverySettings, LogHistory, ShareKey,
     delivery::{Acknowledgement, Outcome, SharePartition},
 };
-use ottla_types::{ApiError, ErrorCode, Millis, Offset};
+use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -47,6 +47,8 @@ pub(crate) struct Queue {
 
 struct State {
     core: SharePartition,
+    /// The history of the log in the leader epoch of the last write.
+    history: Option<(LeaderEpoch, LogHistory)>,
     /// Acknowledgements that wait for the next write.
     unwritten: Vec<Confirmation>,
     /// Fetches that wait until [`State::next_offset`] differs from `awaited`.
@@ -84,6 +86,7 @@ impl Queue {
     ) -> Arc<Self> {
         let state = State {
             core,
+            history: None,
             unwritten: Vec::new(),
             fetches: Vec::new(),
             awaited: None,
@@ -187,6 +190,12 @@ impl Queue {
         self.change(|state| state.wants_check = true);
     }
 
+    /// Closes the queue if it has memory for waiting records, and the next fetch can load them again.
+    pub(crate) fn free_memory(&self) {
+        let idle = lock(&self.state).take_if(|state| state.bytes > 0 && state.core.is_idle());
+        self.forget(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+
     pub(crate) fn on_deadline(self: &Arc<Self>) {
         let expired = self.change(|state| {
             self.deliveries.with_ctx(|ctx| {
@@ -256,6 +265,9 @@ impl Queue {
             let growth = bytes.wrapping_sub(before);
             let all = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
             state.core.set_has_memory(bytes == 0 || all + bytes < self.deliveries.half_of_memory);
+            if self.deliveries.is_short_of_memory() {
+                self.deliveries.survey.changed.notify_one();
+            }
         }
     }
 }

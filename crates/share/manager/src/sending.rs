@@ -3,18 +3,20 @@
 use std::{ops::Range, slice, sync::Arc};
 
 use ottla_net::{Part, blocking::lock};
-use ottla_records::{Batch, BatchHeader};
+use ottla_records::{Batch, BatchHeader, Codec};
 use ottla_replica_manager::{LogBatch, Replica};
 use ottla_types::Offset;
 
 use crate::{
     Deliveries,
     batches::with_records,
-    excerpts::{BatchId, Unpacked, excerpt, join},
+    excerpts::{BatchId, Unpacked, excerpt, is_tiny, join},
 };
 
 /// Maximum bytes of one batch that are unpacked at a time. The rest follows when the group arrives there.
 const MAX_UNPACKED: usize = 16 << 20;
+/// Bytes of work that the decompression of a tiny batch counts as. So one fetch does about 120 of them.
+const CODEC_BYTES: usize = 64 << 10;
 
 /// The records of one partition in a response.
 #[derive(Default)]
@@ -72,6 +74,16 @@ impl Deliveries {
         work: &mut usize,
     ) -> Option<Batch> {
         let header = &batch.header;
+        if is_tiny(header) {
+            if header.compression().is_ok_and(|codec| codec != Codec::None) {
+                *work += CODEC_BYTES;
+            }
+            let copy = |batch: &Batch| {
+                batch.verify_crc().ok()?;
+                excerpt(header, slice::from_ref(batch), acquired)
+            };
+            return with_records(replica, batch, copy).ok()?;
+        }
         let BatchHeader { base_offset, crc, partition_leader_epoch: leader_epoch, .. } = *header;
         let count: i64 = acquired.iter().map(|offsets| offsets.end - offsets.start).sum();
         // Only one fetch can have the first deliveries of most records. That fetch needs no copy.

@@ -14,7 +14,7 @@ use std::{
 use futures::{StreamExt, stream};
 use ottla_net::blocking::{block_in_place, block_in_place_if, lock};
 use ottla_service::{Task, yield_now};
-use ottla_share_core::{ShareKey, StoredState, UNKNOWN_START, delivery::SharePartition};
+use ottla_share_core::{LogHistory, ShareKey, StoredState, UNKNOWN_START, delivery::SharePartition};
 use ottla_types::{Backoff, ErrorCode, SHARE_STATE_TOPIC};
 use parking_lot::Mutex;
 use tokio::{
@@ -41,8 +41,8 @@ const FEW_BATCHES: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct Survey {
     task: OnceLock<Task>,
-    /// Signals new metadata, and new keys in `doubted`.
-    changed: Notify,
+    /// Signals new metadata, new keys in `doubted`, and a lack of memory.
+    pub(crate) changed: Notify,
     pub(crate) found: Mutex<BTreeMap<ShareKey, Result<Progress, ErrorCode>>>,
     /// Share partitions whose state is read before the next round.
     doubted: Mutex<BTreeSet<ShareKey>>,
@@ -91,6 +91,9 @@ impl Deliveries {
         let mut seen = None;
         loop {
             sleep(PAUSE).await;
+            if self.is_short_of_memory() {
+                block_in_place(|| self.drop_deserted());
+            }
             let mut keys = std::mem::take(&mut *lock(&self.survey.doubted));
             let leaderships = block_in_place(|| self.leaderships());
             let is_due = Instant::now() >= next_round;
@@ -180,7 +183,7 @@ impl Deliveries {
             return Ok(None);
         }
         // A read in the stored leader epoch changes nothing. A reset fences it, but leaves no batches.
-        let stored = match store.read(key, summary.leader_epoch.max(0)).await {
+        let stored = match store.read(key, summary.leader_epoch.max(0), LogHistory::default()).await {
             Err(error) if error.code == ErrorCode::FENCED_LEADER_EPOCH => {
                 StoredState { state_epoch: summary.state_epoch, start: summary.start, batches: Vec::new() }
             }
@@ -194,6 +197,15 @@ impl Deliveries {
             core.follow_log_start(log_start);
             Ok(Some(Progress { oldest, ..Progress::of(&core) }))
         })
+    }
+
+    /// Frees the waiting records of groups without workers. They would keep the memory from working groups.
+    fn drop_deserted(&self) {
+        for queue in self.all_queues() {
+            if !lock(&self.sessions).has_group(&queue.key.group) {
+                queue.free_memory();
+            }
+        }
     }
 
     /// Frees old unpacked batches, and the counts of groups that have left this broker.

@@ -92,7 +92,9 @@ remote! {
 remote! {
     Read: ReadShareGroupStateRequest => ReadShareGroupStateResponse, read::ReadStateData;
     versions 0..=0, lanes 2;
-    request |it, entry| entry.with_leader_epoch(it.leader_epoch);
+    request |it, entry| entry
+        .with_leader_epoch(it.leader_epoch)
+        .with_unknown_tagged_fields(it.history.to_fields());
     value |it| StoredState {
         state_epoch: it.state_epoch,
         start: it.start_offset,
@@ -104,7 +106,7 @@ remote! {
 remote! {
     Write: WriteShareGroupStateRequest => WriteShareGroupStateResponse, write::WriteStateData;
     versions 0..=1, lanes 8;
-    request |it, entry| entry
+    request |it, entry| write::PartitionData { unknown_tagged_fields: it.write.history.to_fields(), ..entry }
         .with_state_epoch(it.write.state_epoch)
         .with_leader_epoch(it.write.leader_epoch)
         .with_start_offset(it.write.start)

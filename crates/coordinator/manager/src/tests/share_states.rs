@@ -7,7 +7,7 @@ use ottla_codec::messages::{
 };
 use ottla_net::peer::PeerOptions;
 use ottla_share_core::{
-    RecordState, ShareKey, StateBatch, StateWrite,
+    LogHistory, RecordState, ShareKey, StateBatch, StateWrite,
     state::{ShareStates, StateConfig, Write},
 };
 use ottla_types::{ApiError, SHARE_STATE_TOPIC, TopicPartitionId};
@@ -70,7 +70,14 @@ fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<StateStore>, mpsc::R
 }
 
 fn moving_to(start: Offset) -> StateWrite {
-    StateWrite { state_epoch: 0, leader_epoch: 0, start, finished: 0, batches: Vec::new() }
+    StateWrite {
+        state_epoch: 0,
+        leader_epoch: 0,
+        start,
+        finished: 0,
+        batches: Vec::new(),
+        history: LogHistory::default(),
+    }
 }
 
 fn code<T>(answer: Result<T, ApiError>) -> ErrorCode {
@@ -109,7 +116,10 @@ async fn prunes_at_the_true_offsets_after_a_load() {
         if round == 0 {
             assert_eq!(store.initialize(&key("g", 0), 0, 0).await, Ok(()));
         }
-        assert_eq!(store.read(&key("g", 0), 0).await.map(|state| state.start), Ok(round));
+        assert_eq!(
+            store.read(&key("g", 0), 0, LogHistory::default()).await.map(|state| state.start),
+            Ok(round)
+        );
         assert_eq!(store.write(&key("g", 0), moving_to(round + 1)).await, Ok(()));
         sleep(MINUTE).await;
         let bounds = log.bounds(0).expect("readable");

@@ -231,18 +231,20 @@ impl SharePartition {
 
     /// Returns how many deliverable records from `offset` on a fetch may take, after `count` deliveries.
     fn acquirable(&self, offset: Offset, count: i16, follows_records: bool) -> i64 {
-        if follows_records && self.must_be_alone(count) { 0 } else { self.storable(offset, count) }
+        if follows_records && self.must_be_alone(offset, count) { 0 } else { self.storable(offset, count) }
     }
 
-    /// Returns the number of failed deliveries from which fetches shrink.
-    fn threshold(&self) -> i16 {
+    /// Returns the number of failed deliveries from which fetches of the record at `offset` shrink.
+    fn threshold(&self, offset: Offset) -> i16 {
         let limit = self.settings.delivery_limit;
-        // Kafka never narrows a second delivery, even if that is the last one. Its own tests rely on that.
-        (limit - limit / 2).max(if self.settings.lets_records_wait() { 1 } else { 2 })
+        // Kafka never narrows a second delivery, even if that is the last one. Its own tests rely on that
+        // after a release. A record that was released has not killed its worker.
+        let narrows_second = self.settings.lets_records_wait() || offset < self.unanswered_end;
+        (limit - limit / 2).max(if narrows_second { 1 } else { 2 })
     }
 
-    fn must_be_alone(&self, count: i16) -> bool {
-        count >= self.threshold().max(self.settings.delivery_limit - 1)
+    fn must_be_alone(&self, offset: Offset, count: i16) -> bool {
+        count >= self.threshold(offset).max(self.settings.delivery_limit - 1)
     }
 
     fn first_open(&self, from: Offset) -> Option<Offset> {
@@ -274,8 +276,14 @@ impl SharePartition {
         let new = known_end..batch.offsets.end.min(self.records.end());
         keys.known_end = known_end.max(new.end);
         let mut blocked = Vec::new();
+        let mut open = 0..0;
         for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
-            if self.records.at(offset).is_some_and(|(_, entry)| entry.is_open()) && keys.add(offset, hash) {
+            // New records are one range, so one search serves them all.
+            if !open.contains(&offset) {
+                let found = self.records.at(offset).filter(|(_, entry)| entry.is_open());
+                open = found.map_or(0..0, |(offsets, _)| offsets.clone());
+            }
+            if open.contains(&offset) && keys.add(offset, hash) {
                 blocked.push(offset);
             }
         }
@@ -287,12 +295,12 @@ impl SharePartition {
     /// Shrinks a fetch whose records are near the delivery limit, as Kafka does. So one bad record does not
     /// take its neighbours with it. Returns false if the records at `offset` must wait for another fetch.
     fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
-        let threshold = self.threshold();
+        let threshold = self.threshold(offset);
         let suspects = (count >= threshold).then_some(count);
         if !fetch.acquired.is_empty() || suspects.is_none() {
             return fetch.suspects == suspects;
         }
-        let is_last = self.must_be_alone(count);
+        let is_last = self.must_be_alone(offset, count);
         fetch.is_last_attempt = is_last;
         if !self.suspected.contains(&offset) {
             self.suspected = self.records.at(offset).map_or(0..0, |(offsets, _)| offsets.clone());

@@ -17,7 +17,11 @@ impl SharePartition {
     /// since the load. The state must then be loaded again.
     #[must_use]
     pub fn continue_in(&mut self, epoch: LeaderEpoch) -> bool {
-        epoch - std::mem::replace(&mut self.latest_epoch, epoch) <= 1
+        let continues = epoch - self.latest_epoch <= 1;
+        if continues {
+            self.latest_epoch = self.latest_epoch.max(epoch);
+        }
+        continues
     }
 
     /// Returns the facts for [`is_replaced`](Self::is_replaced). Take them before you ask for the summary.
@@ -60,7 +64,10 @@ mod tests {
     #[test]
     fn continues_only_when_no_epoch_was_skipped() {
         let mut core = loaded();
-        assert_eq!([5, 6, 7, 9].map(|epoch| core.continue_in(epoch)), [true, true, true, false]);
+        assert_eq!(
+            [5, 6, 5, 7, 9, 9].map(|epoch| core.continue_in(epoch)),
+            [true, true, true, true, false, false]
+        );
     }
 
     #[test]

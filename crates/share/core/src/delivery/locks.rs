@@ -60,6 +60,9 @@ impl SharePartition {
 
     fn take_back(&mut self, now: Millis, random: u64, is_over: impl Fn(&Lock) -> bool) -> i64 {
         let settings = self.settings.clone();
+        let unanswered = self.records.active().filter(|(_, entry)| entry.lock().is_some_and(&is_over));
+        self.unanswered_end =
+            unanswered.map(|(offsets, _)| offsets.end).fold(self.unanswered_end, Offset::max);
         self.change(ALL, |entry| {
             entry.lock().is_some_and(&is_over).then(|| retry(entry, &settings, now, random))
         })

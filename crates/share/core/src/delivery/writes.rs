@@ -9,7 +9,7 @@ use super::{
     entry::{Entry, State, Storage},
     records::length,
 };
-use crate::{RecordState, StateBatch, StateWrite};
+use crate::{LogHistory, RecordState, StateBatch, StateWrite};
 
 /// Maximum number of dead letters that are written together.
 const LETTERS: i64 = 500;
@@ -72,6 +72,7 @@ impl SharePartition {
             start,
             finished,
             batches,
+            history: LogHistory::default(),
         })
     }
 

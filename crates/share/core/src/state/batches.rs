@@ -45,6 +45,18 @@ impl Batches {
         self.0.len()
     }
 
+    /// Returns the end of the last batch.
+    pub(super) fn end(&self) -> Option<Offset> {
+        self.0.last_range_value().map(|(offsets, _)| offsets.end)
+    }
+
+    /// Drops the offsets from `end` on. Returns the number of finished records that stay.
+    pub(super) fn truncate(&mut self, end: Offset) -> i64 {
+        self.0.remove(end..Offset::MAX);
+        let is_finished = |state| matches!(state, RecordState::Acknowledged | RecordState::Archived);
+        self.0.iter().filter(|(_, rank)| is_finished(rank.state)).map(|(at, _)| at.end - at.start).sum()
+    }
+
     /// Drops the offsets before `start`, and takes those of `changes` that have a higher rank.
     pub(super) fn merge(&mut self, changes: &Self, start: Offset) {
         if self.0.first_range_value().is_some_and(|(first, _)| first.start < start) {

@@ -7,7 +7,7 @@ use ottla_state_machine::{Ask, asks};
 use ottla_types::{ApiError, LeaderEpoch, Offset};
 
 use super::ShareStates;
-use crate::{ShareKey, StateSummary, StateWrite, StoredState};
+use crate::{LogHistory, ShareKey, StateSummary, StateWrite, StoredState};
 
 /// Creates the state of a share partition, or replaces it. The group coordinator asks this.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub struct Read {
     pub key: ShareKey,
     /// The leader epoch of the partition.
     pub leader_epoch: LeaderEpoch,
+    /// The leader's log. The state forgets the records that this log has lost.
+    pub history: LogHistory,
 }
 
 /// Merges changes into the state.

@@ -1,12 +1,14 @@
 //! The stored state of one share partition.
 
+use std::borrow::Cow;
+
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{Snapshot, Update, batches::Batches};
-use crate::UNKNOWN_START;
+use crate::{LogHistory, UNKNOWN_START};
 
 /// The newest snapshot of a share partition, with all later updates.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Stored {
     pub(super) snapshot_epoch: i32,
     pub(super) state_epoch: i32,
@@ -17,6 +19,7 @@ pub(super) struct Stored {
     pub(super) start: Offset,
     pub(super) finished: i32,
     pub(super) batches: Batches,
+    pub(super) history: LogHistory,
     /// See [`Snapshot::created`].
     pub(super) created: Millis,
     /// See [`Snapshot::is_used`].
@@ -35,7 +38,8 @@ impl Stored {
 
     /// Applies the snapshot at `offset`.
     pub(super) fn replace(&mut self, snapshot: &Snapshot, offset: Offset) {
-        let Update { snapshot_epoch, leader_epoch, start, finished, ref batches } = snapshot.content;
+        let Update { snapshot_epoch, leader_epoch, start, finished, ref batches, ref history } =
+            snapshot.content;
         *self = Self {
             snapshot_epoch,
             state_epoch: snapshot.state_epoch,
@@ -44,6 +48,7 @@ impl Stored {
             start,
             finished,
             batches: Batches::of(batches, start),
+            history: history.clone(),
             created: snapshot.created,
             is_used: snapshot.is_used,
             updates: 0,
@@ -60,15 +65,39 @@ impl Stored {
             self.start = update.start;
         }
         self.finished = update.finished;
+        self.history.clone_from(&update.history);
         self.is_used = true;
         self.batches.merge(&Batches::of(&update.batches, self.start), self.start);
         self.updates = self.updates.saturating_add(1);
     }
 
+    /// Returns the offset from which on the state knows nothing.
+    pub(super) fn end(&self) -> Offset {
+        self.batches.end().unwrap_or(self.start)
+    }
+
+    /// Returns the state without the records that a leader's log has lost.
+    pub(super) fn within(&self, history: &LogHistory) -> Cow<'_, Self> {
+        let Some(fork) = self.history.fork(history).filter(|fork| *fork < self.end()) else {
+            return Cow::Borrowed(self);
+        };
+        // An update can only add to a state. So the next record must be a snapshot.
+        let mut rest = Self { start: self.start.min(fork), updates: u32::MAX, ..self.clone() };
+        rest.finished = i32::try_from(rest.batches.truncate(fork)).unwrap_or(i32::MAX);
+        Cow::Owned(rest)
+    }
+
     /// Returns an update that changes nothing.
     pub(super) fn unchanged(&self) -> Update {
         let Self { snapshot_epoch, leader_epoch, start, finished, .. } = *self;
-        Update { snapshot_epoch, leader_epoch, start, finished, batches: Vec::new() }
+        Update {
+            snapshot_epoch,
+            leader_epoch,
+            start,
+            finished,
+            batches: Vec::new(),
+            history: self.history.clone(),
+        }
     }
 
     /// Returns the next snapshot: this state after a leader's `update`.

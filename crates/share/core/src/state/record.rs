@@ -11,7 +11,7 @@ use ottla_codec::{
 use ottla_state_machine::RecordError;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
-use crate::{ShareKey, StateBatch};
+use crate::{LogHistory, ShareKey, StateBatch};
 
 /// Tag of an empty field that stands for [`Snapshot::is_used`]. Kafka ignores it.
 const USED_TAG: i32 = 10_000;
@@ -55,6 +55,8 @@ pub struct Update {
     pub finished: i32,
     /// The records that have changed.
     pub batches: Vec<StateBatch>,
+    /// The log of the last write. Each record repeats it, so that a record of Kafka makes it unknown.
+    pub history: LogHistory,
 }
 
 /// Builds the key of a Kafka record. The keys of snapshots and updates have the same fields.
@@ -79,7 +81,7 @@ macro_rules! from_key {
 /// Builds a value of Kafka from an [`Update`]. A snapshot has all fields of an update.
 macro_rules! to_value {
     ($type:ident, $update:expr) => {
-        $type::default()
+        $type { unknown_tagged_fields: $update.history.to_fields(), ..$type::default() }
             .with_snapshot_epoch($update.snapshot_epoch)
             .with_leader_epoch($update.leader_epoch)
             .with_start_offset($update.start)
@@ -97,6 +99,7 @@ macro_rules! from_value {
             start: $value.start_offset,
             finished: $value.delivery_complete_count,
             batches: $value.state_batches.iter().filter_map(|it| StateBatch::try_from(it).ok()).collect(),
+            history: LogHistory::from_fields(&$value.unknown_tagged_fields),
         }
     };
 }

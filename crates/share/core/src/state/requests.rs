@@ -9,7 +9,7 @@ use super::{
     batches::{Batches, invalid_batch, is_valid},
     partition::Stored,
 };
-use crate::{ShareKey, StateSummary, StoredState, UNKNOWN_START};
+use crate::{LogHistory, ShareKey, StateSummary, StoredState, UNKNOWN_START};
 
 impl ShareStates {
     pub(super) fn initialize(&self, request: Initialize, wall: Millis) -> Result<Option<Record>, ApiError> {
@@ -31,25 +31,28 @@ impl ShareStates {
             start,
             finished: if start == UNKNOWN_START { -1 } else { 0 },
             batches: Vec::new(),
+            history: LogHistory::default(),
         };
         let snapshot = Snapshot { state_epoch, created: wall, written: wall, is_used: false, content };
         Ok(Some(Record::Snapshot(key, snapshot)))
     }
 
-    /// Adds a record to `records` if the leader epoch is new.
+    /// Adds a record to `records` if the leader epoch is new, or if the log has lost records.
     pub(super) fn read(
         &self,
         request: Read,
         wall: Millis,
         records: &mut Vec<Record>,
     ) -> Result<StoredState, ApiError> {
-        let Read { key, leader_epoch } = request;
+        let Read { key, leader_epoch, history } = request;
         check_sign("partition id", key.partition.partition)?;
         check_sign("leader epoch", leader_epoch)?;
         let stored = self.states.get(&key).ok_or_else(|| uninitialized("Read"))?;
         check_leader_epoch(stored, leader_epoch)?;
         self.check_exists(&key)?;
-        if stored.leader_epoch != leader_epoch {
+        let end = stored.end();
+        let stored = &*stored.within(&history);
+        if stored.leader_epoch != leader_epoch || stored.end() < end {
             records.push(self.record(key, stored, Update { leader_epoch, ..stored.unchanged() }, wall));
         }
         Ok(StoredState {
@@ -74,6 +77,10 @@ impl ShareStates {
         if !write.batches.iter().all(is_valid) {
             return Err(invalid_batch());
         }
+        // The record of the leader's read may be lost, too.
+        let stored = &*stored.within(&write.history);
+        let history =
+            if write.history.is_older_than(&stored.history) { stored.history.clone() } else { write.history };
         // Writes may arrive out of order. The start never goes back, and a count belongs to its start.
         let (start, finished) = match write.start.cmp(&stored.start) {
             Ordering::Less => (stored.start, stored.finished),
@@ -85,7 +92,7 @@ impl ShareStates {
             let text = format!("A share partition cannot have more than {MAX_BATCHES} state batches.");
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
         }
-        let update = Update { start, finished, batches: changes.to_vec(), ..stored.unchanged() };
+        let update = Update { start, finished, batches: changes.to_vec(), history, ..stored.unchanged() };
         Ok(self.record(key, stored, update, wall))
     }
 
@@ -108,13 +115,28 @@ impl ShareStates {
 
     /// Returns the record of a change: an update, or a snapshot after enough updates.
     fn record(&self, key: ShareKey, stored: &Stored, update: Update, wall: Millis) -> Record {
-        debug_assert!(update.start >= stored.start, "only a new state moves the start back");
+        debug_assert!(update.start >= stored.start, "no update moves the start back");
         debug_assert!(update.leader_epoch >= stored.leader_epoch, "earlier leaders are fenced");
         if stored.updates < self.config.updates_per_snapshot {
             Record::Update(key, update)
         } else {
             Record::Snapshot(key, stored.snapshot(update, wall))
         }
+    }
+
+    /// Returns a line for the broker's log if a record makes a state forget lost records.
+    pub(super) fn note_of_loss(&self, record: &Record) -> Option<String> {
+        let Record::Snapshot(key, Snapshot { is_used: true, content, .. }) = record else { return None };
+        let old_end = self.states.get(key)?.end();
+        let end = content.batches.last().map_or(content.start, |batch| batch.offsets.end);
+        let topic = &self.image.topic_by_id(key.partition.topic)?.name;
+        (end < old_end).then(|| {
+            format!(
+                "Share group {:?} goes back from offset {old_end} to {end} of {topic}-{}, because that log has \
+                 lost records",
+                key.group, key.partition.partition
+            )
+        })
     }
 
     fn check_exists(&self, key: &ShareKey) -> Result<(), ApiError> {

@@ -8,7 +8,7 @@ use ottla_metadata::Fact;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::*;
-use crate::{RecordState, StateBatch, StateWrite};
+use crate::{LogHistory, RecordState, StateBatch, StateWrite};
 
 const TOPIC: TopicId = TopicId::METADATA;
 
@@ -119,7 +119,14 @@ impl Harness {
 fn write(key: &ShareKey, start: Offset, batches: Vec<StateBatch>) -> Write {
     Write {
         key: key.clone(),
-        write: StateWrite { state_epoch: 0, leader_epoch: 0, start, finished: 0, batches },
+        write: StateWrite {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start,
+            finished: 0,
+            batches,
+            history: LogHistory::default(),
+        },
     }
 }
 
@@ -132,7 +139,14 @@ fn keeps_the_largest_snapshot_within_a_batch() {
     let key = ShareKey { group: "g".repeat(i16::MAX as usize).into(), ..key(0) };
     let end = 2 * MAX_BATCHES as Offset;
     let batches = (0..end).step_by(2).map(|offset| available(offset..offset + 1)).collect();
-    let content = Update { snapshot_epoch: 0, leader_epoch: 0, start: 0, finished: 0, batches };
+    let content = Update {
+        snapshot_epoch: 0,
+        leader_epoch: 0,
+        start: 0,
+        finished: 0,
+        batches,
+        history: LogHistory::of(&[(0, 0); 100]),
+    };
     let snapshot =
         Snapshot { state_epoch: 0, created: Millis(0), written: Millis(0), is_used: true, content };
     let largest = Record::Snapshot(key.clone(), snapshot);

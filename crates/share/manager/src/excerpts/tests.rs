@@ -2,7 +2,7 @@
 
 use std::{slice::from_ref, sync::Arc};
 
-use ottla_records::{Codec, Header};
+use ottla_records::Header;
 use ottla_types::{Millis, TopicId, TopicPartitionId};
 
 use super::*;
@@ -55,6 +55,18 @@ fn keeps_all_fields_when_it_copies_records() {
 #[test]
 fn has_no_excerpt_when_the_stored_batch_is_smaller() {
     assert_eq!(cut(&stored(0, |it| it.compression(Codec::Zstd, None)), 0..900), None);
+}
+
+#[test]
+fn copies_a_small_job_when_its_codec_has_made_it_larger() {
+    let job: Vec<u8> = (0..40).collect();
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let mut builder = BatchBuilder::new(0).compression(codec, None);
+        builder.append_at(0, 0, None, Some(&job), &[]);
+        let batch = Batch::parse(&builder.build(), 0).unwrap();
+        assert!(is_tiny(&batch.header), "{codec:?}");
+        assert!(cut(&batch, 0..1).unwrap().bytes.len() <= 3 * job.len());
+    }
 }
 
 #[test]

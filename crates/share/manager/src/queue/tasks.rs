@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_net::blocking::lock;
 use ottla_service::{spawn_job_on, yield_now};
 use ottla_share_core::{
-    StateWrite,
+    LogHistory, StateWrite,
     delivery::{Confirmed, DeadLetter},
     errors::{error_for_client, is_retriable},
 };
@@ -76,11 +76,31 @@ impl Queue {
     /// Stores outcomes after their records. Otherwise a power cut could take the records but leave the
     /// outcomes, and new records at the same offsets would count as finished.
     async fn store(&self, write: StateWrite) -> Result<(), ApiError> {
+        let write = StateWrite { history: self.history()?, ..write };
         let end = write.batches.last().map_or(write.start, |batch| batch.offsets.end);
         match self.replica.durable_before(end).done().await {
             ErrorCode::NONE => self.deliveries.parts.state_store.write(&self.key, write).await,
             code => Err(code.into()),
         }
+    }
+
+    /// Returns the history of the log. It locks the replica only once in each leader epoch.
+    fn history(&self) -> Result<LogHistory, ErrorCode> {
+        let known = lock(&self.state).as_ref().and_then(|state| state.history.clone());
+        if let Some((epoch, history)) = known
+            && epoch == self.replica.view().leader_epoch
+        {
+            return Ok(history);
+        }
+        let (epoch, history) = self.replica.leader_epochs(LogHistory::of)?;
+        // After another leader, the log may no longer be the one that the outcomes belong to.
+        if let Some(state) = lock(&self.state).as_mut()
+            && state.core.continue_in(epoch)
+        {
+            state.history = Some((epoch, history.clone()));
+            return Ok(history);
+        }
+        Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
     /// Writes dead letters until none is left. Their records stay open as long as the writes fail.

@@ -9,7 +9,7 @@ use ottla_groups::{
     share::StatePartitions,
 };
 use ottla_metadata::Image;
-use ottla_share_core::{ShareKey, state};
+use ottla_share_core::{LogHistory, ShareKey, state};
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Positions, snapshot::Group};
@@ -64,8 +64,14 @@ fn share_group(id: &Arc<str>, group: &Group, image: &Image) -> Vec<Record> {
 }
 
 fn share_state(key: ShareKey, start: Offset, now: Millis) -> state::Record {
-    let content =
-        state::Update { snapshot_epoch: 0, leader_epoch: 0, start, finished: 0, batches: Vec::new() };
+    let content = state::Update {
+        snapshot_epoch: 0,
+        leader_epoch: 0,
+        start,
+        finished: 0,
+        batches: Vec::new(),
+        history: LogHistory::default(),
+    };
     let snapshot =
         state::Snapshot { state_epoch: SHARE_EPOCH, created: now, written: now, is_used: true, content };
     state::Record::Snapshot(key, snapshot)

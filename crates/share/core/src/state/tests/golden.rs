@@ -5,6 +5,7 @@
 //! - `config [updates=] [cold=] [prune=]`: must be first.
 //! - `init P [epoch=] [start=]`, `read P [leader=]`, `summary P`, `delete P`
 //! - `write P [epoch=] [leader=] [start=] [finished=] BATCH...`
+//! - `log="EPOCH/START ..."` gives a read or a write the epochs of the leader's log.
 //! - `partitions COUNT [unseen]`: changes the topic; 0 deletes it. `unseen` hides it from this leader.
 //! - `tick MS`: lets time pass. `deadline` prints the next timer.
 //! - `restart`: another coordinator loads the log.
@@ -73,18 +74,25 @@ fn request(line: &Line, key: ShareKey) -> Outcome<Command> {
     let leader_epoch = named(line, "leader", 0)?;
     let start = named(line, "start", -1)?;
     let finished = named(line, "finished", -1)?;
+    let epochs = named(line, "log", String::new())?;
+    let history = LogHistory::of(&epochs.split_whitespace().map(epoch).collect::<Outcome<Vec<_>>>()?);
     Ok(match line.name.as_str() {
         "init" => Command::Initialize(Initialize { key, state_epoch, start }),
-        "read" => Command::Read(Read { key, leader_epoch }),
+        "read" => Command::Read(Read { key, leader_epoch, history }),
         "summary" => Command::Summarize(Summarize { key }),
         "delete" => Command::Delete(Delete { key }),
         "write" => {
             let batches = words(line).into_iter().skip(1).map(batch).collect::<Outcome<_>>()?;
-            let write = StateWrite { state_epoch, leader_epoch, start, finished, batches };
+            let write = StateWrite { state_epoch, leader_epoch, start, finished, batches, history };
             Command::Write(Write { key, write })
         }
         other => return Err(format!("unknown command {other}").into()),
     })
+}
+
+fn epoch(text: &str) -> Outcome<(i32, Offset)> {
+    let (epoch, start) = text.split_once('/').ok_or("an epoch needs its start")?;
+    Ok((epoch.parse()?, start.parse()?))
 }
 
 fn batch(text: &str) -> Outcome<StateBatch> {
@@ -129,7 +137,7 @@ fn show(event: &Event) -> String {
 }
 
 fn show_update(update: &Update) -> String {
-    let Update { snapshot_epoch, leader_epoch, start, finished, batches } = update;
+    let Update { snapshot_epoch, leader_epoch, start, finished, batches, .. } = update;
     let batches = show_batches(batches);
     format!("number={snapshot_epoch} leader={leader_epoch} start={start} finished={finished} {batches}")
 }

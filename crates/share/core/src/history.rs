@@ -1,0 +1,97 @@
+//! Tells which log a stored state belongs to (ADR 0070).
+//!
+//! After a loss of records, new ones get the same offsets. Only their leader epochs differ.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes};
+use ottla_types::{LeaderEpoch, Offset};
+
+/// Tag of the field in requests and records that has a [`LogHistory`]. Kafka ignores it.
+const HISTORY_TAG: i32 = 10_001;
+/// Maximum number of epochs. Each stored record repeats them. A loss before the oldest one is not found.
+const MAX_EPOCHS: usize = 8;
+const ENTRY_BYTES: usize = size_of::<LeaderEpoch>() + size_of::<Offset>();
+
+/// The last epochs of a leader's log, each with its first offset. The default stands for an unknown log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogHistory(Vec<(LeaderEpoch, Offset)>);
+
+impl LogHistory {
+    /// Takes the last ones of a log's epochs, which ascend.
+    #[must_use]
+    pub fn of(epochs: &[(LeaderEpoch, Offset)]) -> Self {
+        Self(epochs[epochs.len().saturating_sub(MAX_EPOCHS)..].to_vec())
+    }
+
+    /// Reads the history from tagged fields. A malformed one counts as unknown.
+    #[must_use]
+    pub fn from_fields(fields: &BTreeMap<i32, Bytes>) -> Self {
+        let fits = |it: &&Bytes| it.len() <= MAX_EPOCHS * ENTRY_BYTES && it.len().is_multiple_of(ENTRY_BYTES);
+        let entries = fields.get(&HISTORY_TAG).filter(fits).into_iter().flat_map(|it| it.chunks(ENTRY_BYTES));
+        let epochs: Vec<_> = entries.map(|mut entry| (entry.get_i32(), entry.get_i64())).collect();
+        let is_valid = epochs.is_sorted() && epochs.iter().all(|(_, start)| *start >= 0);
+        if is_valid { Self(epochs) } else { Self::default() }
+    }
+
+    /// Returns the history as tagged fields.
+    #[must_use]
+    pub fn to_fields(&self) -> BTreeMap<i32, Bytes> {
+        let mut bytes = Vec::with_capacity(self.0.len() * ENTRY_BYTES);
+        for (epoch, start) in &self.0 {
+            bytes.put_i32(*epoch);
+            bytes.put_i64(*start);
+        }
+        if bytes.is_empty() { BTreeMap::new() } else { BTreeMap::from([(HISTORY_TAG, bytes.into())]) }
+    }
+
+    /// True if both logs are known, and this one belongs to an earlier leader epoch.
+    pub(crate) fn is_older_than(&self, other: &Self) -> bool {
+        self.0.last().zip(other.0.last()).is_some_and(|((own, _), (its, _))| own < its)
+    }
+
+    /// Returns the offset from which the log of a `later` leader has none of this log's records.
+    ///
+    /// As in KIP-279, logs are equal up to the end of their last common epoch. The starts of earlier epochs
+    /// prove nothing, because a replica of a compacted log can have other ones.
+    pub(crate) fn fork(&self, later: &Self) -> Option<Offset> {
+        if !self.is_older_than(later) {
+            return None;
+        }
+        self.first_unknown_to(later).into_iter().chain(later.first_unknown_to(self)).min()
+    }
+
+    /// Returns the start of the last epochs that `other` lacks, although it reaches back to them.
+    fn first_unknown_to(&self, other: &Self) -> Option<Offset> {
+        let (oldest, _) = other.0.first()?;
+        let is_unknown = |epoch| epoch > *oldest && other.0.iter().all(|(known, _)| *known != epoch);
+        self.0.iter().rev().take_while(|(epoch, _)| is_unknown(*epoch)).map(|(_, start)| *start).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_the_fork_when_a_later_leader_has_another_log() {
+        let fork = |later: &[_]| LogHistory::of(&[(2, 10), (4, 50)]).fork(&LogHistory::of(later));
+        assert_eq!(fork(&[(2, 10), (4, 50), (5, 70), (6, 90)]), Some(70));
+        assert_eq!(fork(&[(2, 10), (5, 30)]), Some(30));
+        assert_eq!(fork(&[(2, 10), (5, 99)]), Some(50), "lost records of epoch 2 are back");
+        assert_eq!(fork(&[(2, 10), (3, 40), (5, 99)]), Some(40));
+        assert_eq!(fork(&[(1, 0), (5, 99)]), Some(10));
+        assert_eq!(fork(&[(1, 0), (4, 55), (5, 70)]), Some(70), "the log is compacted");
+        assert_eq!(fork(&[(7, 200)]), Some(200), "the log starts later");
+        assert_eq!([fork(&[]), fork(&[(3, 0)]), fork(&[(4, 60)])], [None; 3]);
+    }
+
+    #[test]
+    fn reads_an_unknown_log_when_the_field_is_malformed() {
+        let longest = LogHistory::of(&(0..20).zip(0..).collect::<Vec<_>>());
+        assert_eq!((longest.0[0], &LogHistory::from_fields(&longest.to_fields())), ((12, 12), &longest));
+        for bytes in [vec![0; 13], vec![0; 108], vec![0xff; 12]] {
+            assert_eq!(LogHistory::from_fields(&[(HISTORY_TAG, bytes.into())].into()), LogHistory::default());
+        }
+    }
+}
