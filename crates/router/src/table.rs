@@ -343,7 +343,7 @@ fn lines() -> Vec<Line<Services>> {
     vec![
         line(|s| produce::Produce::new(s.replicas.clone(), s.transactions.clone())),
         line(|s| fetch::Fetch::new(s.replicas.clone(), &fetch_options(s))),
-        line(|s| list_offsets::ListOffsets { replicas: s.replicas.clone(), image: s.image.clone() }),
+        line(list_offsets::ListOffsets::new),
         line(|s| metadata::Metadata {
             image: s.image.clone(),
             is_hosted: {

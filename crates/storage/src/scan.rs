@@ -3,7 +3,7 @@
 use std::{fs::File, io};
 
 use bytes::Bytes;
-use ottla_records::BatchHeader;
+use ottla_records::{BatchHeader, compression::MAPPED_CAPACITY};
 
 /// Window for reading headers, in bytes. One read covers several small batches.
 pub(crate) const HEADERS: usize = 8 << 10;
@@ -16,6 +16,9 @@ pub(crate) const NOT_FOLLOWED: &str = "no batch follows this one: check the disk
 /// Maximum size of a small batch, in bytes. After a larger batch, the scanner reads only the next header, not
 /// a whole window.
 const SMALL: usize = 2 << 10;
+
+/// Maximum size in bytes of a batch that is read into the heap. A larger one gets its own mapping.
+const USUAL_MAX: usize = 1 << 20;
 
 /// Smallest unit that a disk writes, in bytes.
 const SECTOR: u64 = 512;
@@ -190,7 +193,7 @@ impl<'a> Scanner<'a> {
     /// Reads the whole batch at `position`.
     pub(crate) fn whole(&self, position: u64, header: &BatchHeader) -> io::Result<Bytes> {
         let len = header.size_in_bytes();
-        let mut bytes = Vec::with_capacity(ottla_records::compression::transient_capacity(len));
+        let mut bytes = Vec::with_capacity(if len > USUAL_MAX { len.max(MAPPED_CAPACITY) } else { len });
         bytes.resize(len, 0);
         let got = read_full(self.file, &mut bytes, position)?;
         bytes.truncate(got);

@@ -85,20 +85,6 @@ impl Batch {
         Entries::new(self, u64::MAX, usize::MAX)
     }
 
-    /// Returns the first record at or after the offset `from` with at least this timestamp, in milliseconds.
-    ///
-    /// # Errors
-    /// As [`Batch::records`], and if a record before it is malformed.
-    pub fn first_at(&self, timestamp: i64, from: i64) -> Result<Option<crate::Entry>, BatchError> {
-        let mut entries = self.entries()?;
-        while let Some(entry) = entries.try_next()? {
-            if entry.timestamp >= timestamp && entry.offset >= from {
-                return Ok(Some(entry));
-            }
-        }
-        Ok(None)
-    }
-
     /// Returns the codec of the payload.
     ///
     /// # Errors

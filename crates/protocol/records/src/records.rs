@@ -5,7 +5,7 @@ use crate::{
     error::{BatchError, RecordFault},
     record::{self, RecordView},
     skip,
-    source::{Base, Cursor},
+    source::{Base, Cursor, Source},
 };
 
 /// Maximum size of a record in [`Batch::records`], in bytes. Larger records are refused. By default,
@@ -133,6 +133,13 @@ impl<'a> Entries<'a> {
     pub(crate) fn new(batch: &'a Batch, limit: u64, block: usize) -> Result<Self, BatchError> {
         let cursor = Cursor::new(&batch.header, batch.payload(), limit, block)?;
         Ok(Self { base: cursor.base(), cursor })
+    }
+
+    /// Lets the decompressed bytes go back to the kernel at the end. Call it before the first read.
+    pub(crate) fn use_own_mapping(&mut self) {
+        if let Source::Stream(stream) = &mut self.cursor.source {
+            stream.window = crate::compression::Buffer::mapped();
+        }
     }
 
     /// Returns the next record, or `None` after the last one.

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Size in bytes up to which a block of a codec is never refused.
-const BLOCK_MIN: usize = 1 << 20;
+pub(crate) const BLOCK_MIN: usize = 1 << 20;
 
 /// The bytes of the records.
 #[derive(Debug)]

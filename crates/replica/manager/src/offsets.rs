@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, task::Poll};
 
+use ottla_records::Room;
 use ottla_replica_core::{LeaderEpochs, View};
 use ottla_storage::TimestampHit;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
@@ -70,6 +71,20 @@ impl Replica {
         isolation: Isolation,
         current_leader_epoch: LeaderEpoch,
     ) -> Result<FoundOffset, ErrorCode> {
+        self.list_offset_within(query, isolation, current_leader_epoch, &mut |_| true)
+    }
+
+    /// Same as [`list_offset`](Self::list_offset), but a search by time asks `room` for its memory.
+    ///
+    /// # Errors
+    /// As `list_offset`.
+    pub fn list_offset_within(
+        &self,
+        query: OffsetQuery,
+        isolation: Isolation,
+        current_leader_epoch: LeaderEpoch,
+        room: &mut Room<'_>,
+    ) -> Result<FoundOffset, ErrorCode> {
         let view = self.view();
         // In ListOffsets, only -1 means "no epoch". Fetch accepts all negative epochs.
         if current_leader_epoch < -1 {
@@ -108,7 +123,7 @@ impl Replica {
             OffsetQuery::FirstUncopied => self.copied_end(&view).filter(|first| *first < end).map(position),
             // Records beyond the end may still be lost.
             OffsetQuery::MaxTimestamp | OffsetQuery::At(_) => {
-                match self.search(query)?.filter(|hit| hit.offset < end) {
+                match self.search(query, room)?.filter(|hit| hit.offset < end) {
                     None if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
                     hit => hit,
                 }
@@ -123,14 +138,14 @@ impl Replica {
         known.or((view.log_start == view.local_start).then_some(view.log_start))
     }
 
-    fn search(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, ErrorCode> {
+    fn search(&self, query: OffsetQuery, room: &mut Room<'_>) -> Result<Option<FoundOffset>, ErrorCode> {
         loop {
             let view = self.view();
             if let OffsetQuery::At(timestamp) = query
                 && view.log_start < view.local_start
             {
                 let search = |remote: Arc<dyn RemoteLogs>| {
-                    remote.find_timestamp(self, &self.lineage_of(&view), timestamp)
+                    remote.find_timestamp(self, &self.lineage_of(&view), timestamp, room)
                 };
                 let Some(Poll::Ready(found)) = self.remote().map(search) else {
                     return Err(ErrorCode::REQUEST_TIMED_OUT);
@@ -140,8 +155,8 @@ impl Replica {
                 }
             }
             let hit = self.read_log(|log| match query {
-                OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp)?),
-                _ => Ok(log.max_timestamp()?),
+                OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp, room)?),
+                _ => Ok(log.max_timestamp(room)?),
             })?;
             // Neither search has seen a segment that left the disk between them.
             if !self.is_offloaded(view.local_start, &view) {

@@ -53,6 +53,7 @@ pub trait RemoteLogs: Send + Sync + 'static {
         replica: &Replica,
         log: &Lineage,
         timestamp: i64,
+        room: &mut ottla_records::Room<'_>,
     ) -> Poll<Result<Option<FoundOffset>, ErrorCode>>;
 
     /// Returns the epochs and producers before `end`, for a follower whose local log will begin there.

@@ -16,8 +16,11 @@
 //! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7,
 //! 8, 9 and 11 add
 //! -3 to -6; 10 adds a timeout for remote storage (KIP-1075), or
-//! `remote.list.offsets.request.timeout.ms`. Partitions that still wait for the bucket then get
+//! `remote.list.offsets.request.timeout.ms`. Partitions that still wait for the bucket or for memory then get
 //! REQUEST_TIMED_OUT.
+
+mod memory;
+mod searches;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -26,23 +29,29 @@ use ottla_codec::messages::{
     list_offsets_request::ListOffsetsPartition,
     list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
 };
+use ottla_config::MemoryPart;
 use ottla_metadata::ImageCell;
-use ottla_net::{Work, blocking::block_in_place};
-use ottla_replica_manager::{FoundOffset, Isolation, LongPoll, OffsetQuery, Replica, ReplicaManager};
+use ottla_net::Work;
+use ottla_replica_manager::{FoundOffset, Isolation, OffsetQuery, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, LeaderEpoch};
+use ottla_types::ErrorCode;
 use tokio::time::Instant;
 
+use self::{
+    memory::SearchMemory,
+    searches::{Search, Searches},
+};
 use crate::{
-    Authorization, Handler, RawRequest, Reply, RequestContext, topics::topic_key::TopicKey,
+    Authorization, Handler, RawRequest, Reply, RequestContext, Services, topics::topic_key::TopicKey,
     topics::topic_ref::TopicRef,
 };
 
 /// Serves ListOffsets.
 pub(crate) struct ListOffsets {
-    pub(crate) replicas: Arc<ReplicaManager>,
+    replicas: Arc<ReplicaManager>,
     /// Shows which partitions other brokers have.
-    pub(crate) image: Arc<ImageCell>,
+    image: Arc<ImageCell>,
+    memory: Arc<SearchMemory>,
 }
 
 impl Handler for ListOffsets {
@@ -55,12 +64,8 @@ impl Handler for ListOffsets {
         let Some((request, version)) = request.decode_if_small::<ListOffsetsRequest>() else {
             return Work::Long;
         };
-        let searches = |partition: &ListOffsetsPartition| {
-            matches!(
-                query(partition.timestamp, version),
-                Some(OffsetQuery::At(_) | OffsetQuery::MaxTimestamp)
-            )
-        };
+        let searches =
+            |partition: &ListOffsetsPartition| query(partition.timestamp, version).is_some_and(is_search);
         if request.topics.iter().flat_map(|topic| &topic.partitions).any(searches) {
             Work::Long
         } else {
@@ -95,51 +100,22 @@ impl Handler for ListOffsets {
             return Reply::Now(response);
         }
         let deadline = Instant::now() + Duration::from_millis(timeout_ms.unsigned_abs().min(MAX_WAIT_MS));
-        let holds = response.topics.iter().map(|topic| size_of_val(&topic.partitions[..])).sum::<usize>();
-        let holds = holds + size_of_val(&searches[..]);
-        Reply::later(await_searches(response, searches, version, deadline)).holding(holds)
+        Searches { ctx: ctx.clone(), response, deadline }.run(searches, &self.memory)
     }
 }
 
-/// Longest wait for remote storage in ms, whatever the timeout.
+/// Longest wait for remote storage or memory in ms, whatever the timeout.
 const MAX_WAIT_MS: u64 = i32::MAX as u64;
 
-/// A search by time that waits for remote storage.
-struct Search {
-    /// Positions of the topic and the partition in the response.
-    place: (usize, usize),
-    replica: Arc<Replica>,
-    query: OffsetQuery,
-    isolation: Isolation,
-    leader_epoch: LeaderEpoch,
-}
-
-/// Repeats the searches after each download, until all have an answer or the deadline has passed.
-async fn await_searches(
-    mut response: ListOffsetsResponse,
-    mut searches: Vec<Search>,
-    version: i16,
-    deadline: Instant,
-) -> ListOffsetsResponse {
-    loop {
-        let poll = LongPoll::new(usize::MAX);
-        block_in_place(|| {
-            searches.retain(|Search { place, replica, query, isolation, leader_epoch }| {
-                // The search that follows sees a change that has come meanwhile.
-                let _ = poll.watch(replica, &replica.view(), false);
-                let found = replica.list_offset(*query, *isolation, *leader_epoch);
-                let partition = &mut response.topics[place.0].partitions[place.1];
-                *partition = partition_response(partition.partition_index, found, version);
-                found == Err(ErrorCode::REQUEST_TIMED_OUT)
-            });
-        });
-        if searches.is_empty() || !poll.until(deadline).await || Instant::now() >= deadline {
-            return response;
-        }
-    }
-}
-
 impl ListOffsets {
+    pub(crate) fn new(services: &Services) -> Self {
+        let part = MemoryPart::Decompression;
+        let memory = SearchMemory::new(services.config.memory.of(part));
+        services.metrics.memory.add(part.name(), &memory, SearchMemory::used);
+        Self { replicas: services.replicas.clone(), image: services.image.clone(), memory }
+    }
+
+    /// Answers all partitions but those that need a search by time.
     fn answer(&self, request: ListOffsetsRequest, version: i16) -> (ListOffsetsResponse, Vec<Search>) {
         let isolation = match (request.replica_id.0, request.isolation_level) {
             (-1, 1) => Isolation::Committed,
@@ -165,15 +141,15 @@ impl ListOffsets {
                     Err(ErrorCode::INVALID_REQUEST)
                 } else if let Some(query) = query(partition.timestamp, version) {
                     match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
-                        Some(replica) => {
+                        Some(replica) if is_search(query) => {
                             let place = (at, partitions.len());
                             let leader_epoch = partition.current_leader_epoch;
-                            let found = replica.list_offset(query, isolation, leader_epoch);
-                            if found == Err(ErrorCode::REQUEST_TIMED_OUT) {
-                                let replica = Arc::clone(replica);
-                                searches.push(Search { place, replica, query, isolation, leader_epoch });
-                            }
-                            found
+                            let replica = Arc::clone(replica);
+                            searches.push(Search { place, replica, query, isolation, leader_epoch });
+                            Err(ErrorCode::REQUEST_TIMED_OUT)
+                        }
+                        Some(replica) => {
+                            replica.list_offset(query, isolation, partition.current_leader_epoch)
                         }
                         None => Err(TopicRef::Name(&topic.name).absent(&self.image.load(), index)),
                     }
@@ -200,6 +176,10 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
         -6 if version >= 11 => Some(OffsetQuery::FirstUncopied),
         _ => None,
     }
+}
+
+fn is_search(query: OffsetQuery) -> bool {
+    matches!(query, OffsetQuery::At(_) | OffsetQuery::MaxTimestamp)
 }
 
 fn partition_response(

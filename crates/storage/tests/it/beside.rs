@@ -44,7 +44,7 @@ fn reads_whole_batches_while_writer_rolls_and_truncates() {
                         Ok(_) | Err(ReadError::OutOfRange { .. }) => {}
                         Err(fault) => panic!("{fault}"),
                     }
-                    reader.find_by_timestamp(bound).expect("searches");
+                    reader.find_by_timestamp(bound, &mut |_| true).expect("searches");
                 }
             });
         }

@@ -63,7 +63,7 @@ fn deletes_segments_below_log_start_during_reads() {
         Err(ottla_storage::ReadError::OutOfRange { log_start: 3, .. })
     ));
     assert_eq!(read_all(&reader, 3, 1 << 20).len(), 2 * simple(3, 600).size_in_bytes());
-    let hit = reader.find_by_timestamp(0).expect("searches").expect("a record");
+    let hit = reader.find_by_timestamp(0, &mut |_| true).expect("searches").expect("a record");
     assert_eq!(hit.offset, 3);
     // The log start is at the log end. The active segment must stay.
     log.advance_log_start(5, b"").expect("moves");
@@ -271,7 +271,7 @@ fn finds_next_max_timestamp_when_greatest_is_deleted() {
         let expected = [Some((2, 80)), Some((2, 80)), Some((3, 70)), Some((5, 30)), Some((5, 30)), None];
         for (log_start, expected) in (1..).zip(expected) {
             log.advance_log_start(log_start, b"").expect("moves");
-            let hit = log.reader().max_timestamp().expect("reads");
+            let hit = log.reader().max_timestamp(&mut |_| true).expect("reads");
             assert_eq!(hit.map(|hit| (hit.offset, hit.timestamp)), expected, "from {log_start}");
         }
     }

@@ -248,7 +248,7 @@ impl Run {
             }
             Step::Read { from, max, bound, at_least_one } => self.read(*from, *max, *bound, *at_least_one),
             Step::FindTime(timestamp) => {
-                let hit = self.log().reader().find_by_timestamp(*timestamp).expect("searches");
+                let hit = self.log().reader().find_by_timestamp(*timestamp, &mut |_| true).expect("searches");
                 assert_eq!(hit.map(|hit| (hit.offset, hit.timestamp)), self.model.find(*timestamp));
             }
             Step::Checkpoint => {

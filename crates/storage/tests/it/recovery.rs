@@ -732,7 +732,7 @@ fn finds_damaged_length_when_searching_a_timestamp() {
     log.append(&batches).expect("appends");
     let file = fs::File::options().write(true).open(files.path().join(SEGMENT)).expect("opens");
     file.write_all_at(&300_000_u32.to_be_bytes(), 8).expect("writes");
-    let found = log.reader().find_by_timestamp(0);
+    let found = log.reader().find_by_timestamp(0, &mut |_| true);
     let Err(Fault::Segment { position: 0, what, .. }) = found else { panic!("found {found:?}") };
     assert!(what.starts_with("a batch is damaged"), "{what}");
 }

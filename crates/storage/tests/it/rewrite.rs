@@ -133,7 +133,7 @@ fn replaces_segments_without_a_gap_for_readers() {
     assert_eq!(reader.segments().len(), 3);
     assert!(content(&reader) == expected(45, end));
     assert_eq!(batches.last().expect("more").expect("reads").header.base_offset, 44);
-    assert_eq!(reader.find_by_timestamp(3).expect("reads").map(|hit| hit.offset), Some(4));
+    assert_eq!(reader.find_by_timestamp(3, &mut |_| true).expect("reads").map(|hit| hit.offset), Some(4));
     append(&mut log, 20);
     assert!(content(&reader) == expected(65, end));
     // The new segment can be replaced, too.

@@ -267,11 +267,12 @@ impl RemoteLogs for Reader {
         replica: &Replica,
         log: &Lineage,
         timestamp: i64,
+        room: &mut ottla_records::Room<'_>,
     ) -> Poll<Result<Option<FoundOffset>, ErrorCode>> {
         let key = (replica.id(), version(log), timestamp);
         let reached = self.with_caches(|caches, now| caches.searches.get(key, now).copied());
         let mut from = reached.unwrap_or(0).max(log.log_start);
-        let answer = self.search(replica.id(), log, timestamp, &mut from);
+        let answer = self.search(replica.id(), log, timestamp, &mut from, room);
         self.with_caches(|caches, now| match answer {
             Poll::Pending => caches.searches.insert(key, from, now),
             Poll::Ready(_) => caches.searches.remove(key),

@@ -34,6 +34,11 @@ fn u32_at(bytes: &[u8], at: usize) -> Result<u32, DecompressError> {
     Ok(u32::from_le_bytes(*four))
 }
 
+/// Returns the size of a frame's decompressed blocks in bytes, or 0 if its header is malformed.
+pub(super) fn block_size(input: &[u8]) -> usize {
+    Decoder::new(input).header().map_or(0, |frame| frame.block_size)
+}
+
 /// Decompresses one frame.
 #[derive(Debug)]
 pub(super) struct Decoder<'a> {

@@ -21,13 +21,11 @@ pub fn kept_bytes() -> usize {
     KEPT.load(Ordering::Relaxed)
 }
 
-/// Returns the capacity for a short-lived buffer of `len` bytes.
+/// Capacity in bytes with which a buffer goes back to the kernel when it is freed.
 ///
 /// glibc keeps freed buffers of up to 32 MiB in the arena of each thread, and unmaps larger ones. So a rare,
 /// large buffer asks for more than that. Its untouched pages take no memory.
-pub fn transient_capacity(len: usize) -> usize {
-    if len > 6 << 20 { len.max(33 << 20) } else { len }
-}
+pub const MAPPED_CAPACITY: usize = 33 << 20;
 
 /// A value that a thread keeps, with its share of the limit.
 pub(super) struct Kept<T> {

@@ -13,7 +13,7 @@ mod zstd;
 
 use std::fmt;
 
-pub use memory::{kept_bytes, memory_limit, set_memory_limit, transient_capacity};
+pub use memory::{MAPPED_CAPACITY, kept_bytes, memory_limit, set_memory_limit};
 pub(crate) use pool::Buffer;
 
 /// The codec of a payload. Its code is in bits 0 to 2 of the batch attributes.
@@ -118,6 +118,15 @@ impl<'a> Decoder<'a> {
             CodecReader::Lz4(d) => d.fill(out),
             CodecReader::Zstd(d) => d.fill(out),
         }
+    }
+}
+
+/// Returns the bytes that a [`Decoder`] of `input` takes whatever its limit is, apart from small buffers.
+pub(crate) fn window_bytes(codec: Codec, input: &[u8]) -> usize {
+    match codec {
+        Codec::None | Codec::Gzip | Codec::Snappy => 0,
+        Codec::Lz4 => lz4::block_size(input),
+        Codec::Zstd => zstd::largest_window(input),
     }
 }
 

@@ -2,13 +2,15 @@
 
 use std::cell::RefCell;
 
-use super::memory::{Kept, transient_capacity};
+use super::memory::{Kept, MAPPED_CAPACITY};
 
 /// Minimum space in bytes for the next output of a codec. Producers write LZ4 blocks of this size. A zstd
 /// block has twice the size.
 pub(crate) const CHUNK: usize = 64 << 10;
 /// Maximum size of a kept buffer in bytes. Larger buffers are freed.
 const KEEP: usize = 1 << 20;
+/// Maximum size in bytes of a buffer for the blocks of usual producers. A larger one gets its own mapping.
+const USUAL_MAX: usize = 6 << 20;
 /// Maximum number of kept buffers per thread: one to read, one to write, and one spare. Others are freed.
 const KEPT: usize = 3;
 
@@ -32,6 +34,11 @@ impl Buffer {
         let kept = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten();
         let bytes = kept.map(Kept::into_value).unwrap_or_default();
         Self { bytes, start: 0, end: 0 }
+    }
+
+    /// Returns an empty buffer that neither its thread nor the allocator will keep.
+    pub(crate) fn mapped() -> Self {
+        Self { bytes: Vec::with_capacity(MAPPED_CAPACITY), start: 0, end: 0 }
     }
 
     /// Returns the bytes that were produced and not yet consumed.
@@ -77,7 +84,8 @@ impl Buffer {
             let len = (self.end + n).max(2 * CHUNK).next_multiple_of(CHUNK);
             // Grows by at least half, so that a large record is not copied for every chunk.
             let len = len.max(self.end + self.end / 2);
-            self.bytes.reserve(transient_capacity(len) - self.bytes.len());
+            let capacity = if len > USUAL_MAX { len.max(MAPPED_CAPACITY) } else { len };
+            self.bytes.reserve(capacity - self.bytes.len());
             self.bytes.resize(len, 0);
         }
         &mut self.bytes[self.end..]
@@ -106,7 +114,7 @@ impl Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
-        if bytes.is_empty() || bytes.len() > KEEP {
+        if bytes.is_empty() || bytes.len() > KEEP || bytes.capacity() >= MAPPED_CAPACITY {
             return;
         }
         // A thread that ends has no pool any more. Then the buffer is freed.

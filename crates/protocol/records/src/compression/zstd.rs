@@ -129,6 +129,14 @@ impl<'a> Decoder<'a> {
     }
 }
 
+/// Returns the largest window of the frames that are streamed, in bytes.
+pub(super) fn largest_window(input: &[u8]) -> usize {
+    let frames = std::iter::successors(Some(input), |rest| {
+        rest.get(zstd_safe::find_frame_compressed_size(rest).ok()?.max(1)..)
+    });
+    frames.map(window).filter(|window| *window <= WINDOW_MAX).max().unwrap_or(0) as usize
+}
+
 /// Returns the window of the frame at the start of `input`, in bytes (RFC 8878, 3.1.1.1). 0 if there is no
 /// frame.
 fn window(input: &[u8]) -> u64 {

@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use ottla_records::Batch;
+use ottla_records::{Batch, Room};
 use ottla_replica_core::Lineage;
 use ottla_replica_manager::FoundOffset;
 use ottla_types::{Offset, TopicPartitionId};
@@ -21,6 +21,7 @@ impl Reader {
         log: &Lineage,
         timestamp: i64,
         from: &mut Offset,
+        room: &mut Room<'_>,
     ) -> Answer<Option<FoundOffset>> {
         loop {
             let found = ready!(self.with_segments(id, |segments| {
@@ -32,10 +33,10 @@ impl Reader {
                 ready!(self.with_caches(|caches, now| caches.search(&found, timestamp, now)))?;
             if let Some(bytes) = batch {
                 let hit = Batch::parse(&bytes, 0).and_then(|batch| {
-                    let entry = batch.first_at(timestamp, found.offsets.start)?;
-                    Ok(entry.map(|entry| FoundOffset {
-                        offset: entry.offset,
-                        timestamp: entry.timestamp,
+                    let entry = batch.first_at(timestamp, found.offsets.start, room)?;
+                    Ok(entry.map(|(offset, timestamp)| FoundOffset {
+                        offset,
+                        timestamp,
                         leader_epoch: batch.header.partition_leader_epoch,
                     }))
                 });

@@ -1,0 +1,130 @@
+//! The memory of all searches by time (ADR 0071).
+//!
+//! A search never waits while it holds memory or a thread. It gives up, waits, and begins again.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+
+/// Maximum bytes of all searches, in any budget. Further searches wait.
+const MAX_BYTES: usize = 24 << 20;
+/// Maximum bytes of a console's search: enough for each batch that a console can show. Beyond it, the result
+/// is the first offset of the batch.
+pub(super) const CONSOLE_MAX_BYTES: usize = 18 << 20;
+/// Time between two looks of a waiting search for searches on hung disks.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct SearchMemory {
+    free: Arc<Semaphore>,
+    total: usize,
+    holders: Mutex<Vec<Weak<Holder>>>,
+}
+
+struct Holder {
+    permits: Mutex<Vec<OwnedSemaphorePermit>>,
+    hangs: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl SearchMemory {
+    /// Takes up to half of the part `decompression`, which has these bytes.
+    pub(super) fn new(part: usize) -> Arc<Self> {
+        let total = (part / 2).min(MAX_BYTES);
+        Arc::new(Self { free: Semaphore::new(total).into(), total, holders: Mutex::default() })
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.total - self.free.available_permits()
+    }
+
+    /// Stops counting the searches on hung disks, so that those on other disks go on.
+    fn forget_hung(&self) {
+        for holder in self.holders.lock().iter().filter_map(Weak::upgrade).filter(|it| (it.hangs)()) {
+            holder.permits.lock().clear();
+        }
+    }
+}
+
+/// The memory of one attempt of a search.
+pub(super) struct Claim<'a> {
+    memory: &'a SearchMemory,
+    holder: Arc<Holder>,
+    /// The bytes that the next attempt must wait for. The result of this attempt is useless then.
+    pub(super) lacks: Option<u32>,
+}
+
+impl<'a> Claim<'a> {
+    /// `hangs` is true while the disk of the search does not answer.
+    pub(super) fn new(memory: &'a SearchMemory, hangs: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        let holder = Arc::new(Holder { permits: Mutex::default(), hangs: Box::new(hangs) });
+        Self { memory, holder, lacks: None }
+    }
+
+    /// Waits for the bytes that an earlier attempt has lacked. Searches get them in order of arrival.
+    pub(super) async fn wait(&self, bytes: u32) {
+        let mut granted = pin!(self.memory.free.clone().acquire_many_owned(bytes));
+        loop {
+            match timeout(HANG_CHECK_INTERVAL, &mut granted).await {
+                Ok(permit) => return self.hold(permit.expect("the semaphore stays open")),
+                Err(_) => self.memory.forget_hung(),
+            }
+        }
+    }
+
+    fn hold(&self, permit: OwnedSemaphorePermit) {
+        self.holder.permits.lock().push(permit);
+        let mut holders = self.memory.holders.lock();
+        holders.retain(|holder| holder.strong_count() > 0);
+        holders.push(Arc::downgrade(&self.holder));
+    }
+
+    /// Grows to `bytes` if they are free. False if not.
+    pub(super) fn covers(&mut self, bytes: usize) -> bool {
+        // Only one very large search runs at a time. Small ones fit beside it.
+        let bytes = bytes.min(self.memory.total / 4 * 3);
+        let held = self.holder.permits.lock().iter().map(OwnedSemaphorePermit::num_permits).sum();
+        let more = bytes.saturating_sub(held);
+        if more > 0 {
+            match self.memory.free.clone().try_acquire_many_owned(more as u32) {
+                Ok(permit) => self.hold(permit),
+                Err(_) => self.lacks = self.lacks.max(Some(bytes as u32)),
+            }
+        }
+        self.lacks.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn runs_one_search_at_a_time_when_each_is_very_large() {
+        let memory = SearchMemory::new(2000);
+        let [mut small, mut first, mut second, mut again] = [(); 4].map(|()| Claim::new(&memory, || false));
+        assert!(small.covers(50) && small.covers(100) && first.covers(usize::MAX));
+        assert!(!second.covers(5000));
+        assert_eq!((memory.used(), second.lacks), (850, Some(750)));
+        assert!(timeout(LONG, again.wait(750)).await.is_err());
+        drop(first);
+        assert!(timeout(LONG, again.wait(750)).await.is_ok() && again.covers(5000));
+        assert_eq!(memory.used(), 850);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lets_a_search_go_on_when_the_disk_of_another_hangs() {
+        let memory = SearchMemory::new(2000);
+        let mut hung = Claim::new(&memory, || true);
+        assert!(hung.covers(usize::MAX));
+        assert!(timeout(LONG, Claim::new(&memory, || false).wait(750)).await.is_ok());
+    }
+}

@@ -1,0 +1,119 @@
+//! The searches by time of one request. They wait for memory and for remote storage (ADR 0071).
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_codec::messages::ListOffsetsResponse;
+use ottla_net::blocking::{TimeSlice, block_in_place};
+use ottla_replica_manager::{DiskState, Isolation, LongPoll, OffsetQuery, Replica};
+use ottla_types::{ErrorCode, LeaderEpoch};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    memory::{CONSOLE_MAX_BYTES, Claim, SearchMemory},
+    partition_response,
+};
+use crate::{Reply, RequestContext};
+
+/// Time for searches within the handler. Later ones run in steps, so that they end with their connection.
+const FIRST_STEP: Duration = Duration::from_millis(50);
+
+/// The search in one partition.
+pub(super) struct Search {
+    /// Positions of the topic and the partition in the response.
+    pub(super) place: (usize, usize),
+    pub(super) replica: Arc<Replica>,
+    pub(super) query: OffsetQuery,
+    pub(super) isolation: Isolation,
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+impl Search {
+    fn claim<'a>(&self, memory: &'a SearchMemory) -> Claim<'a> {
+        let replica = self.replica.clone();
+        Claim::new(memory, move || replica.is_offline() || replica.disk_state() >= DiskState::Stalls)
+    }
+}
+
+/// The thing that a search waits for.
+enum Wait {
+    Download,
+    Memory(u32),
+}
+
+/// A response whose unfinished partitions have REQUEST_TIMED_OUT.
+pub(super) struct Searches {
+    pub(super) ctx: RequestContext,
+    pub(super) response: ListOffsetsResponse,
+    /// End of all waits.
+    pub(super) deadline: Instant,
+}
+
+impl Searches {
+    pub(super) fn run(
+        mut self,
+        mut open: Vec<Search>,
+        memory: &Arc<SearchMemory>,
+    ) -> Reply<ListOffsetsResponse> {
+        let began = Instant::now();
+        open.retain(|search| {
+            began.elapsed() > FIRST_STEP || self.attempt(search, search.claim(memory)).is_some()
+        });
+        if open.is_empty() {
+            return Reply::Now(self.response);
+        }
+        let answers: usize =
+            self.response.topics.iter().map(|topic| size_of_val(&topic.partitions[..])).sum();
+        let holds = answers + size_of_val(&open[..]);
+        Reply::later(self.finish(open, memory.clone())).holding(holds)
+    }
+
+    /// Repeats the searches after each download, until all have an answer or the deadline has passed.
+    async fn finish(mut self, mut open: Vec<Search>, memory: Arc<SearchMemory>) -> ListOffsetsResponse {
+        loop {
+            let poll = LongPoll::new(usize::MAX);
+            let mut slice = TimeSlice::begin();
+            for search in std::mem::take(&mut open) {
+                slice.yield_if_over().await;
+                // The search that follows sees a change that has come meanwhile.
+                let _ = poll.watch(&search.replica, &search.replica.view(), false);
+                if self.attempt_in_turn(&search, &memory).await.is_some() {
+                    open.push(search);
+                }
+            }
+            if open.is_empty() || !poll.until(self.deadline).await || Instant::now() >= self.deadline {
+                return self.response;
+            }
+        }
+    }
+
+    /// Same as [`attempt`](Self::attempt), but waits for memory until the deadline.
+    async fn attempt_in_turn(&mut self, search: &Search, memory: &SearchMemory) -> Option<Wait> {
+        let mut claim = search.claim(memory);
+        loop {
+            let began = Instant::now();
+            let wait = block_in_place(|| self.attempt(search, claim));
+            if let Some(charge) = &self.ctx.charge {
+                charge.add_time(began.elapsed());
+            }
+            let Some(Wait::Memory(bytes)) = wait else { return wait };
+            claim = search.claim(memory);
+            if timeout_at(self.deadline, claim.wait(bytes)).await.is_err() {
+                return wait;
+            }
+        }
+    }
+
+    /// Puts the result of a search into the response, unless the search must wait.
+    fn attempt(&mut self, search: &Search, mut claim: Claim<'_>) -> Option<Wait> {
+        let Search { place, ref replica, query, isolation, leader_epoch } = *search;
+        let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
+        let mut room = |bytes| bytes <= limit && claim.covers(bytes);
+        let found = replica.list_offset_within(query, isolation, leader_epoch, &mut room);
+        if let Some(bytes) = claim.lacks {
+            return Some(Wait::Memory(bytes));
+        }
+        let partition = &mut self.response.topics[place.0].partitions[place.1];
+        *partition = partition_response(partition.partition_index, found, self.ctx.api_version);
+        (found == Err(ErrorCode::REQUEST_TIMED_OUT)).then_some(Wait::Download)
+    }
+}
