@@ -107,11 +107,37 @@ def test_hides_the_key_when_a_client_may_do_everything(shared):
     assert topic["Partitions"][0]["ErrorCode"] != 0 and not topic["Partitions"][0]["Records"]
 
 
-def test_names_the_sender_when_an_envelope_is_forged(shared):
-    console = "\0" * 15 + "\1" + "\0\0\x05User\x09a node\n.\0\0"
+def forge(client: Connection, topic: str, user: str) -> int:
+    """Sends an Envelope that also names a console, and has a wrong proof. Returns its error code."""
+    tags = {TOOL_TAG: "\0" * 15 + "\1" + "\0\0\x05User\x09a node\n.\0\0", TOOL_TAG + 1: "\0\0\0\1" + "x" * 32}
+    return client.ask("Envelope", 0, envelope(creation(topic), user).body | {"_tags": tags})["ErrorCode"]
+
+
+def test_counts_the_true_sender_when_an_envelope_is_forged(shared):
     with acls.stranger(shared, shared.controller_port) as client:
-        client.ask("Envelope", 0, envelope(creation("sealed"), "admin").body | {"_tags": {TOOL_TAG: console}})
-    assert requester(shared, "sealed").endswith(f'through "User:a node\\n." at ::1 and User:ANONYMOUS at {acls.CLIENT}')
+        assert forge(client, "sealed", "admin") == DENIED
+        until("the line", lambda: f'Refused an Envelope of "User:ANONYMOUS" at {acls.CLIENT}' in shared.log)
+        if "authorizer.class.name" in shared.properties:
+            # The address could have ACLs of its own.
+            assert forge(client, "sealed", "ANONYMOUS") == DENIED
+        else:
+            assert forge(client, "sealed", "ANONYMOUS") == 0
+            assert re.fullmatch(f'User:ANONYMOUS at {acls.CLIENT} with client id "[^"]*"', requester(shared, "sealed"))
+
+
+def test_names_both_when_the_sender_has_cluster_action(new_broker):
+    node = new_broker(acls.PROPERTIES | {"super.users": "User:ANONYMOUS"}).start()
+    with acls.stranger(node, node.controller_port) as client:
+        assert forge(client, "sealed", "admin") == 0
+    assert requester(node, "sealed").endswith(f'through "User:a node\\n." at ::1 and User:ANONYMOUS at {acls.CLIENT}')
+
+
+def test_names_the_user_when_a_broker_forwards_without_acls(new_cluster):
+    cluster = new_cluster("1+1").start()
+    with acls.stranger(cluster.brokers[0]) as client:
+        client.ask(*creation("signed"))
+    named = f'User:ANONYMOUS at {acls.CLIENT} with client id "wire", through User:ANONYMOUS at '
+    assert requester(cluster.controllers[0], "signed").startswith(named)
 
 
 def test_hangs_up_when_a_request_is_for_controllers_only(shared):

@@ -46,5 +46,5 @@ def test_builds_bombs_that_the_broker_stores(broker, topic):
 def test_builds_an_envelope_that_the_controller_opens(broker):
     inner = Request("ListPartitionReassignments", 0)
     with Connection(broker, port=broker.controller_port) as controller:
-        answer = controller.ask(*envelope(inner, "ann"))
+        answer = controller.ask(*envelope(inner, "ANONYMOUS"))
     assert inner.response(answer["ResponseData"], 1)["ErrorCode"] == 0

@@ -92,6 +92,7 @@ fn line<H: Handler>(handler: impl Fn(&ControllerServices) -> H + 'static) -> Lin
 fn envelope(inner: Arc<Table>) -> Line<ControllerServices> {
     line(move |s| envelope::Envelope {
         inner: inner.clone(),
+        image: s.image.clone(),
         meter: Meter::new(s.quotas.clone(), s.clock.clone()),
     })
 }

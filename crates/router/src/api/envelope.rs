@@ -12,14 +12,15 @@ use ottla_codec::{
     api, header,
     messages::{EnvelopeRequest, EnvelopeResponse},
 };
+use ottla_metadata::ImageCell;
 use ottla_net::{Frame, Next, Part};
 use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
-    relay::Relay,
+    relay::{self, Relay},
 };
 use ottla_types::ErrorCode;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
 use crate::{Authorization, Handler, Reply, RequestContext, Table, erased::Encoded, quotas::Meter};
 
@@ -60,18 +61,58 @@ pub(crate) struct Envelope {
     /// Handlers of the forwardable APIs.
     pub(crate) inner: Arc<Table>,
     pub(crate) meter: Arc<Meter>,
+    pub(crate) image: Arc<ImageCell>,
 }
 
 impl Envelope {
+    /// True if the sender may name a user (ADR 0071).
+    fn is_from_node(&self, ctx: &RequestContext, request: &EnvelopeRequest) -> bool {
+        let image = self.image.get();
+        (ctx.authorizer.is_some() && ctx.is_broker())
+            // Kafka's brokers have no proof, and their connections tell no node id.
+            || image.brokers.values().any(|broker| !broker.runs_ottla() && !broker.fenced)
+            || relay::is_envelope_from_node(request, &image)
+    }
+
+    /// Returns the context of the client that the inner request counts for.
+    fn client(&self, ctx: &RequestContext, request: &EnvelopeRequest) -> Result<RequestContext, ErrorCode> {
+        let principal = request.request_principal.clone().and_then(Principal::decode);
+        let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
+        let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
+        if self.is_from_node(ctx, request) {
+            let console = request.unknown_tagged_fields.get(&Relay::TAG).cloned().and_then(Relay::decode);
+            let relays = console.into_iter().chain([ctx.as_relay()]).collect();
+            return Ok(RequestContext {
+                protocol: None,
+                peer: (address, 0).into(),
+                principal,
+                relays,
+                ..ctx.clone()
+            });
+        }
+        // The sender may be an older broker. Its clients must get neither its tokens, nor its host's ACLs.
+        if principal == ctx.principal && ctx.authorizer.is_none() {
+            return Ok(ctx.clone());
+        }
+        // A fenced broker of Kafka may be alive. With this error, it tries again until it is unfenced.
+        if self.image.get().brokers.values().any(|broker| !broker.runs_ottla()) {
+            return Err(ErrorCode::NOT_CONTROLLER);
+        }
+        warn!(
+            "Refused an Envelope of {:?} at {}, because only nodes may act for users. If this is a broker, \
+             upgrade it, or give it ClusterAction",
+            ctx.principal.as_str(),
+            ctx.peer
+        );
+        Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    }
+
     fn open(
         &self,
         ctx: &RequestContext,
         request: EnvelopeRequest,
     ) -> Result<Reply<Option<Encoded>>, ErrorCode> {
-        let principal = request.request_principal.and_then(Principal::decode);
-        let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
-        let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
-        let console = request.unknown_tagged_fields.get(&Relay::TAG).cloned().and_then(Relay::decode);
+        let client = self.client(ctx, &request)?;
         let mut body = request.request_data;
         let head = header::parse(&mut body).map_err(|e| {
             debug!("The request in an envelope cannot be read: {e}");
@@ -85,20 +126,15 @@ impl Envelope {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let client_id = head.client_id.as_deref().unwrap_or_default();
-        let begin = || self.meter.forwarded(&principal, client_id, head.key);
+        let begin = || self.meter.forwarded(&client.principal, client_id, head.key);
         let charge = entry.has_quotas.then(begin).flatten();
         let inner = RequestContext {
             api_key: head.key,
             api_version: head.version,
             correlation_id: head.correlation_id,
             client_id: head.client_id,
-            protocol: None,
-            peer: (address, 0).into(),
-            principal,
-            // All fields of the Envelope are only claims. So the audit log names its sender, too.
-            relays: console.into_iter().chain([ctx.as_relay()]).collect(),
             charge,
-            ..ctx.clone()
+            ..client
         };
         let arrived = self.meter.clock.monotonic();
         let reply = entry.serve_inner(&inner, body).map_err(|e| {
@@ -195,8 +231,10 @@ mod tests {
     use ottla_codec::{
         Encodable, encode_request,
         messages::{CreateTopicsRequest, CreateTopicsResponse, EnvelopeRequest as Wire, HeartbeatRequest},
+        persisted::metadata::RegisterBrokerRecord,
     };
     use ottla_controller_core::{Answer, Command};
+    use ottla_metadata::{Fact, Image};
     use ottla_raft::SubmitError;
     use ottla_security_core::quotas::{QuotaType, Quotas};
     use ottla_types::{Clock, Millis};
@@ -210,6 +248,13 @@ mod tests {
         Meter::new(Arc::new(quotas), Arc::new(testing::Stopped))
     }
 
+    /// Returns metadata with a broker of Kafka. Unless it is fenced, envelopes need no proof.
+    fn with_kafka(is_fenced: bool) -> Arc<ImageCell> {
+        let mut image = Image::new();
+        image.apply(&Fact::at_level(RegisterBrokerRecord::default().with_fenced(is_fenced), i16::MAX));
+        ImageCell::new(image.into()).into()
+    }
+
     fn node(answer: Result<Answer, SubmitError>) -> (Envelope, Arc<testing::FakeQuorum>) {
         let quorum = testing::FakeQuorum::new(true);
         quorum.answers.lock().push_back(answer);
@@ -218,6 +263,7 @@ mod tests {
             Envelope {
                 inner: Arc::new(Table::of(lines, &Services(quorum.clone()))),
                 meter: meter(Quotas::default()),
+                image: with_kafka(false),
             },
             quorum,
         )
@@ -248,7 +294,11 @@ mod tests {
     async fn serves_the_inner_request_for_its_sender() {
         let senders = Arc::new(Senders::default());
         let lines = vec![Line::<Arc<Senders>>::new(Clone::clone)];
-        let node = Envelope { inner: Arc::new(Table::of(lines, &senders)), meter: meter(Quotas::default()) };
+        let node = Envelope {
+            inner: Arc::new(Table::of(lines, &senders)),
+            meter: meter(Quotas::default()),
+            image: with_kafka(false),
+        };
         assert_eq!(testing::ask(&node, 0, envelope(create_topics())).await.error_code, 0);
         let sender = (Principal::user("alice"), IpAddr::from([10, 0, 0, 1]), 7);
         assert_eq!(*senders.0.lock(), [sender]);
@@ -295,6 +345,18 @@ mod tests {
         assert_eq!(asker.address, IpAddr::from([10, 0, 0, 1]));
     }
 
+    #[tokio::test]
+    async fn needs_a_proof_when_no_broker_of_kafka_runs() {
+        for (image, code) in [
+            (with_kafka(true), ErrorCode::NOT_CONTROLLER),
+            (Arc::default(), ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+        ] {
+            let (node, quorum) = node(created());
+            let answer = testing::ask(&Envelope { image, ..node }, 0, envelope(create_topics())).await;
+            assert_eq!((answer.error_code, quorum.asked.lock().len()), (code.0, 0));
+        }
+    }
+
     /// Sends an envelope to a controller whose only super user is `super_user`. Returns the error and the
     /// command.
     async fn ask_guarded(super_user: &str) -> (ErrorCode, Option<Command>) {
@@ -337,7 +399,7 @@ mod tests {
         let inner = Table::of(vec![Line::<Arc<Senders>>::new(Clone::clone)], &senders);
         let quotas = testing::quota_of_all_users(QuotaType::Request, 1.0);
         let meter = Meter::new(Arc::new(quotas), Arc::<Advancing>::default());
-        let node = Envelope { inner: Arc::new(inner), meter };
+        let node = Envelope { inner: Arc::new(inner), meter, image: with_kafka(false) };
         let mut throttled = Vec::new();
         for _ in 0..2 {
             let answer = testing::ask(&node, 0, envelope(create_topics())).await;

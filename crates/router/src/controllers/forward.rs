@@ -13,9 +13,9 @@ use futures::{
 use ottla_codec::{
     DecodeError, EncodeError, Request, decode_response, encode_request, header, messages::EnvelopeRequest,
 };
-use ottla_membership::controller::{Channel, Question, has_not_controller};
+use ottla_membership::controller::{ActiveController, Channel, Question, has_not_controller};
 use ottla_net::peer::{Peer, PeerError};
-use ottla_security_core::relay::Relay;
+use ottla_security_core::relay::{self, Relay};
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
@@ -113,7 +113,8 @@ impl Controllers {
     }
 
     fn forward(&self, ctx: RequestContext, request: Box<dyn AnyRequest>) -> BoxFuture<'static, Answer> {
-        self.active.find_answer(FromClient { ctx, request, max_bytes: self.envelope_max_bytes() }).boxed()
+        let max_bytes = self.envelope_max_bytes();
+        self.active.find_answer(FromClient { ctx, request, max_bytes, sender: self.active.clone() }).boxed()
     }
 
     /// Returns the maximum size of an Envelope's fields in bytes.
@@ -176,6 +177,7 @@ struct FromClient {
     request: Box<dyn AnyRequest>,
     /// Maximum size of the Envelope's fields in bytes.
     max_bytes: usize,
+    sender: ActiveController,
 }
 
 impl Question for FromClient {
@@ -199,7 +201,8 @@ impl Question for FromClient {
     }
 
     async fn ask_peer(&self, peer: &Peer) -> Result<Answer, PeerError> {
-        let envelope = self.request.seal(&self.ctx)?;
+        let node = self.sender.access();
+        let envelope = relay::sign_envelope(self.request.seal(&self.ctx)?, &node.newest.get(), node.node_id);
         let senders = envelope.request_principal.iter().chain(envelope.unknown_tagged_fields.values());
         let fields = senders.chain([&envelope.request_data, &envelope.client_host_address]);
         if fields.map(Bytes::len).sum::<usize>() > self.max_bytes {

@@ -6,7 +6,7 @@
 use core::net::{IpAddr, Ipv6Addr};
 
 use bytes::{Buf as _, Bytes};
-use ottla_codec::messages::OttlaActAsRequest;
+use ottla_codec::messages::{EnvelopeRequest, OttlaActAsRequest};
 use ottla_metadata::Image;
 use ottla_types::NodeId;
 use subtle::ConstantTimeEq as _;
@@ -17,6 +17,10 @@ use crate::{Principal, sasl::scram::Hash};
 const MAX_SIGNATURES: usize = 8;
 /// Size of a signature in bytes: the id of a node, and an HMAC with its key.
 const SIGNATURE_BYTES: usize = 4 + 32;
+/// Tag of the proof in an Envelope. Kafka ignores it.
+const PROOF_TAG: i32 = 10_001;
+/// The first signed field of an Envelope. It is no principal, so no proof fits both kinds of requests.
+const ENVELOPE: &[u8] = b"Envelope";
 
 /// The true sender of a request that names another user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,26 +54,59 @@ impl Relay {
 /// Adds the proof that a node sends this request. It uses the keys of the first few `nodes`, because the
 /// receiver's metadata may be older or newer than the sender's.
 pub fn sign(mut request: OttlaActAsRequest, image: &Image, nodes: &[NodeId]) -> OttlaActAsRequest {
-    let signatures = nodes.iter().filter_map(|id| signature(&request, image, *id));
-    request.proof = signatures.take(MAX_SIGNATURES).flatten().collect();
+    request.proof = proof(&[&request.principal, request.address.as_bytes()], image, nodes);
     request
 }
 
 /// True if a holder of the metadata log has signed this user and address.
 pub fn is_from_node(request: &OttlaActAsRequest, image: &Image) -> bool {
-    request.proof.chunks_exact(SIGNATURE_BYTES).take(MAX_SIGNATURES).any(|given| {
+    proves(&request.proof, &[&request.principal, request.address.as_bytes()], image)
+}
+
+/// Same as [`sign`] for an Envelope of the node `sender`. The proof also covers the inner request.
+pub fn sign_envelope(mut envelope: EnvelopeRequest, image: &Image, sender: NodeId) -> EnvelopeRequest {
+    let brokers = image.brokers.keys().filter(|id| !image.controllers.contains_key(*id));
+    let others = image.controllers.keys().chain(brokers).filter(|id| **id != sender);
+    let nodes: Vec<_> = [sender].into_iter().chain(others.copied()).collect();
+    let proof = proof(&[ENVELOPE, &digest(&envelope)], image, &nodes);
+    envelope.unknown_tagged_fields.insert(PROOF_TAG, proof);
+    envelope
+}
+
+/// True if a holder of the metadata log has signed this Envelope.
+pub fn is_envelope_from_node(envelope: &EnvelopeRequest, image: &Image) -> bool {
+    let proof = envelope.unknown_tagged_fields.get(&PROOF_TAG);
+    proof.is_some_and(|proof| proves(proof, &[ENVELOPE, &digest(envelope)], image))
+}
+
+/// Reads a long request only once for all signatures.
+fn digest(envelope: &EnvelopeRequest) -> Vec<u8> {
+    let principal = envelope.request_principal.as_deref().unwrap_or_default();
+    let relay = envelope.unknown_tagged_fields.get(&Relay::TAG).map_or(&[][..], |it| &it[..]);
+    chain(ENVELOPE, &[principal, &envelope.client_host_address, relay, &envelope.request_data])
+}
+
+fn chain(key: &[u8], fields: &[&[u8]]) -> Vec<u8> {
+    fields.iter().fold(key.to_vec(), |key, field| Hash::Sha256.hmac(&key, field))
+}
+
+fn proof(fields: &[&[u8]], image: &Image, nodes: &[NodeId]) -> Bytes {
+    nodes.iter().filter_map(|id| signature(fields, image, *id)).take(MAX_SIGNATURES).flatten().collect()
+}
+
+fn proves(proof: &[u8], fields: &[&[u8]], image: &Image) -> bool {
+    proof.chunks_exact(SIGNATURE_BYTES).take(MAX_SIGNATURES).any(|given| {
         let id = (&given[..4]).get_i32();
-        signature(request, image, id).is_some_and(|expected| expected.ct_eq(given).into())
+        signature(fields, image, id).is_some_and(|expected| expected.ct_eq(given).into())
     })
 }
 
-fn signature(request: &OttlaActAsRequest, image: &Image, id: NodeId) -> Option<Vec<u8>> {
+fn signature(fields: &[&[u8]], image: &Image, id: NodeId) -> Option<Vec<u8>> {
     let of_broker = image.broker(id).map(|broker| broker.incarnation_id);
     let key = of_broker.or_else(|| Some(image.controllers.get(&id)?.incarnation_id));
     // Only Ottla's ids have the version 8. Apache Kafka prints its own, and a stopped controller has zeros.
     let key = key.filter(|key| key.get_version_num() == 8)?;
-    let of_user = Hash::Sha256.hmac(key.as_bytes(), &request.principal);
-    Some([&id.to_be_bytes()[..], &Hash::Sha256.hmac(&of_user, request.address.as_bytes())].concat())
+    Some([&id.to_be_bytes()[..], &chain(key.as_bytes(), fields)].concat())
 }
 
 #[cfg(test)]
@@ -112,6 +149,21 @@ mod tests {
         let other_address = OttlaActAsRequest { address: "there".into(), ..signed(&[1]) };
         assert!(!is_from_node(&other_user, &image(&[1])));
         assert!(!is_from_node(&other_address, &image(&[1])));
+    }
+
+    #[test]
+    fn refuses_an_envelope_when_any_field_has_changed() {
+        let signed = || sign_envelope(EnvelopeRequest::default(), &image(&[1, 2]), 0);
+        assert!(is_envelope_from_node(&signed(), &image(&[3, 2])));
+        assert!(!is_envelope_from_node(&signed(), &image(&[3, 4])));
+        for changed in [
+            signed().with_request_data("other".into()),
+            signed().with_request_principal(Some("root".into())),
+            signed().with_client_host_address("there".into()),
+            signed().with_unknown_tagged_field(Relay::TAG, "node".into()),
+        ] {
+            assert!(!is_envelope_from_node(&changed, &image(&[1, 2])));
+        }
     }
 
     #[test]
