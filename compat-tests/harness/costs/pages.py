@@ -42,9 +42,6 @@ class _PageMeter(Meter):
     response = _Response
 
     def prepare(self, client: state.Client, shape: Shape) -> bytes:
-        # The leader takes most of the limit for this search, so what earlier pages have left must not count.
-        if "huge-zstd-piece&from=time" in shape.request.url:
-            self._restart()
         address = self.broker.properties[browser.ADDRESS]
         cookie = browser.session(self.broker, client.user, state.PASSWORD)
         if client in self._connections:

@@ -49,6 +49,7 @@ KINDS = {
     "huge-zstd-piece": (_ZSTD_PIECE, lambda: bytes(47 * MIB), 0),
     "snappy-block": (_SNAPPY, lambda: bytes(LARGE), 0),
     "huge-snappy-block": (_SNAPPY, lambda: bytes(20 * MIB), 0),
+    "huge-snappy-120": (_SNAPPY, lambda: bytes(120 * MIB), 0),
     "lz4-blocks": (_LZ4, lambda: bytes(LARGE), 0),
     "stored": (_PLAIN, lambda: b"\xff" * LARGE, 0),
     "huge-stored-20": (_PLAIN, lambda: bytes(20 * MIB), 0),

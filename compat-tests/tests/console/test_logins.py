@@ -1,8 +1,9 @@
 """A visitor needs the credentials of a client, for as long as the login lasts."""
 
 import http.client
+import select
 import ssl
-from contextlib import closing
+from contextlib import ExitStack, closing
 from urllib.parse import urlencode
 
 import pytest
@@ -47,6 +48,28 @@ def is_in(broker, cookie: str) -> bool:
 def test_lets_others_in_when_one_name_is_guessed(broker):
     assert [log_in(broker, "stranger", "guess")[0] for _ in range(11)] == [403] * 10 + [429]
     assert is_in(broker, session(broker, broker.user, broker.password))
+
+
+def test_lets_others_pass_when_a_flood_has_their_address(broker):
+    address, secret = broker.properties[ADDRESS], token(request(broker, "/login")[2])
+    with ExitStack() as links:
+
+        def send(user: str, password: str, visitor: str, cookie: str = "") -> http.client.HTTPConnection:
+            link = links.enter_context(closing(http.client.HTTPConnection(address, timeout=settings.PATIENCE)))
+            headers = {"Origin": f"http://{address}", "X-Forwarded-For": visitor, "Cookie": cookie}
+            link.request("POST", "/login", urlencode({"token": secret, "user": user, "password": password}), headers)
+            return link
+
+        _, mark = send(broker.user, broker.password, "192.0.2.1").getresponse().headers.get_all("Set-Cookie")
+        flood = [send(f"user{n}", "guess", f"10.0.0.{n}, 192.0.2.1") for n in range(200)]
+        others = [("192.0.2.2", ""), ("192.0.2.1", mark.split(";")[0])]
+        for link in [send(broker.user, broker.password, *other) for other in others]:
+            assert link.getresponse().status == 303
+        answered = select.poll()
+        for link in flood:
+            answered.register(link.sock, select.POLLIN)
+        assert len(answered.poll(0)) < 190
+    assert not is_in(broker, mark.split(";")[0].replace("-known", "")), "a mark is no session"
 
 
 def test_ends_only_that_login_when_a_password_changes(broker):

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+import snappy
 
 from harness import settings
 from harness.checks import metrics
@@ -17,7 +18,9 @@ from harness.costs import pages, records, table
 from harness.costs.measure import LOG, MEMORY, memory
 from harness.ports import free_port
 from harness.waiting import until
+from harness.wire import requests
 from harness.wire.connection import Connection
+from harness.wire.raw import build_batch, resealed
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no console")
 
@@ -78,9 +81,16 @@ def at_once(broker, urls: list[str], form: bytes | None = None) -> set[int]:
         return set(threads.map(status, urls)) - {429}
 
 
-def used(broker) -> float:
+def fetches(broker) -> float:
     found = metrics.of(broker).items()
-    [value] = [it for (name, labels), it in found if name == "ottla_memory_used_bytes" and "console" in str(labels)]
+    return sum(
+        it for (name, labels), it in found if name.endswith("requestmetrics_requests_total") and "Fetch" in str(labels)
+    )
+
+
+def used(broker, part: str = "console") -> float:
+    found = metrics.of(broker).items()
+    [value] = [it for (name, labels), it in found if name == "ottla_memory_used_bytes" and part in str(labels)]
     return value
 
 
@@ -105,6 +115,82 @@ def test_adds_under_100_mb_when_many_threads_search_a_time(start):
     broker = start("quotes")
     with within_limit(broker):
         assert at_once(broker, ["/topics/records?topic=quotes&from=time&at=2020-01-01"] * 64) == {200}
+
+
+def write_blocks(broker, partitions: int) -> str:
+    """Writes a snappy block of 40 MB to each partition. Its second record is one millisecond after the first."""
+    name = create(broker, "blocks", partitions, **{"max.message.bytes": "5000000", "retention.ms": "-1"})
+    plain = bytearray(build_batch([bytes(40_000_000), b""], timestamp=1000, attributes=2))
+    plain[-5], plain[35:43] = 2, (1001).to_bytes(8)
+    batch = resealed(bytes(plain[:61]) + snappy.compress(bytes(plain[61:])))
+    with Connection(broker) as connection:
+        for index in range(partitions):
+            answer = connection.ask(*requests.produce(8, name, batch, index, Acks=1))
+            assert answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0
+    return name
+
+
+def test_answers_in_100_mb_when_many_clients_search_a_time(start):
+    broker = start()
+    search = requests.list_offsets(7, write_blocks(broker, 1), 1001)
+
+    def offset(_) -> int:
+        with Connection(broker) as connection:
+            return connection.ask(*search)["Topics"][0]["Partitions"][0]["Offset"]
+
+    with within_limit(broker), ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(offset, range(4))) == [1] * 4
+
+
+@pytest.mark.long
+def test_ends_a_search_when_its_connection_ends(start):
+    broker = start()
+    search = requests.list_offsets(7, write_blocks(broker, 20), 1001)
+    search.body["Topics"][0]["Partitions"] = [{"PartitionIndex": index, "Timestamp": 1001} for index in range(20)]
+    read = lambda: int(Path(f"/proc/{broker.pid}/io").read_text().split()[1])
+    before = read()
+    with Connection(broker) as connection:
+        connection.send(search)
+        connection.socket.shutdown(socket.SHUT_WR)
+        assert connection.closed()
+    of_abandoned = read() - before
+    with Connection(broker) as connection, ThreadPoolExecutor(1) as thread:
+        answer = thread.submit(connection.ask, *search)
+        until("the search in the budget", lambda: used(broker, "decompression") > 16 << 20)
+        assert [it["Offset"] for it in answer.result()["Topics"][0]["Partitions"]] == [1] * 20
+    assert of_abandoned < (read() - before) / 3
+
+
+@pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
+def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
+    """No two offsets are the same, so each needs a look into a log. Even 80 groups make a large page."""
+    kinds = ("quotes", "stored") if groups > 80 else ()
+    broker = start(*kinds)
+    name = create(broker, "wide", 50)
+    with Connection(broker) as connection:
+        connection.ask("FindCoordinator", 3, {"Key": "g"})
+        batch = build_batch([b"x"] * groups)
+        for index in range(50):
+            connection.ask(*requests.produce(8, name, batch, index, Acks=1))
+        for n in range(groups):
+            topics = [{"Name": name, "Partitions": [{"PartitionIndex": it, "CommittedOffset": n} for it in range(50)]}]
+            commit = lambda: connection.ask("OffsetCommit", 8, {"GroupId": f"g{n}", "Topics": topics})["Topics"][0]
+            until("the commit", lambda: not commit()["Partitions"][0]["ErrorCode"])
+
+    def is_whole() -> bool:
+        """On a busy machine, a report can come too late for its page."""
+        page = request(broker, "/groups")[2]
+        return f"1 to 50 of {groups + len(kinds):,}" in page and f"{50 * groups:,}" in page and "No answer" not in page
+
+    with within_limit(broker), ThreadPoolExecutor(1) as thread:
+        until("the whole list", is_whole)
+        if kinds:
+            statuses = thread.submit(at_once, broker, ["/groups", "/groups", "/"] * 8)
+            until("the offsets in the budget", lambda: used(broker) >= 12 << 20)
+            assert statuses.result() == {200}
+            of_records = [page.format(topic=kind) for page in records.PAGES[3:8:2] for kind in kinds]
+            assert at_once(broker, ["/groups", "/", *of_records] * 2) == {200}
+    until("the free memory", lambda: used(broker) == 0)
 
 
 def test_adds_under_100_mb_when_different_pages_run(start):
@@ -155,21 +241,13 @@ def test_ends_a_page_when_its_connection_ends(start):
     slow = [{"value": value, "partition": n % 200} for n in range(1000)]
     write(broker, create(broker, "slow", 200), slow, **{"compression.type": "zstd"})
 
-    def fetches() -> float:
-        found = metrics.of(broker).items()
-        return sum(
-            it
-            for (name, labels), it in found
-            if name.endswith("requestmetrics_requests_total") and "Fetch" in str(labels)
-        )
-
     connection = ask(broker, "/topics/export?topic=slow&where=a%3D1")
-    until("the start of the page", fetches)
+    until("the start of the page", lambda: fetches(broker))
     connection.sock.shutdown(socket.SHUT_WR)
     assert connection.sock.recv(1) == b""
-    before = fetches()
+    before = fetches(broker)
     until("the end of the page", lambda: used(broker) == 0)
-    assert fetches() <= before + 1
+    assert fetches(broker) <= before + 1
 
 
 def test_shows_the_other_records_when_some_are_too_large(start):
@@ -191,6 +269,12 @@ def test_shows_the_other_records_when_some_are_too_large(start):
     status, _, page = request(broker, "/topics/record?topic=mixed&partition=0&offset=3")
     assert status == 400 and "kafka-console-consumer" in page and "--offset 3" in page
     assert request(broker, "/topics/export?topic=mixed")[2].count('"omitted"') == 2
+    with Connection(broker) as connection:
+        for values in ([b"x" * 50_000] * 40, [b"last"]):
+            connection.ask(*requests.produce(8, name, build_batch(values)))
+    before, lines = fetches(broker), request(broker, "/topics/export?topic=mixed")[2]
+    assert lines.count('"omitted"') == 42 and '"last"' in lines
+    assert fetches(broker) - before < 10, "one fetch serves all offsets of a skipped batch"
 
 
 @pytest.mark.long

@@ -66,7 +66,7 @@ def test_works_in_a_browser_when_there_is_a_prefix(broker, tab):
     tab.origin += PREFIX
     tab.open("/topics/create")
     tab.submit(user=broker.user, password=broker.password)
-    assert [cookie["path"] for cookie in tab.context.cookies()] == [f"{PREFIX}/"]
+    assert [cookie["path"] for cookie in tab.context.cookies()] == [f"{PREFIX}/"] * 2
     tab.fill(topic="live")
     tab.until_shown("--topic live")
     tab.change()

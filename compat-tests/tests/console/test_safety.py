@@ -90,7 +90,7 @@ def test_shows_only_the_permitted_when_user_has_few_acls(new_tab, new_cluster):
     boss.click("Remove: allow User:ann Read on Topic with the prefix open from host *")
     boss.change(confirm="User:ann")
     until("the end of the permission", lambda: eve.open("/topics/records", topic="open") == 403)
-    [cookie] = eve.context.cookies()
+    [cookie] = [it for it in eve.context.cookies() if not it["name"].endswith("-known")]
     eve.click("Log out")
     assert cookie["httpOnly"] and request(cluster.nodes[2], "/", Cookie=f"{cookie['name']}={cookie['value']}")[0] == 303
     boss.open("/access/users")

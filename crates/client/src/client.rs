@@ -117,7 +117,8 @@ impl Client {
 
     fn build(options: ClientOptions, addresses: Option<AddressBook>) -> Self {
         let ClientOptions { bootstrap, controllers, peers, timeout, notice } = options;
-        let keeps_buffers = addresses.is_none() && peers.response_memory.is_none();
+        let keeps_buffers =
+            addresses.is_none() && peers.response_memory.is_none() && peers.response_check.is_none();
         Self {
             bootstrap,
             controllers,
@@ -283,7 +284,7 @@ impl Client {
             PeerError::Unsupported { api } => {
                 Error::Unsupported { address, api: api::by_key(api).map_or("the request", |api| api.name) }
             }
-            PeerError::TooLong(bytes) => Error::TooLong { bytes },
+            PeerError::TooLong(bytes, head) => Error::TooLong { bytes, head },
             PeerError::Refused(reason) => Error::Login { address, reason },
             PeerError::Corrupt(_) | PeerError::Encode(_) => {
                 Error::Malformed { address, reason: error.to_string() }

@@ -93,9 +93,9 @@ pub enum Error {
     /// A response cannot be decoded, or a request cannot be encoded.
     #[error("the exchange with {address} failed ({reason}). Check that the port is a Kafka listener")]
     Malformed { address: String, reason: String },
-    /// A response exceeds the memory that the caller has given to the client.
+    /// A response exceeds the memory that the caller has given to the client. `head` has its first bytes.
     #[error("a response of {bytes} bytes is too large")]
-    TooLong { bytes: usize },
+    TooLong { bytes: usize, head: bytes::Bytes },
     /// A fetched batch is damaged.
     #[error("a batch of {at} is invalid: {reason}")]
     Corrupt { at: TopicPartition, reason: BatchError },

@@ -13,7 +13,7 @@ use ottla_net::peer::AnyRequest;
 use ottla_records::{Batch, BatchError, Entry, RecordView, batches_lenient};
 use ottla_types::{NodeId, TopicId, TopicPartition};
 
-use crate::{Client, Error, To, aborted::Aborted, client::TOPIC_ID_VERSION, topic_name};
+use crate::{Client, Error, To, aborted::Aborted, client::TOPIC_ID_VERSION, skipped::too_large, topic_name};
 
 /// Longest time for a response, unless the client's request timeout is shorter. Then the fetch fails.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -175,15 +175,7 @@ pub fn scan_records(
         let is_hidden = batch.header.is_control() || (is_aborted && hides_aborted);
         let goes_on = is_hidden
             || match scan_batch(batch, is_aborted, record_limit, offsets, each) {
-                Err(BatchError::TooLarge { .. }) => {
-                    let header = &batch.header;
-                    let mut rest =
-                        offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
-                    rest.all(|offset| {
-                        offsets.start = offset;
-                        each(Found::TooLarge { offset, timestamp: header.max_timestamp, bytes: record_limit })
-                    })
-                }
+                Err(BatchError::TooLarge { .. }) => too_large(&batch.header, record_limit, offsets, each),
                 scanned => scanned?,
             };
         if !goes_on {

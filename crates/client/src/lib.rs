@@ -21,6 +21,7 @@ mod network;
 mod partitioner;
 mod producer;
 mod retries;
+mod skipped;
 
 pub use admin::{
     Abort, Committed, Config, ConfigChange, ConfigScope, Election, Group, GroupListing, Member, Offsets,
@@ -36,6 +37,7 @@ pub use fetch::{FetchOptions, FetchedRecord, Found, Position, read_records, scan
 pub use ottla_net::peer::{Address, PeerOptions};
 pub use partitioner::partition_of;
 pub use producer::{ProduceOptions, Producer};
+pub use skipped::scan_skipped;
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use ottla_records::RecordView;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{ResendError, cannot};
-use crate::{Client, Error, FetchOptions, Found, Position, Spec, scan_records};
+use crate::{Client, Error, FetchOptions, Found, Position, Spec, scan_records, scan_skipped};
 
 /// Size of a fetch in bytes. A larger batch still comes whole.
 const FETCH_BYTES: i32 = 256 << 10;
@@ -70,20 +70,20 @@ impl<'a> Reader<'a> {
         let offset = offsets.start;
         let fetch =
             async |_| self.fetch(at, offset, is_committed).await.inspect_err(|_| self.leaders.clear());
+        let mut pass = |found: Found<'_>| match found {
+            _ if stops() => false,
+            Found::Earlier { .. } => true,
+            Found::TooLarge { offset, bytes, .. } => each(Seen { offset, bytes, record: None }),
+            Found::Record(one) => each(Seen {
+                offset: one.record.offset,
+                bytes: one.record.size() + RECORD_COST,
+                record: Some(one.record),
+            }),
+        };
         match Box::pin(client.retry(fetch)).await {
             Ok(data) if offset >= data.high_watermark => offsets.start = offsets.end,
             Ok(data) if is_committed && offset >= data.last_stable_offset => return Ok(false),
             Ok(data) => {
-                let mut pass = |found: Found<'_>| match found {
-                    _ if stops() => false,
-                    Found::Earlier { .. } => true,
-                    Found::TooLarge { offset, bytes, .. } => each(Seen { offset, bytes, record: None }),
-                    Found::Record(one) => each(Seen {
-                        offset: one.record.offset,
-                        bytes: one.record.size() + RECORD_COST,
-                        record: Some(one.record),
-                    }),
-                };
                 let aborted = data.aborted_transactions.unwrap_or_default();
                 scan_records(
                     data.records.unwrap_or_default(),
@@ -95,9 +95,7 @@ impl<'a> Reader<'a> {
                 )
                 .map_err(|reason| failed(Error::Corrupt { at: at.clone(), reason }))?;
             }
-            Err(Error::TooLong { bytes }) => {
-                offsets.start += i64::from(each(Seen { offset, bytes, record: None }));
-            }
+            Err(Error::TooLong { bytes, head }) => _ = scan_skipped(bytes, &head, offsets, &mut pass),
             Err(error) if error.code() == ErrorCode::OFFSET_OUT_OF_RANGE => {
                 let starts =
                     client.offsets(std::slice::from_ref(at), Spec::EARLIEST).await.map_err(failed)?;

@@ -1,6 +1,9 @@
 //! Asks the leaders what waits at the offsets of groups. Groups at the same offset share one probe.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    cell::RefCell,
+    collections::{HashMap, HashSet},
+};
 
 use futures::future::join_all;
 use ottla_client::{Client, To};
@@ -12,15 +15,13 @@ use ottla_types::NodeId;
 use crate::{STEP_TIMEOUT, report};
 
 type Probe<'a> = (&'a str, i32, i64);
+type Logs = HashMap<String, HashMap<(i32, i64), Log>>;
 
 pub(crate) async fn add(client: &Client, facts: &mut Facts) {
     let probes = probes(facts);
-    let answers = join_all(probes.iter().map(|(leader, probes)| ask(client, *leader, probes))).await;
-    let mut logs: HashMap<String, HashMap<_, _>> = HashMap::new();
-    for (&(topic, partition, offset), log) in answers.into_iter().flatten() {
-        logs.entry(topic.to_owned()).or_default().insert((partition, offset), log);
-    }
-    facts.logs = logs;
+    let logs = RefCell::default();
+    join_all(probes.iter().map(|(leader, probes)| ask(client, *leader, probes, &logs))).await;
+    facts.logs = logs.into_inner();
 }
 
 /// Returns the probes for each leader that has answered before.
@@ -39,15 +40,18 @@ fn probes(facts: &Facts) -> HashMap<NodeId, Vec<Probe<'_>>> {
     probes
 }
 
-async fn ask<'a>(client: &Client, leader: NodeId, probes: &'a [Probe<'a>]) -> Vec<(&'a Probe<'a>, Log)> {
-    let mut found = Vec::with_capacity(probes.len());
+async fn ask(client: &Client, leader: NodeId, probes: &[Probe<'_>], logs: &RefCell<Logs>) {
     for part in probes.chunks(MAX_PROBES) {
         let probes = serde_json::to_vec(part).unwrap_or_default().into();
         let request = OttlaReportRequest { probes, ..Default::default() };
         let Some(answer) = report(client, To::Node(leader), request).await else { break };
-        found.extend(part.iter().zip(answer.logs).filter_map(|(probe, log)| Some((probe, log?))));
+        let mut logs = logs.borrow_mut();
+        for (&(topic, partition, offset), log) in part.iter().zip(answer.logs) {
+            if let Some(log) = log {
+                logs.entry(topic.to_owned()).or_default().insert((partition, offset), log);
+            }
+        }
     }
-    found
 }
 
 /// Finds the transactional ids of the old transactions at which groups wait.

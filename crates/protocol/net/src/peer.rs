@@ -56,6 +56,12 @@ const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum bytes of buffers for large responses that one peer keeps for reuse.
 const KEPT_BUFFERS: usize = 4 << 20;
 
+/// Decides about each response before it gets memory.
+pub trait ResponseCheck: std::fmt::Debug + Send + Sync {
+    /// True if a response of this API and size is read. Otherwise it is skipped: [`PeerError::TooLong`].
+    fn admits(&self, key: i16, bytes: usize) -> bool;
+}
+
 /// Settings for requests to a peer.
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
@@ -77,6 +83,8 @@ pub struct PeerOptions {
     /// Free bytes for responses, at least `max_response_bytes`. A response waits for its bytes, and holds
     /// them until its last slice is dropped. With this, a response that is too long is only skipped.
     pub response_memory: Option<Arc<Semaphore>>,
+    /// Serves callers that keep the contents of their responses, and so cannot wait for memory.
+    pub response_check: Option<Arc<dyn ResponseCheck>>,
     /// Counts the requests and responses.
     pub metrics: Arc<Channel>,
     /// Protection of the connection.
@@ -103,6 +111,7 @@ impl Default for PeerOptions {
             backoff: Backoff::from_millis(50, 1_000),
             max_response_bytes: 100 << 20,
             response_memory: None,
+            response_check: None,
             metrics: Arc::default(),
             security: Arc::default(),
             user: None,
@@ -143,9 +152,10 @@ pub enum PeerError {
     /// The response is malformed, too long, or belongs to another request. The connection was closed.
     #[error("the answer is malformed: {0}")]
     Corrupt(#[from] DecodeError),
-    /// The response has this many bytes, and was skipped. See [`PeerOptions::response_memory`].
+    /// The response has this many bytes, and was skipped. See [`PeerOptions::response_memory`]. The second
+    /// value has its first bytes after the correlation id.
     #[error("the answer has {0} bytes, which is too long")]
-    TooLong(usize),
+    TooLong(usize, bytes::Bytes),
     /// The request has a field that its version cannot encode. This is a bug in the caller.
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -274,7 +284,7 @@ impl Peer {
                 }
             };
             let body = body.inspect_err(|error| {
-                if !matches!(error, PeerError::TooLong(_)) {
+                if !matches!(error, PeerError::TooLong(..)) {
                     target.failed(options);
                 }
             })?;

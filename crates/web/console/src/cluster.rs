@@ -115,9 +115,6 @@ pub(crate) fn leaders<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Leader
 
 /// Asks the leaders for offsets. Omits partitions without an answer.
 pub(crate) async fn offsets(client: &Client, leaders: &Leaders, spec: Spec) -> BTreeMap<TopicPartition, i64> {
-    // Leaders read and decompress a whole batch to find a time, so pages take turns for that.
-    static BY_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let _turn = if spec.0 >= 0 { Some(BY_TIME.lock().await) } else { None };
     let offsets = client.offsets_at(Vec::from_iter(leaders.clone()), spec).await;
     offsets.into_iter().filter_map(|(at, offset)| Some((at, offset.ok()?))).collect_tree()
 }

@@ -11,7 +11,7 @@
 //! | `cluster` | asks all brokers, and tolerates those that do not answer |
 //! | `change` | the form, the command and the audit line of each change |
 //! | `records` | reads and searches partitions, on one thread |
-//! | `memory` | limits fetched batches, running pages and unsent pages |
+//! | `memory` | limits responses, running pages and unsent pages |
 //! | `pages`, `html` | the views, and their shared parts |
 
 mod change;
@@ -109,6 +109,7 @@ struct ConsoleState {
     searches: Semaphore,
     resends: tokio::sync::Mutex<()>,
     memory: memory::Memory,
+    large_pages: server::LargePages,
     record_thread: records::RecordThread,
     runs: watch::Receiver<()>,
 }
@@ -147,6 +148,7 @@ impl Console {
             searches: Semaphore::new(1),
             resends: Default::default(),
             memory,
+            large_pages: Default::default(),
             record_thread: Default::default(),
             runs,
         });

@@ -3,17 +3,24 @@
 //! | Sixteenths | Use |
 //! |--:|---|
 //! | 3 | fetched batches |
-//! | 6 | the one batch that is being decompressed |
-//! | 7 | the shares of running pages, and unsent pages |
+//! | 5 | the one batch that is being decompressed |
+//! | 6 | the shares of large pages and of pages with records, and unsent pages |
+//! | 2 | the other responses that small pages read |
+
+mod intake;
 
 use std::{
     io,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
 use axum::body::Body;
 use bytes::Bytes;
+pub(crate) use intake::Intake;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
@@ -39,7 +46,9 @@ pub(crate) struct Memory {
     /// Free bytes for fetched batches.
     pub fetches: Arc<Semaphore>,
     fetch_limit: usize,
-    page_limit: usize,
+    pub page_limit: usize,
+    /// Bytes of all [`Intake`]s beyond their shares.
+    pub intakes: Arc<AtomicUsize>,
     pages: watch::Sender<usize>,
     /// Keeps small pages from starving a large one.
     line: tokio::sync::Mutex<()>,
@@ -66,8 +75,9 @@ impl Memory {
             record_limit,
             fetches: Semaphore::new(fetch_limit).into(),
             fetch_limit,
-            page_limit: bytes / 16 * 7,
+            page_limit: bytes / 16 * 6,
             pages: watch::Sender::new(0),
+            intakes: Arc::default(),
             line: Default::default(),
             unsent: Mutex::default(),
         }
@@ -75,7 +85,8 @@ impl Memory {
 
     /// Returns the bytes of fetched batches and of pages.
     pub(crate) fn used(&self) -> usize {
-        self.fetch_limit - self.fetches.available_permits() + *self.pages.borrow()
+        let fetched = self.fetch_limit - self.fetches.available_permits();
+        fetched + *self.pages.borrow() + self.intakes.load(Ordering::Relaxed)
     }
 
     /// Waits until a page may use `bytes`. A very large page runs alone. The caller must hold no other share.

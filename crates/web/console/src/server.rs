@@ -1,5 +1,7 @@
 //! The table of pages, and the way of a request to its page.
 
+mod turns;
+
 use std::{hash::BuildHasher as _, sync::Arc, time::Duration};
 
 use axum::{
@@ -12,7 +14,8 @@ use axum::{
 };
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use ottla_http::Remote;
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
+pub(crate) use turns::LargePages;
 
 use crate::{
     ConsoleState, guard, html,
@@ -31,8 +34,8 @@ const MAX_RECORD_FORM: usize = 4 << 20;
 /// Bytes for the rows and the HTML of a page with records. The limits of those pages keep them below it.
 const PAGE_BYTES: usize = 3 << 20;
 
-/// Longest wait for the memory of other pages. Then the request is refused.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
+/// Lifetime of the cookie with a mark in seconds.
+const MARK_SECONDS: u32 = 30 * 86_400;
 /// Longest time for the transfer of a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -126,67 +129,18 @@ async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Res
         shared.parts.counts.refused.add(1);
         refusal.into_response()
     };
+    let mark = cookie(http.headers(), &mark_cookie(&shared)).unwrap_or_default().to_owned();
     let (mut request, upload) = match admit(&shared, http).await {
         Ok(admitted) => admitted,
         Err(refusal) => return refuse(refusal),
     };
-    login::attempt(&mut request).await;
-    let bytes = bytes_for_records(&request);
-    let share = match (upload, bytes) {
-        (None, Some(bytes)) => match reserve(&shared, bytes).await {
-            Ok(share) => Some(share),
-            Err(refusal) => return refuse(refusal),
-        },
-        (upload, _) => upload,
-    };
-    let place = shared.pages.clone().acquire_owned().await;
-    shared.memory.make_room(0).await;
-    shared.parts.counts.pages.add(1);
-    // The end of the connection drops this future, and so the receiver.
-    let (connection, _is_open) = watch::channel(());
-    let request = request.begin(connection);
-    // Large pages would block a worker.
-    let rendered = tokio::task::spawn_blocking(move || {
-        let work = async move |request: &Request| {
-            let _held = (place, share);
-            Ok(render(page, request).await)
-        };
-        let work = if bytes.is_some() {
-            request.with_records(work).boxed_local()
-        } else {
-            work(&request).boxed_local()
-        };
-        // Half a change would have no line in the audit log, so a change goes on.
-        let done = request.shared.run(async {
-            tokio::select! { done = work => Some(done), () = request.abandoned(), if !request.is_change() => None }
-        });
-        Some(done??.unwrap_or_else(|fault| (fault.status, fault.text).into_response()))
-    });
-    let stopping =
-        (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
-    rendered.await.ok().flatten().unwrap_or_else(|| stopping.into_response())
+    login::attempt(&mut request, &mark).await;
+    turns::run(page, request, upload).await.unwrap_or_else(refuse)
 }
 
-async fn reserve(shared: &ConsoleState, bytes: usize) -> Result<Share, (StatusCode, &'static str)> {
-    let busy =
-        (StatusCode::TOO_MANY_REQUESTS, "Other pages use the console's memory. Try again in a moment.");
-    timeout(MEMORY_TIMEOUT, shared.memory.reserve(bytes)).await.map_err(|_| busy)
-}
-
-/// Returns the memory that a page needs, if it holds or prints records.
-fn bytes_for_records(request: &Request) -> Option<usize> {
-    let record = request.shared.memory.record_limit;
-    request.user.as_ref()?;
-    match &*request.path {
-        // A record is in its chunk, in its batch and in its request.
-        "/topics/resend" if request.is_change() => Some(3 * record),
-        "/topics/download" => Some(record),
-        "/topics/export" => Some(export::file_limit(record)),
-        "/topics/records" | "/topics/tail" | "/topics/record" | "/topics/write" | "/topics/resend" => {
-            Some(PAGE_BYTES)
-        }
-        _ => None,
-    }
+/// Returns the name of the cookie with the browser's [mark](ottla_http::Gate::mark).
+fn mark_cookie(shared: &ConsoleState) -> String {
+    format!("{}-known", shared.cookie)
 }
 
 /// Checks a request, finds its user, and reads its form.
@@ -207,7 +161,7 @@ async fn admit(
     let limit = if is_large { MAX_RECORD_FORM.min(shared.memory.record_limit) } else { MAX_FORM };
     let length = body.size_hint().upper().map_or(limit, |length| limit.min(length as usize));
     // The form comes in pieces, and is joined. Each byte that is no UTF-8 then becomes three.
-    let upload = if is_large { Some(reserve(shared, PAGE_BYTES + 5 * length).await?) } else { None };
+    let upload = if is_large { Some(turns::reserve(shared, PAGE_BYTES + 5 * length).await?) } else { None };
     let form = to_bytes(if is_post { body } else { Body::empty() }, limit);
     let form = timeout(FORM_TIMEOUT, form)
         .await
@@ -265,12 +219,14 @@ async fn render(page: Page, request: &Request) -> Response {
             let mut response = (StatusCode::SEE_OTHER, [(header::LOCATION, to)]).into_response();
             let secure = if request.shared.parts.tls.is_some() { "; Secure" } else { "" };
             // With `Lax`, a link from another page finds the session. A form from there does not.
-            let cookie = session.map(|id| {
-                format!("{}={id}; Path={prefix}/; HttpOnly; SameSite=Lax{secure}", request.shared.cookie)
+            let rules = format!("Path={prefix}/; HttpOnly; SameSite=Lax{secure}");
+            let session = session.map(|id| format!("{}={id}; {rules}", request.shared.cookie));
+            let mark = matches!(request.login, Some(Ok(_))).then(|| {
+                let mark = request.shared.parts.gate.mark(request.text("user"));
+                format!("{}={mark}; Max-Age={MARK_SECONDS}; {rules}", mark_cookie(&request.shared))
             });
-            response
-                .headers_mut()
-                .extend(cookie.and_then(|text| Some((header::SET_COOKIE, text.parse().ok()?))));
+            let cookies = session.into_iter().chain(mark).filter_map(|text| text.parse().ok());
+            response.headers_mut().extend(cookies.map(|value| (header::SET_COOKIE, value)));
             response
         }
     }

@@ -1,6 +1,10 @@
 //! Checks the host names and the logins of a [`Site`].
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use axum::http::{HeaderMap, header};
 use ottla_config::BrokerConfig;
@@ -17,6 +21,7 @@ use tokio::{
 use crate::{
     Entrance, Remote, Site,
     guesses::{Guesses, machine},
+    lines::Lines,
 };
 
 /// Maximum size in bytes of a password or token. A longer one is wrong. Each login keeps its token in memory.
@@ -58,9 +63,9 @@ pub struct Gate {
     guesses: Mutex<Guesses>,
     /// Passwords are checked one by one, so that parallel attempts cannot exceed the limits.
     turn: Arc<Semaphore>,
-    /// Only one attempt of each machine waits for the turn, so a flood delays no other machine. The number of
-    /// connections limits this map.
-    lines: Mutex<BTreeMap<IpAddr, Arc<Semaphore>>>,
+    lines: Lines,
+    /// The secret key of the marks.
+    marks: RandomState,
 }
 
 impl Gate {
@@ -81,7 +86,8 @@ impl Gate {
             check,
             guesses: Mutex::default(),
             turn,
-            lines: Mutex::default(),
+            lines: Lines::default(),
+            marks: RandomState::new(),
         })
     }
 
@@ -130,13 +136,15 @@ impl Gate {
         self.password_listeners(remote).contains(&login.listener) && (login.has_credential)()
     }
 
-    /// Checks a name and a password. With an empty name, the password is an OAuth token.
+    /// Checks a name and a password. With an empty name, the password is an OAuth token. `mark` is the
+    /// browser's [mark](Self::mark), or empty.
     ///
     /// # Errors
     /// The reason for the refusal.
     pub async fn log_in(
         self: Arc<Self>,
         remote: &Remote,
+        mark: &str,
         name: String,
         password: String,
     ) -> Result<Login, LoginError> {
@@ -145,7 +153,8 @@ impl Gate {
             return Err(LoginError::NoPasswords);
         }
         let from = machine(remote.address.ip());
-        let _first_in_line = self.line_of(from).acquire_owned().await;
+        let mark = mark.parse().ok().filter(|mark| *mark == self.mark(&name));
+        let _first_in_line = self.lines.enter(remote, mark).await;
         let turn = self.turn.clone().acquire_owned().await;
         let delay = self.guesses.lock().delay_ms(&name, from, self.clock.ticks());
         sleep(millis(delay.ok_or(LoginError::TooMany)?)).await;
@@ -162,10 +171,10 @@ impl Gate {
         checked.await.ok().flatten().ok_or(LoginError::Wrong)
     }
 
-    fn line_of(&self, from: IpAddr) -> Arc<Semaphore> {
-        let mut lines = self.lines.lock();
-        lines.retain(|_, line| Arc::strong_count(line) > 1);
-        lines.entry(from).or_insert_with(|| Semaphore::new(1).into()).clone()
+    /// Returns the mark for a browser that has logged in with this name. With it, the next login of that name
+    /// does not wait behind strangers. It is valid until this process ends.
+    pub fn mark(&self, name: &str) -> u64 {
+        self.marks.hash_one(name)
     }
 }
 
@@ -209,11 +218,11 @@ mod tests {
     }
 
     fn visitor() -> Remote {
-        Remote { address: ([10, 0, 0, 1], 9).into(), certified: None }
+        Remote { address: ([10, 0, 0, 1], 9).into(), forwarded_for: None, certified: None }
     }
 
     async fn log_in(gate: Arc<Gate>, password: &str) -> Result<Login, LoginError> {
-        gate.log_in(&visitor(), "ann".into(), password.into()).await
+        gate.log_in(&visitor(), "", "ann".into(), password.into()).await
     }
 
     #[test]
@@ -238,19 +247,56 @@ mod tests {
         assert_eq!(results.iter().filter(|it| matches!(it, Err(LoginError::Wrong))).count(), 10);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn lets_a_visitor_pass_when_another_machine_floods() {
-        let (gate, _) = gate();
-        let guess = async |gate: Arc<Gate>, number: u16| {
-            let from = Remote { address: ([0xfd00, 0, 0, 0, 0, 0, 0, number], 9).into(), certified: None };
-            gate.log_in(&from, number.to_string(), "guess".into()).await.is_ok()
+    fn behind_proxy(number: u8) -> Remote {
+        Remote { forwarded_for: Some([192, 0, 2, number].into()), ..visitor() }
+    }
+
+    /// Starts 200 guesses of different names. They have the mark of a user's own name.
+    fn flood(gate: &Arc<Gate>, from: fn(u8) -> Remote) -> JoinSet<bool> {
+        let guess = |gate: Arc<Gate>, number: u8| async move {
+            let mark = gate.mark("mallory").to_string();
+            gate.log_in(&from(number), &mark, number.to_string(), "guess".into()).await.is_ok()
         };
-        let mut flood: JoinSet<_> = (0..200).map(|number| guess(gate.clone(), number)).collect();
+        (0..200).map(|number| guess(gate.clone(), number)).collect()
+    }
+
+    /// Returns the number of guesses that are checked while ann logs in with the mark of `marked`.
+    async fn overtakers(from: fn(u8) -> Remote, ann: Remote, marked: &str) -> usize {
+        let (gate, _) = gate();
+        let mut flood = flood(&gate, from);
         // The second guess has to sleep, so all others are waiting by its end.
         flood.join_next().await;
         flood.join_next().await;
-        assert!(log_in(gate, "right").await.is_ok());
-        assert!(std::iter::from_fn(|| flood.try_join_next()).count() <= 2);
+        let mark = gate.mark(marked).to_string();
+        assert!(gate.log_in(&ann, &mark, "ann".into(), "right".into()).await.is_ok());
+        std::iter::from_fn(|| flood.try_join_next()).count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lets_a_visitor_pass_when_another_machine_floods() {
+        let liar = |number: u8| Remote {
+            address: ([0xfd00, 0, 0, 0, 0, 0, 0, u16::from(number)], 9).into(),
+            ..behind_proxy(number)
+        };
+        assert!(overtakers(liar, visitor(), "").await <= 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lets_a_visitor_pass_when_a_flood_has_its_proxy() {
+        assert!(overtakers(|_| behind_proxy(1), behind_proxy(2), "").await <= 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lets_a_browser_pass_only_when_it_has_the_names_mark() {
+        assert!(overtakers(|_| visitor(), visitor(), "ann").await <= 2);
+        assert_eq!(overtakers(|_| visitor(), visitor(), "mallory").await, 198);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn gives_no_more_guesses_when_a_flood_claims_addresses() {
+        let began = tokio::time::Instant::now();
+        flood(&gate().0, behind_proxy).join_all().await;
+        assert!(began.elapsed() >= 199 * Duration::from_millis(50), "by the paused clock");
     }
 
     #[tokio::test]

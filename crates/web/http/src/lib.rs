@@ -6,12 +6,13 @@
 
 mod gate;
 mod guesses;
+mod lines;
 mod site;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     future::ready,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::pin,
     sync::{Arc, Weak},
     time::Duration,
@@ -42,8 +43,8 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, rustls::pki_types::CertificateDer};
 use tracing::{debug, warn};
 
-/// Maximum number of connections of a listener. Beyond it, the oldest one without a request is closed, or
-/// else the oldest one.
+/// Maximum number of connections of a listener. Beyond it, the visitor with the most loses its oldest one
+/// without a request, or else its oldest one.
 const MAX_CONNECTIONS: usize = 256;
 /// Maximum size in bytes of a request without its body. A longer one gets an error.
 const MAX_HEAD: usize = 64 << 10;
@@ -57,6 +58,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Remote {
     /// Address of the client.
     pub address: SocketAddr,
+    /// The visitor that the client names, if it is a proxy. Any client can claim that, so it proves nothing.
+    pub forwarded_for: Option<IpAddr>,
     /// Identity from the client's TLS certificate. `None` if it has sent none that is still valid.
     pub certified: Option<Principal>,
 }
@@ -67,6 +70,9 @@ struct Connection {
     /// True after the first request. Each request marks it as changed.
     asked: watch::Sender<bool>,
     evicted: Notify,
+    machine: Option<IpAddr>,
+    /// The visitor that a proxy has named in the last request.
+    visitor: parking_lot::Mutex<Option<IpAddr>>,
 }
 
 /// The certificates of a client, its own first.
@@ -115,7 +121,8 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, all
             }
         };
         make_room(&mut open);
-        let connection = Arc::<Connection>::default();
+        let machine = Some(guesses::machine(address.ip()));
+        let connection = Arc::new(Connection { machine, ..Connection::default() });
         let tls = tls.clone();
         let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
@@ -133,12 +140,26 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, all
 
 fn make_room(open: &mut VecDeque<Weak<Connection>>) {
     open.retain(|connection| connection.strong_count() > 0);
-    if open.len() >= MAX_CONNECTIONS {
-        let silent = open.iter().position(|it| it.upgrade().is_some_and(|it| !*it.asked.borrow()));
-        if let Some(connection) = open.remove(silent.unwrap_or(0)).and_then(|it| it.upgrade()) {
-            connection.evicted.notify_one();
-        }
+    if open.len() < MAX_CONNECTIONS {
+        return;
     }
+    let mut chosen: Vec<_> =
+        open.iter().enumerate().filter_map(|(at, it)| Some((at, it.upgrade()?))).collect();
+    keep_most_frequent(&mut chosen, |(_, it)| it.machine);
+    keep_most_frequent(&mut chosen, |(_, it)| *it.visitor.lock());
+    if let Some((at, connection)) = chosen.iter().min_by_key(|(_, it)| *it.asked.borrow()) {
+        open.remove(*at);
+        connection.evicted.notify_one();
+    }
+}
+
+fn keep_most_frequent<T>(items: &mut Vec<T>, address: impl Fn(&T) -> Option<IpAddr>) {
+    let addresses: Vec<_> = items.iter().map(address).collect();
+    let mut counts = BTreeMap::<_, usize>::new();
+    addresses.iter().for_each(|it| *counts.entry(it).or_default() += 1);
+    let most = counts.values().max();
+    let counted = std::mem::take(items).into_iter().zip(&addresses);
+    items.extend(counted.filter(|(_, address)| counts.get(address) == most).map(|(item, _)| item));
 }
 
 /// Ends when the last request is too old. A client may not read its response.
@@ -166,7 +187,9 @@ async fn converse(
     let service = service_fn(|mut request: Request<Incoming>| {
         connection.asked.send_replace(true);
         let certified = tls.as_ref().and_then(|tls| certified(tls, &chain, address));
-        request.extensions_mut().insert(Remote { address, certified });
+        let forwarded_for = lines::forwarded_for(request.headers());
+        *connection.visitor.lock() = forwarded_for.map(guesses::machine);
+        request.extensions_mut().insert(Remote { address, forwarded_for, certified });
         routes.call(request)
     });
     let mut server = http1::Builder::new();
@@ -238,6 +261,22 @@ mod tests {
         // This connection is still open, so the first answer has not waited for timeouts.
         assert!(ask(idle.pop().expect("a connection"), LAST).await.ends_with("hello"));
         assert_eq!(ask(idle.swap_remove(0), LAST).await, "", "the oldest connection is closed");
+    }
+
+    #[test]
+    fn closes_only_its_connections_when_one_visitor_floods() {
+        let from = |machine: u8, visitor: u8| {
+            let [machine, visitor] = [machine, visitor].map(|last| Some(IpAddr::from([10, 0, 0, last])));
+            Arc::new(Connection { machine, visitor: visitor.into(), ..Connection::default() })
+        };
+        let behind_the_same_proxy: Vec<_> = (0..254).map(|_| from(1, 9)).collect();
+        let with_false_names = (0..254).map(|visitor| from(2, visitor)).collect();
+        for flood in [behind_the_same_proxy, with_false_names] {
+            let honest = [from(1, 7), from(1, 7)];
+            let mut open = honest.iter().chain(&flood).map(Arc::downgrade).collect();
+            make_room(&mut open);
+            assert_eq!([&honest[0], &honest[1], &flood[0]].map(Arc::weak_count), [1, 1, 0]);
+        }
     }
 
     #[tokio::test(start_paused = true)]

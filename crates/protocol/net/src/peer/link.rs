@@ -27,7 +27,7 @@ use tokio::{
 use tracing::debug;
 
 use super::{
-    PRIVATE_KEYS, PeerError, PeerId, PeerOptions,
+    PRIVATE_KEYS, PeerError, PeerId, PeerOptions, ResponseCheck,
     refusals::Refusals,
     security::Stream,
     socket::Meter,
@@ -51,6 +51,7 @@ type Answer = Result<Bytes, PeerError>;
 
 /// A request of any API, as bytes.
 pub(super) struct Encoded {
+    key: i16,
     frame: Bytes,
     correlation_id: i32,
     /// True if the header of the response has tagged fields (KIP-482).
@@ -65,6 +66,7 @@ struct Outgoing {
 
 /// A caller that waits for a response.
 struct Waiting {
+    key: i16,
     correlation_id: i32,
     reply: oneshot::Sender<Answer>,
 }
@@ -112,7 +114,9 @@ impl Link {
         let (read, write) = tokio::io::split(stream);
         let read = BufReader::with_capacity(READ, read);
         let memory = options.response_memory.clone();
-        let reader = Reader { read, max: options.max_response_bytes, memory, pool, meter: meter.clone() };
+        let check = options.response_check.clone();
+        let reader =
+            Reader { read, check, max: options.max_response_bytes, memory, pool, meter: meter.clone() };
         Task::start("peer-connection", run(target.to_string(), reader, write, queue, closing)).detach();
         Self {
             socket,
@@ -235,7 +239,7 @@ impl Link {
         let correlation_id = self.correlation_ids.fetch_add(1, Ordering::Relaxed);
         let frame = encode_request(version, correlation_id, Some(client_id), request)?;
         let answer_has_tags = R::Response::header_version(version) >= 1;
-        Ok(Encoded { frame, correlation_id, answer_has_tags })
+        Ok(Encoded { key: R::KEY, frame, correlation_id, answer_has_tags })
     }
 
     /// Decodes the body of a response. Closes the connection if the body is malformed.
@@ -247,11 +251,11 @@ impl Link {
 
     /// Sends a request and returns the body of its response.
     pub(super) async fn exchange(&self, request: Encoded) -> Result<Bytes, PeerError> {
-        let Encoded { frame, correlation_id, answer_has_tags } = request;
+        let Encoded { key, frame, correlation_id, answer_has_tags } = request;
         let (reply, answer) = oneshot::channel();
         self.metrics.requests.add(1);
         self.metrics.bytes_out.add(frame.len() as u64);
-        let outgoing = Outgoing { frame, waiting: Waiting { correlation_id, reply } };
+        let outgoing = Outgoing { frame, waiting: Waiting { key, correlation_id, reply } };
         self.outgoing.send(outgoing).await.map_err(|_| PeerError::Disconnected)?;
         // The sender is dropped when the connection's task ends.
         let mut frame = answer.await.unwrap_or(Err(PeerError::Disconnected))?;
@@ -326,6 +330,7 @@ struct Reader {
     read: BufReader<ReadHalf<Stream>>,
     max: usize,
     memory: Option<Arc<Semaphore>>,
+    check: Option<Arc<dyn ResponseCheck>>,
     pool: Arc<BufferPool>,
     meter: Meter,
 }
@@ -341,7 +346,10 @@ impl Reader {
                 let text = "its length is invalid";
                 return reject(front(in_flight), text);
             };
-            let (correlation_id, answer) = self.answer(length).await?;
+            let is_admitted = self.check.as_ref().is_none_or(|check| {
+                in_flight.0.lock().front().is_some_and(|waiting| check.admits(waiting.key, length))
+            });
+            let (correlation_id, answer) = self.answer(length, is_admitted).await?;
             let waiting = front(in_flight);
             room.notify_one();
             match waiting {
@@ -355,12 +363,14 @@ impl Reader {
     }
 
     /// Reads or skips a response. Returns its correlation id, too.
-    async fn answer(&mut self, length: usize) -> std::io::Result<(i32, Answer)> {
-        if length > self.max {
+    async fn answer(&mut self, length: usize, is_admitted: bool) -> std::io::Result<(i32, Answer)> {
+        if length > self.max || !is_admitted {
             let mut frame = (&mut self.read).take(length as u64);
             let correlation_id = frame.read_i32().await?;
+            let mut head = vec![0; READ.min(length - 4)];
+            frame.read_exact(&mut head).await?;
             tokio::io::copy_buf(&mut frame, &mut tokio::io::sink()).await?;
-            return Ok((correlation_id, Err(PeerError::TooLong(length))));
+            return Ok((correlation_id, Err(PeerError::TooLong(length, head.into()))));
         }
         let mut frame = match self.memory.clone() {
             Some(memory) => {

@@ -323,7 +323,7 @@ async fn skips_a_long_answer_when_responses_have_a_budget() {
         Box::new(move |_, _, id| Some(framed(&[&id.to_be_bytes()[..], &vec![0; lengths.next()?]].concat())))
     };
     let (peer, count) = peer(options, play).await;
-    assert!(matches!(heartbeat(&peer).await, Err(PeerError::TooLong(_))));
+    assert!(matches!(heartbeat(&peer).await, Err(PeerError::TooLong(..))));
     let request = super::AnyRequest::new(|_| HeartbeatRequest::default());
     let answer = peer.exchange(Duration::from_secs(60), 0..=2, request).await.expect("fits");
     assert_eq!((memory.available_permits(), count.load(Ordering::SeqCst)), ((1 << 20) - 1000, 1));

@@ -57,7 +57,7 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
 
 /// Checks the password, if the request has one. This runs before the page gets its place, so that waiting
 /// attempts keep no other page from running.
-pub(crate) async fn attempt(request: &mut Request) {
+pub(crate) async fn attempt(request: &mut Request, mark: &str) {
     if !request.is_post || request.path != "/login" || request.user.is_some() {
         return;
     }
@@ -66,7 +66,7 @@ pub(crate) async fn attempt(request: &mut Request) {
     let name = request.text("user").to_owned();
     let password = request.text("password").to_owned();
     let forbidden = |text: &str| Err(PageError { status: StatusCode::FORBIDDEN, text: text.into() });
-    request.login = Some(match parts.gate.clone().log_in(&request.remote, name, password).await {
+    request.login = Some(match parts.gate.clone().log_in(&request.remote, mark, name, password).await {
         Ok(login) => {
             info!("{:?} has logged in to the console from {from}", login.user.as_str());
             let id: String = (0..4).map(|_| format!("{:016x}", (parts.random)())).collect();

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use ottla_client::{Error, FetchOptions, Found, Position, scan_records};
+use ottla_client::{Error, FetchOptions, Found, Position, scan_records, scan_skipped};
 use ottla_codec::messages::fetch_response::PartitionData;
-use ottla_records::{NO_TIMESTAMP, RecordView};
+use ottla_records::RecordView;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::{
@@ -78,9 +78,15 @@ impl Source<'_> {
             let goes_on = match self.records(before, bytes as i32).await {
                 Ok(data) if before >= data.high_watermark => return Ok(None),
                 Ok(data) => self.pass(&data, &mut offsets, each)?,
-                Err(Error::TooLong { bytes }) => {
-                    offsets.start += 1;
-                    each(&Item::too_large(before, NO_TIMESTAMP, bytes))
+                Err(Error::TooLong { bytes, head }) => {
+                    let goes_on = scan_skipped(bytes, &head, &mut offsets, &mut |found| match found {
+                        Found::TooLarge { offset, timestamp, bytes } => {
+                            each(&Item::too_large(offset, timestamp, bytes))
+                        }
+                        Found::Record(_) | Found::Earlier { .. } => true,
+                    });
+                    offsets.start += i64::from(!goes_on);
+                    goes_on
                 }
                 Err(error) => return Err(explain(error, before)),
             };

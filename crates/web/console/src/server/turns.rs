@@ -1,0 +1,166 @@
+//! Gives a page its memory and its thread (ADR 0066 and 0071).
+//!
+//! A page learns its size from its responses, and must not wait while it holds them. So a page that turns out
+//! large begins again. It then runs on the thread for records, so that such pages reuse the same memory.
+//! Only the largest ones have no limit, and run one by one.
+
+use std::{collections::BTreeMap, hash::BuildHasher as _, sync::Arc, time::Duration};
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse as _, Response},
+};
+use futures::FutureExt as _;
+use tokio::{
+    sync::{Mutex, OwnedMutexGuard, watch},
+    time::timeout,
+};
+
+use super::{PAGE_BYTES, Page, render};
+use crate::{
+    ConsoleState,
+    memory::{Intake, Share},
+    pages::export,
+    request::Request,
+};
+
+/// Maximum bytes of responses that a page counts without a share. Beyond it, the page begins again.
+const SMALL_PAGE: usize = 1 << 20;
+/// Maximum number of pages whose size is remembered. Beyond it, one is forgotten.
+const MAX_SIZES: usize = 256;
+/// Longest wait for the memory of other pages. Then the request is refused.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
+/// The same limit for the wait of a large page for the others.
+const TURN_TIMEOUT: Duration = Duration::from_secs(12);
+
+type Refusal = (StatusCode, &'static str);
+
+const BUSY: Refusal =
+    (StatusCode::TOO_MANY_REQUESTS, "Other pages use the console's memory. Try again in a moment.");
+
+/// The pages that read much metadata, or many offsets.
+#[derive(Default)]
+pub(crate) struct LargePages {
+    turn: Arc<Mutex<()>>,
+    /// The bytes that these pages have wanted last time, by a hash. The next time saves the first attempt.
+    sizes: parking_lot::Mutex<BTreeMap<u64, usize>>,
+}
+
+impl LargePages {
+    fn remember(&self, page: u64, bytes: usize) {
+        let mut sizes = self.sizes.lock();
+        sizes.remove(&page);
+        if bytes > SMALL_PAGE {
+            if sizes.len() >= MAX_SIZES {
+                sizes.pop_first();
+            }
+            sizes.insert(page, bytes);
+        }
+    }
+}
+
+/// The memory of one attempt of a page.
+struct Grant {
+    share: Option<Share>,
+    turn: Option<OwnedMutexGuard<()>>,
+    intake: Arc<Intake>,
+}
+
+/// Runs a page. `upload` is the share that a large form has got.
+pub(super) async fn run(
+    page: Page,
+    request: Request,
+    mut upload: Option<Share>,
+) -> Result<Response, Refusal> {
+    let shared = &request.shared;
+    let key =
+        shared.tokens.hash_one((&request.user, &request.path, request.text("topic"), request.text("group")));
+    let mut expected = shared.large_pages.sizes.lock().get(&key).copied().unwrap_or(0);
+    loop {
+        let grant = grant(&request, upload.take(), expected).await?;
+        let intake = grant.intake.clone();
+        let response = attempt(page, &request, grant).await;
+        let has_refused = intake.has_refused();
+        expected = intake.wanted();
+        if !request.is_change() {
+            shared.large_pages.remember(key, expected);
+        }
+        if !has_refused {
+            shared.parts.counts.pages.add(1);
+            let stopping =
+                (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
+            return Ok(response.unwrap_or_else(|| stopping.into_response()));
+        }
+    }
+}
+
+/// Waits for the memory of a page that is `expected` to count this many bytes of responses.
+async fn grant(request: &Request, upload: Option<Share>, expected: usize) -> Result<Grant, Refusal> {
+    let shared = &request.shared;
+    let medium = shared.memory.page_limit / 6;
+    let (reserved, limit, turn) = if expected <= SMALL_PAGE || upload.is_some() {
+        (0, SMALL_PAGE, None)
+    } else if expected <= medium {
+        (medium, medium, None)
+    } else {
+        let turn = timeout(TURN_TIMEOUT, shared.large_pages.turn.clone().lock_owned()).await;
+        (shared.memory.page_limit / 2, usize::MAX, Some(turn.map_err(|_| BUSY)?))
+    };
+    // A change must not run twice, and a large form cannot give its share back.
+    let limit = if request.is_change() || upload.is_some() { usize::MAX } else { limit };
+    let share = match (upload, reserved + bytes_for_records(request).unwrap_or(0)) {
+        (None, bytes @ 1..) => Some(reserve(shared, bytes).await?),
+        (upload, _) => upload,
+    };
+    Ok(Grant { share, turn, intake: Intake::new(shared.memory.intakes.clone(), reserved, limit) })
+}
+
+/// Returns `None` if the page was stopped.
+async fn attempt(page: Page, request: &Request, Grant { share, turn, intake }: Grant) -> Option<Response> {
+    let place = request.shared.pages.clone().acquire_owned().await;
+    request.shared.memory.make_room(0).await;
+    // The end of the connection drops this future, and so the receiver.
+    let (connection, _is_open) = watch::channel(());
+    let request = request.begin(connection, intake.clone());
+    let has_share = share.is_some();
+    // Long pages would block a worker.
+    let rendered = tokio::task::spawn_blocking(move || {
+        let work = async move |request: &Request| {
+            let _held = (place, share, turn);
+            Ok(render(page, request).await)
+        };
+        let work =
+            if has_share { request.with_records(work).boxed_local() } else { work(&request).boxed_local() };
+        let done = request.shared.run(async {
+            tokio::select! {
+                biased;
+                () = intake.refusal() => None,
+                // Half a change would have no line in the audit log, so a change goes on.
+                () = request.abandoned(), if !request.is_change() => None,
+                done = work => Some(done),
+            }
+        });
+        Some(done??.unwrap_or_else(|fault| (fault.status, fault.text).into_response()))
+    });
+    rendered.await.ok().flatten()
+}
+
+pub(super) async fn reserve(shared: &ConsoleState, bytes: usize) -> Result<Share, Refusal> {
+    timeout(MEMORY_TIMEOUT, shared.memory.reserve(bytes)).await.map_err(|_| BUSY)
+}
+
+/// Returns the memory that a page needs, if it holds or prints records.
+fn bytes_for_records(request: &Request) -> Option<usize> {
+    let record = request.shared.memory.record_limit;
+    request.user.as_ref()?;
+    match &*request.path {
+        // A record is in its chunk, in its batch and in its request.
+        "/topics/resend" if request.is_change() => Some(3 * record),
+        "/topics/download" => Some(record),
+        "/topics/export" => Some(export::file_limit(record)),
+        "/topics/records" | "/topics/tail" | "/topics/record" | "/topics/write" | "/topics/resend" => {
+            Some(PAGE_BYTES)
+        }
+        _ => None,
+    }
+}
