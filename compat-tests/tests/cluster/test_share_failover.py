@@ -154,18 +154,19 @@ def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
         return metrics.of(node)[metrics.sample("ottla_share_failed_loads_total")]
 
     def loads_before_any_failure() -> bool:
-        name = next(healthy)
-        assert share.State(client.connection, name, topic_id).initialize(1, start=0) == 0
+        """A single load could take the place of one that has just failed."""
         before = failures()
-        with share.Session(Connection(node), name, "a", topic_id) as session:
-            assert session.take() == {0: 1}
+        for name in [next(healthy) for _ in range(4)]:
+            assert share.State(client.connection, name, topic_id).initialize(1, start=0) == 0
+            with share.Session(Connection(node), name, "a", topic_id) as session:
+                assert session.take() == {0: 1}
         return failures() == before
 
     coordinator("stuck")
     rearrange(cluster, STATE_TOPIC, {0: [1], 1: [3]})
     until_led(cluster, STATE_TOPIC, 0, 1)
     until_led(cluster, STATE_TOPIC, 1, 3)
-    healthy = iter([name for name in map(str, range(100)) if coordinator(name) == 1])
+    healthy = iter([name for name in map(str, range(400)) if coordinator(name) == 1])
     hanging = [index for index in range(200) if coordinator("stuck", index) == 3]
     assert len(hanging) > 64
     produce(node.bootstrap, JOBS, [{"value": "job", "partition": 0}])
@@ -173,7 +174,7 @@ def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
     with share.Session(Connection(node), "stuck", "a", topic_id, hanging) as stuck:
         assert stuck.poll() == {}
         stuck.connection.send(stuck.fetch_request(MaxWaitMs=3_600_000))
-        until("a load that waits for no other one", loads_before_any_failure)
+        until("loads that wait for no other ones", loads_before_any_failure)
         until("the failures of the hanging loads", lambda: failures() >= len(hanging))
 
 
