@@ -52,7 +52,7 @@ impl Broker {
                 let producers = object.producers.at_local_start(last.offsets.end, &object.aborted);
                 let chain =
                     Chain::new(whole, object.epochs.entries(), producers, own.log_start..own.local_start);
-                let head = resumed_head(own, chain, segments.deleted_end()).ok()?;
+                let head = resumed_head(own, chain, segments, segments.deleted_end()).ok()?;
                 resume(env, replica, log, head, &object.whole_log);
             }
             Step::AttachHead(last) => {

@@ -7,7 +7,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{Step, gap_with_local_records, next_step, segment_before};
 use crate::{
-    RemoteSegment, SegmentId, Segments,
+    RemoteSegment, SegmentId, SegmentState, Segments,
     scan::{Chain, Scan, SegmentObjects},
 };
 
@@ -71,19 +71,23 @@ pub fn plan<'a>(
     }
 }
 
-/// Returns the head that replaces `log` in [`Step::ContinueAfter`].
+/// Returns the head that replaces `log` in [`Step::ContinueAfter`]. `known` is the catalog.
 ///
 /// # Errors
 /// A gap of the bucket in which the log has the only copy of records.
 pub fn resumed_head(
     log: &Lineage,
     mut chain: Chain,
+    known: &Segments,
     deleted_end: Offset,
 ) -> Result<RemoteHead, Range<Offset>> {
     if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
         return Err(gap.clone());
     }
-    // Old metadata hands out producer ids again. A new producer's batches would then pass for duplicates.
-    chain.head.producers.expire(Millis(0), i64::MIN);
+    // A cluster that does not know the last copy may run on old disks. It then hands out producer ids again,
+    // and a new producer's batches would pass for duplicates.
+    if chain.segments.last().and_then(|last| known.state(last.id)) != Some(SegmentState::CopyFinished) {
+        chain.head.producers.expire(Millis(0), i64::MIN);
+    }
     Ok(chain.head)
 }

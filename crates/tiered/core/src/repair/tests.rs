@@ -185,7 +185,7 @@ fn waits_when_a_damaged_segment_may_be_the_last() {
 }
 
 #[test]
-fn forgets_producers_when_it_resumes_from_the_bucket() {
+fn forgets_producers_only_when_the_last_copy_is_unknown() {
     let mut producers = ProducerTable::default();
     let batch = BatchInfo {
         producer_id: 7,
@@ -201,7 +201,10 @@ fn forgets_producers_when_it_resumes_from_the_bucket() {
     producers.record(&batch, NOW);
     let chain =
         || Chain::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], producers.clone(), 0..0);
-    let head = resumed_head(&log(&[(1, 0)], 0..10), chain(), 0).expect("the bucket has the local records");
-    assert_eq!((head.local_start, head.producers.iter().count()), (30, 0));
-    assert_eq!(resumed_head(&log(&[(1, 0)], 0..11), chain(), 0), Err(10..20));
+    for (copies, kept) in [(0, 0), (1, 0), (2, 1)] {
+        let known = rebuilt(&log(&[(1, 0)], 30..30), &chain().segments[..copies], &[]);
+        let head = resumed_head(&log(&[(1, 0)], 0..10), chain(), &known, 0).expect("no record is only local");
+        assert_eq!((head.local_start, head.producers.len()), (30, kept));
+    }
+    assert_eq!(resumed_head(&log(&[(1, 0)], 0..11), chain(), &Segments::default(), 0), Err(10..20));
 }

@@ -47,7 +47,7 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
         Step::SkipEpochs(used) => return skip_epochs(shared, held, used).await.map(|()| false),
         Step::ContinueAfter(last) => {
             let end = last.offsets.end;
-            read_head(shared, log, whole, end, deleted_end).await?
+            read_head(shared, log, whole, end, (&known, deleted_end)).await?
         }
         Step::StartAt(start) => RemoteHead::empty_at(start),
         Step::AttachHead(last) => return attach_head(shared, held, log, last, &whole).await.map(|()| true),
@@ -104,7 +104,7 @@ async fn read_head(
     log: &Lineage,
     whole: Vec<RemoteSegment>,
     end: Offset,
-    deleted_end: Offset,
+    (known, deleted_end): (&Segments, Offset),
 ) -> Result<RemoteHead, String> {
     let read = scan::chain(&shared.bucket, whole, log.log_start..log.local_start).await;
     let (chain, problems) = read.map_err(|error| error.to_string())?;
@@ -112,7 +112,7 @@ async fn read_head(
         let damage = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
         return Err(format!("{damage}. {MEND_OBJECTS}"));
     }
-    resumed_head(log, chain, deleted_end).map_err(|gap| {
+    resumed_head(log, chain, known, deleted_end).map_err(|gap| {
         format!(
             "the bucket lacks the offsets {} to {}, and the outdated local log has some of them. Restore the \
              objects, or stop the broker and move the partition's directory away",
