@@ -46,6 +46,8 @@ pub struct Session {
     pub(crate) quotas: Option<Arc<MeteredClient>>,
     /// Refusals that send the client to another broker. `None` on the listeners of a controller.
     pub(crate) refusals: Option<Arc<Refusals>>,
+    /// True if the last request only reads, and may take long. It then ends with its connection at once.
+    pub(crate) is_querying: bool,
 }
 
 impl Session {
@@ -68,6 +70,7 @@ impl Session {
             logins: connection.logins,
             quotas: None,
             refusals: None,
+            is_querying: false,
         }
     }
 

@@ -150,6 +150,7 @@ impl Router {
             return Err(format!("{} has no version {version}", entry.served.name));
         }
         let head = header::parse(&mut frame).map_err(|e| e.to_string())?;
+        session.is_querying = key == api::LIST_OFFSETS;
         let mut relays = Vec::new();
         if let Some(user) = session.client.user.get() {
             session.principal = Some(user.principal.clone());
@@ -245,7 +246,7 @@ impl FrameService for Router {
 
     // The fetch of a dead consumer would acquire records, and use up their deliveries.
     fn ends_with_peer(&self, session: &Session) -> bool {
-        session.client.has_at_close(Purpose::ShareSessions)
+        session.is_querying || session.client.has_at_close(Purpose::ShareSessions)
     }
 
     fn work(&self, session: &Session, frame: &Bytes) -> Work {

@@ -55,8 +55,14 @@ impl Searches {
         memory: &Arc<SearchMemory>,
     ) -> Reply<ListOffsetsResponse> {
         let began = Instant::now();
+        let mut downloads = 0;
         open.retain(|search| {
-            began.elapsed() > FIRST_STEP || self.attempt(search, search.claim(memory)).is_some()
+            if began.elapsed() > FIRST_STEP {
+                return true;
+            }
+            let wait = self.attempt(search, search.claim(memory));
+            downloads += usize::from(matches!(wait, Some(Wait::Download)));
+            wait.is_some()
         });
         if open.is_empty() {
             return Reply::Now(self.response);
@@ -64,7 +70,10 @@ impl Searches {
         let answers: usize =
             self.response.topics.iter().map(|topic| size_of_val(&topic.partitions[..])).sum();
         let holds = answers + size_of_val(&open[..]);
-        Reply::later(self.finish(open, memory.clone())).holding(holds)
+        let is_remote = downloads == open.len();
+        let reply = Reply::later(self.finish(open, memory.clone())).holding(holds);
+        // A search on the disk must not find the records of the connection's later requests (ADR 0017).
+        if is_remote { reply } else { reply.before_next_request() }
     }
 
     /// Repeats the searches after each download, until all have an answer or the deadline has passed.
