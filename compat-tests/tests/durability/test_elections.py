@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from harness.disks import logs
 from harness.disks.calls import failing_calls
 from harness.disks.logs import DAMAGES
 from harness.disks.machines import QUICK
@@ -95,7 +96,10 @@ def test_keeps_later_records_when_others_are_stopped(new_machines):
     machines.boot()
     numbers.until_in_sync()
     assert numbers.read(28) == kept
-    assert numbers.stored(lagging)[-8:] == kept[-8:]
+    numbers_in = lambda files: [int(record.value) for record in logs.read(sorted(files)).records]
+    assert numbers_in(lagging.segments(TOPIC)) == kept
+    machines.until("the warning", lambda: "may have the only copy" in lagging.log)
+    assert numbers_in(lagging.data.glob("*-stray/*.log")) == list(range(15, 20))
 
 
 @pytest.mark.long

@@ -147,6 +147,38 @@ def test_serves_lost_first_segment_when_log_is_ahead(start):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("local_bytes", ["-2", "1"], ids=["local", "offloaded"])
+def test_keeps_copies_when_a_later_lost_segment_has_none(start, local_bytes):
+    """The marker of an aborted transaction is lost. Its producer commits another one in the remaining log."""
+    broker = start()
+    history = tiering.History(broker, tiering.create(broker, "orders", {"local.retention.bytes": local_bytes}))
+    history.fill(5)
+    history.write(1)
+    history.fill(5)
+    history.end(1, commit=False)
+    tiering.until_offset(broker, "orders", LAST_TIERED, 9)
+    tiering.until_remote(broker, "orders", 10 if local_bytes == "1" else 0)
+    keep_local = {"local.retention.bytes": "-2", "local.retention.ms": "-2"}
+    tiering.configure(broker, "orders", keep_local | {"remote.log.copy.disable": "true"})
+    history.fill(15)
+    history.write(1)
+    history.end(1, commit=True)
+    broker.terminate()
+    files = {int(file.stem): file for file in (broker.data / "orders-0").glob("*.log")}
+    for base in files.keys() & {0, 10}:
+        files.pop(base).unlink()
+    history.written = [at for at in history.written if not 10 <= at < min(files)]
+    for _ in range(2):
+        tiering.until_served(broker.start(), "orders")
+        assert tiering.offset(broker, "orders", EARLIEST) == 0
+        history.check()
+        broker.kill()
+    tiering.configure(broker.start(), "orders", {"remote.log.copy.disable": "false", "local.retention.bytes": "1"})
+    tiering.until_remote(broker, "orders", max(files))
+    history.check()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("lost", [["orders"], ["orders", METADATA_TOPIC]], ids=["log", "both"])
 @pytest.mark.parametrize("below", [20, 30])
 def test_keeps_records_deleted_when_log_is_lost(start, store, lost, below):

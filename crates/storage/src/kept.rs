@@ -124,7 +124,7 @@ fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), Fault> {
     sync_path(to)
 }
 
-/// True if the log has each batch of a file from `start` on, with the same offsets, leader epoch and checksum.
+/// True if the log has each batch of a file from `start` on, with the same header.
 fn has_all_batches(log: &Arc<LogReader>, path: &Path, base: Offset, start: Offset) -> Result<bool, Fault> {
     let file = File::open(path).map_err(Fault::io("open", path))?;
     let size = file.metadata().map_err(Fault::io("read the size of", path))?.len();

@@ -2,8 +2,10 @@
 
 use std::{fs, path::PathBuf, sync::Arc};
 
-use ottla_replica_core::recovery::Loss;
-use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
+use ottla_replica_core::{Holes, recovery::Loss};
+use ottla_storage::{
+    Collect, DirOptions, KeptSegments, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader,
+};
 use ottla_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -169,6 +171,49 @@ fn reports_a_removed_directory_until_it_is_forgotten() {
     dir.forget_missing(&partition()).expect("forgets");
     drop(dir);
     assert_eq!(load().1, []);
+}
+
+#[test]
+fn serves_kept_batches_when_the_topic_is_the_same() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    KeptSegments::new(&log).add(&log, 4).expect("keeps");
+    log.truncate_to(4).expect("truncates");
+    for offset in [4, 7] {
+        assert_eq!(log.reader().read_unconfirmed(offset, 1), Some(simple(offset, 1000).to_bytes()));
+    }
+    dir.remove_log(log).expect("removes");
+    let other = TopicId(uuid::Uuid::from_u128(!topic_id().0.as_u128()));
+    let log = dir.create_log(&partition(), other, Arc::new(config())).expect("creates");
+    assert_eq!(log.reader().read_unconfirmed(7, 1), None);
+}
+
+#[test]
+fn keeps_offloaded_segment_when_the_bucket_may_lack_it() {
+    for (holes, stays) in [(Holes::default(), false), (Holes::decode(&[1; 13]).expect("one hole"), true)] {
+        let files = TestDir::new();
+        let (_dir, mut log) = create(&files);
+        log.set_holes(&holes, false).expect("stores");
+        let mut kept = KeptSegments::new(&log);
+        kept.add(&log, 4).expect("keeps");
+        log.offload(6, Default::default()).expect("offloads");
+        while kept.release_next(&log.reader(), Offset::MAX).expect("compares") {}
+        assert_eq!((kept.has_rest(), kept.remove_if_empty()), (stays, !stays));
+    }
+}
+
+#[test]
+fn prepends_again_when_a_crash_has_come_before_the_head() {
+    let files = closed();
+    for base in [0, 3] {
+        damage(&files, base, None);
+    }
+    for _ in 0..2 {
+        let (_dir, mut log) = reopen(&files);
+        assert_eq!(log.loss().and_then(|loss| loss.hole), Some(0));
+        log.prepend(&[simple(4, 10), simple(5, 10)]).expect("prepends");
+        assert_eq!(log.reader().batches_from(4).map_while(Result::ok).count(), 6);
+    }
 }
 
 #[test]

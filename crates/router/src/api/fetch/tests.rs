@@ -137,6 +137,7 @@ fn at_version(mut response: FetchResponse, version: i16) -> FetchResponse {
                 partition.diverging_epoch = EpochEndOffset::default();
                 partition.current_leader = LeaderIdAndEpoch::default();
                 partition.snapshot_id = SnapshotId::default();
+                partition.unknown_tagged_fields.clear();
             }
         }
     }

@@ -1,0 +1,111 @@
+"""Replicas agree about the hole of an elected log, and give up no healthy copy (docs/adr/0069, docs/adr/0062)."""
+
+import pytest
+
+from harness.checks.chaos import reassign
+from harness.disks import logs, rot
+from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
+from harness.nodes import view
+
+pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")]
+
+SETTINGS = rot.COLD | rot.NO_SCRUB | {"min.insync.replicas": "1"}
+ALL, HOLE = list(range(28)), [7, 8, 9]
+REST = [number for number in ALL if number not in HOLE]
+
+
+def numbers_in(files) -> list[int]:
+    return [int(record.value) for record in logs.read(sorted(files)).records]
+
+
+def filled(machines, replicas: list[int]) -> Numbers:
+    numbers = Numbers(machines, replicas, FIVE_PER_SEGMENT)
+    numbers.write(len(ALL))
+    return numbers
+
+
+def make_hole(node) -> None:
+    """The hole begins inside a segment, which a follower then cuts in place."""
+    file, position, _ = rot.spots(*node.segments(TOPIC))[HOLE[0]]
+    file.write_bytes(file.read_bytes()[:position])
+
+
+def elect(numbers: Numbers, node) -> None:
+    numbers.machines.boot(node)
+    numbers.elect_uncleanly()
+    numbers.machines.until("the election", lambda: numbers.leader(node) == node.number)
+
+
+def until_in_sync(numbers: Numbers, node) -> None:
+    in_sync = lambda: (numbers.client.partitions(node, TOPIC) or {}).get(PARTITION, {}).get("IsrNodes", [])
+    numbers.machines.until(f"{node} to be in sync", lambda: node.number in in_sync())
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_followers_take_the_hole_when_they_return(tmp_path, policy):
+    """The last follower learns of the hole from the first one, which has restarted since."""
+    with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
+        (elected, first, last), numbers = machines.brokers, filled(machines, [2, 3, 4])
+        config = {"cleanup.policy": policy, "min.compaction.lag.ms": str(2**60)}
+        view.configure(elected, view.TOPIC_CONFIGS, TOPIC, config)
+        machines.terminate(last, first, elected)
+        make_hole(elected)
+        elect(numbers, elected)
+        machines.boot(first)
+        until_in_sync(numbers, first)
+        machines.terminate(elected, first)
+        machines.boot(first, last)
+        until_in_sync(numbers, last)
+        assert [numbers_in(node.segments(TOPIC)) for node in machines.brokers] == [REST] * 3
+        assert numbers.read(len(ALL)) == REST
+        machines.until_logged(last, "may have the only copy")
+        assert numbers_in(last.data.glob("*-stray/*.log")) == [5, 6, *HOLE]
+
+
+def test_fills_the_hole_when_a_whole_log_is_elected_later(tmp_path):
+    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+        (elected, whole), numbers = machines.brokers, filled(machines, [2, 3])
+        machines.terminate(whole, elected)
+        make_hole(elected)
+        elect(numbers, elected)
+        assert numbers.read(len(ALL)) == REST
+        machines.terminate(elected)
+        elect(numbers, whole)
+        machines.boot()
+        numbers.assert_everywhere(len(ALL))
+
+
+@pytest.mark.parametrize("damaged", [10, 22])
+def test_repairs_leader_when_the_copy_is_after_a_hole(tmp_path, damaged):
+    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+        (leader, follower), numbers = machines.brokers, filled(machines, [2, 3])
+        machines.terminate(follower)
+        make_hole(follower)
+        rot.spots(*leader.segments(TOPIC))[damaged].flip("value")
+        machines.boot()
+        numbers.assert_everywhere(len(ALL))
+
+
+def test_move_waits_when_the_fresh_copy_is_damaged_too(tmp_path):
+    with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
+        (removed, staying, fresh), numbers = machines.brokers, filled(machines, [2, 3])
+        machines.terminate(staying)
+        reassign(machines, TOPIC, {0: [3, 4]})
+        until_in_sync(numbers, fresh)
+        for node in staying, fresh:
+            rot.spots(*node.segments(TOPIC))[7].flip("value")
+        machines.boot()
+        machines.until("the move", lambda: not removed.segments(TOPIC))
+        assert ALL in (numbers.stored(staying), numbers.stored(fresh))
+
+
+def test_cancellation_waits_when_the_old_copy_is_damaged(tmp_path):
+    with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
+        (old, fresh, absent), numbers = machines.brokers, filled(machines, [2])
+        machines.terminate(absent)
+        reassign(machines, TOPIC, {0: [3, 4]})
+        until_in_sync(numbers, fresh)
+        rot.spots(*old.segments(TOPIC))[7].flip("value")
+        reassign(machines, TOPIC, {0: None})
+        machines.until("the cancellation", lambda: not fresh.segments(TOPIC))
+        assert numbers.stored(old) == ALL
