@@ -131,6 +131,8 @@ pub(crate) struct Log {
     pub(crate) holes: Holes,
     /// The healthy batches in `-stray` directories.
     kept: Vec<Batch>,
+    /// True once the log has passed a scrub for a move.
+    pub(crate) is_scrubbed: bool,
     /// `replication-offset-checkpoint`.
     high_watermark: Offset,
 }

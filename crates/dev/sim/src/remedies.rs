@@ -67,11 +67,21 @@ fn restore_last_copies(world: &mut World) {
                         .removals(*tp)
                         .iter()
                         .skip(log.damage[last].removals)
-                        .any(|from| from <= last);
+                        .any(|offsets| offsets.contains(last));
                 // Compacted logs cannot be merged, so two with such damage do not help each other.
-                let mut others = world.nodes.iter().filter(|(other, _)| *other != id);
+                let is_stuck = |node: &_| {
+                    world
+                        .nodes
+                        .get(node)
+                        .and_then(|it| it.disk.logs.get(tp))
+                        .is_some_and(Log::must_start_over)
+                };
+                let assigned = world.oracle.image.partition_by_id(tp.topic, tp.partition);
                 let is_mutual = !log.damage[last].is_copyable
-                    && others.any(|(_, other)| other.disk.logs.get(tp).is_some_and(Log::must_start_over));
+                    && assigned.is_some_and(|it| {
+                        it.isr.iter().all(is_stuck)
+                            && it.replicas.iter().any(|other| other != id && is_stuck(other))
+                    });
                 *last < world.oracle.deleted_before(*tp)
                     || ((has_lost_copy || is_mutual) && !has_source(*last))
             };

@@ -119,6 +119,7 @@ impl Broker {
             }
             self.with_replica(env, disk, tp, |replica, env, log| {
                 log.damage.values_mut().for_each(|damage| damage.is_found = true);
+                log.is_scrubbed |= log.damage.is_empty();
                 if log.damage.is_empty() {
                     replica.on(env, log, Event::Scrubbed { leader_epoch })
                 } else {

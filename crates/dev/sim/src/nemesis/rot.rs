@@ -53,9 +53,10 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     })?;
     let replica = world.nodes[&victim].broker.as_ref().and_then(|it| it.replicas.get(&tp));
     // The report of a stopped leader may still be on its way.
-    let follows_scrub = replica.map_or(partition.leader == victim && partition.awaits_sync(), |it| {
-        it.partition.awaited_sync().is_some()
-    });
+    let follows_scrub = world.nodes[&victim].disk.logs[&tp].is_scrubbed
+        && replica.map_or(partition.leader == victim && partition.awaits_sync(), |it| {
+            it.partition.awaited_sync().is_some()
+        });
     let damage = Damage {
         follows_scrub,
         is_copyable: world.rng.permille(750),

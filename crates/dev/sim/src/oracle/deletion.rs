@@ -10,7 +10,10 @@ impl History {
     /// True if `log` has the committed record at `offset`, or was allowed to delete it.
     pub(super) fn is_in(&self, log: &Log, offset: Offset) -> bool {
         let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
-        let has = || log.entry(offset).unwrap_or(Entry::GAP) == committed || self.has_two_copies(offset);
+        let has = || match log.entry(offset) {
+            Some(entry) => entry == committed || self.may_fill(offset),
+            None => committed == Entry::GAP || self.has_two_copies(offset),
+        };
         let is_deleted = || offset < self.deleted || self.deleted_late.contains(&(offset, committed));
         (offset < log.start() && is_deleted()) || (offset < log.end() && has())
     }

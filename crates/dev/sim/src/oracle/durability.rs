@@ -20,6 +20,8 @@ pub(crate) enum Cause {
     LostFiles,
     /// Damage has made the replica start over.
     Damage,
+    /// The follower has moved the records to a `-stray` directory, because its leader has other holes.
+    SetAside,
 }
 
 /// Records that a node has lost, and not synced again.
@@ -28,6 +30,12 @@ struct Hit {
     node: NodeId,
     offsets: Range<Offset>,
     cause: Cause,
+}
+
+impl Hit {
+    fn removes_files(&self) -> bool {
+        matches!(self.cause, Cause::LostFiles | Cause::SetAside)
+    }
 }
 
 /// The acknowledgements of one partition, and the faults that hit its logs.
@@ -40,9 +48,9 @@ pub(super) struct Durability {
     /// The offset up to which each replica has had the committed records.
     held: BTreeMap<NodeId, Offset>,
     hits: Vec<Hit>,
-    /// The first offset of each allowed removal of copies: by an election that has lost records, or by the
+    /// The offsets of each allowed removal of copies: by an election that has lost records, or by the
     /// cancellation of an unfinished copy.
-    pub(super) removals: Vec<Offset>,
+    pub(super) removals: Vec<Range<Offset>>,
 }
 
 impl Durability {
@@ -59,6 +67,11 @@ impl Durability {
     /// Notes that `node` removes the records from `offset` on, by a checked move or truncation.
     pub(super) fn gives_up(&mut self, node: NodeId, offset: Offset) {
         self.held.entry(node).and_modify(|held| *held = offset.min(*held));
+    }
+
+    /// True if `node` was in sync with the record at `offset`.
+    pub(super) fn has_held(&self, node: NodeId, offset: Offset) -> bool {
+        self.held.get(&node).is_some_and(|held| *held > offset)
     }
 
     /// True if a fault has taken the record at `offset` from `node`.
@@ -91,7 +104,12 @@ impl Durability {
 
     /// Notes that a follower has these offsets only in a `-stray` directory, until it has fetched them again.
     pub(super) fn set_aside(&mut self, node: NodeId, offsets: Range<Offset>) {
-        self.hits.push(Hit { node, offsets, cause: Cause::LostFiles });
+        self.hits.push(Hit { node, offsets, cause: Cause::SetAside });
+    }
+
+    /// True if `node` has set the record at `offset` aside.
+    pub(super) fn is_set_aside(&self, node: NodeId, offset: Offset) -> bool {
+        self.hits_at(offset).any(|hit| hit.node == node && hit.cause == Cause::SetAside)
     }
 
     fn hits_at(&self, offset: Offset) -> impl Iterator<Item = &Hit> {
@@ -238,7 +256,7 @@ impl Oracle {
         let waiting = all.filter_map(|(topic, (index, partition))| {
             // A partition has no history if its first leader has died before it led.
             let history = self.partitions.get(&TopicPartitionId { topic: topic.id, partition: index });
-            let has_lost_files = history.is_some_and(|it| it.durability.lacks_files());
+            let has_lost_files = history.is_some_and(|it| it.durability.hits.iter().any(Hit::removes_files));
             let has_dead = self.balance.dead.iter().any(|node| partition.is_replica(*node));
             (!partition.has_leader() && (has_lost_files || has_dead))
                 .then(|| (Arc::clone(&topic.name), index))
@@ -246,17 +264,15 @@ impl Oracle {
         waiting.min()
     }
 
-    /// Returns the first offset of each allowed removal of copies, oldest first.
-    pub(crate) fn removals(&self, tp: TopicPartitionId) -> &[Offset] {
+    /// Returns the offsets of each allowed removal of copies, oldest first.
+    pub(crate) fn removals(&self, tp: TopicPartitionId) -> &[Range<Offset>] {
         self.partitions.get(&tp).map_or(&[], |history| &history.durability.removals)
     }
 
     /// True if another node than `node` has lost the record at `offset` with its files or its life.
     pub(crate) fn is_destroyed_beside(&self, node: NodeId, tp: TopicPartitionId, offset: Offset) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| it.durability.hits_at(offset));
-        hits.any(|hit| {
-            hit.node != node && (hit.cause == Cause::LostFiles || self.balance.dead.contains(&hit.node))
-        })
+        hits.any(|hit| hit.node != node && (hit.removes_files() || self.balance.dead.contains(&hit.node)))
     }
 }
 

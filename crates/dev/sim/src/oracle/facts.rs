@@ -50,7 +50,7 @@ impl Oracle {
         let tps: Vec<_> = touched(&self.image, &batch.facts).into_iter().map(|(tp, _)| tp).collect();
         self.check_moves(&before, &tps)?;
         self.note_removed(&before, &tps);
-        self.note_elections(&before, &tps);
+        self.note_elections(&before, &tps, disks);
         self.check_registrations(&batch.facts, disks)?;
         self.check_joins(&before, &batch.facts, disks)
     }

@@ -14,6 +14,11 @@ impl History {
         offset < self.remote_end && self.was_in_gap(offset)
     }
 
+    /// True if the bucket may have a record in the committed gap at `offset`.
+    pub(super) fn may_fill(&self, offset: Offset) -> bool {
+        self.is_gap(offset) && self.has_two_copies(offset)
+    }
+
     /// True if a leader may have had no record at this committed offset.
     pub(super) fn may_skip(&self, offset: Offset) -> bool {
         self.is_gap(offset)
@@ -49,6 +54,10 @@ impl Oracle {
                 "truncated-committed",
                 format!("{tp:?}: eligible node {node} gives up {offsets:?}"),
             );
+        }
+        if !history.unclean.has_election {
+            let what = format!("{tp:?}: node {node} gives up {offsets:?}, although all elections were clean");
+            return wrong("truncated-committed", what);
         }
         history.durability.set_aside(node, offsets.clone());
         Ok(())

@@ -47,7 +47,7 @@ impl Risks {
 }
 
 impl Oracle {
-    /// True if another batch at `base` has the producer epoch and sequences of `sent`, and the coordinator has
+    /// True if another batch at `base` has the epoch and sequences of `sent`, and the coordinator has
     /// lost that epoch. It then hands the epoch out again, and no leader can tell the two batches apart.
     pub(super) fn has_twin(
         &self,

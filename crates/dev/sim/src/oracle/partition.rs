@@ -130,7 +130,7 @@ impl History {
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
             let is_lost = self.unclean.is_lost(offset, content, index);
             // A later leader may have the batch in the place of a gap, and answers its retry as a duplicate.
-            if entry != Some((content, index)) && !is_lost && !self.has_two_copies(offset) {
+            if entry != Some((content, index)) && !is_lost && !self.may_fill(offset) {
                 let what = format!(
                     "{tp:?}: node {from} acknowledged batch {content} at {offset}; committed is {entry:?}"
                 );
@@ -165,7 +165,7 @@ impl History {
                     Entry { leader_epoch: batch.leader_epoch, content: batch.content, index: offset - base };
                 let committed = self.committed.get(at(offset)).map(|(entry, _)| *entry);
                 let lost = self.unclean.is_lost(offset, entry.content, entry.index);
-                if committed != Some(entry) && !lost && !self.has_two_copies(offset) {
+                if committed != Some(entry) && !lost && !self.may_fill(offset) {
                     let what =
                         format!("{tp:?}: a consumer read {entry:?} at {offset}; committed is {committed:?}");
                     return wrong("consumed-is-committed", what);
@@ -198,10 +198,11 @@ impl History {
         // leader if its batches were deleted before the leader could copy them.
         let first = if self.unclean.has_happened() { facts.first_sequence } else { 0 };
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
-        // A replica that was behind the bucket forgets its producers (docs/tiered-storage.md).
+        // The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
+        // election can take all of these.
         let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&facts.producer_id));
-        let deleted = if self.unclean.has_happened() { self.deleted.max(self.skipped) } else { self.deleted };
-        let forgotten = lacking.map(|(offset, _)| *offset).fold(deleted, Offset::max);
+        let skipped = lacking.map(|(offset, _)| *offset).fold(self.skipped, Offset::max);
+        let forgotten = if self.unclean.has_happened() { self.deleted.max(skipped) } else { self.deleted };
         // A batch behind a gap is committed again. It was checked against the losses of its own time.
         let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
         if *next != facts.first_sequence && *end > forgotten && !is_checked {
@@ -353,12 +354,12 @@ impl Oracle {
         if history.awaits_unclean() {
             return Ok(());
         }
-        match history.lacks(disks.log(member, tp), from, to) {
-            Some(offset) if self.damaged.contains(&member) && history.durability.is_hit(member, offset) => {
-                Ok(())
-            }
+        let log = disks.log(member, tp);
+        let is_excused = |offset| self.damaged.contains(&member) && history.durability.is_hit(member, offset);
+        let mut lacked = (from..to.min(history.end())).filter_map(|at| history.lacks(log, at, at + 1));
+        match lacked.find(|offset| !is_excused(*offset)) {
             Some(offset) => {
-                let has = disks.log(member, tp).map(|log| log.start()..log.end());
+                let has = log.map(|log| log.start()..log.end());
                 let deleted = history.deleted;
                 let what = format!(
                     "{tp:?}: node {member} is in sync with {has:?} and lacks the committed record at {offset}; \

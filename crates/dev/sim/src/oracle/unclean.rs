@@ -43,6 +43,8 @@ pub(super) struct Unclean {
     pub(super) damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
+    /// True once any election from outside the eligible replicas is committed.
+    pub(super) has_election: bool,
     /// Offsets in the gaps of elected logs, each with the epoch of the last such election.
     gaps: BTreeMap<Offset, LeaderEpoch>,
     /// Committed batches behind a gap of the elected log, by base offset and content, until they are
@@ -94,9 +96,24 @@ impl History {
         lacked.unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }
 
+    /// Checks that the faults explain each committed record from `from` on that no disk has.
+    fn check_vanished(
+        &self,
+        tp: TopicPartitionId,
+        from: Offset,
+        always: bool,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        let is_stored = |offset| {
+            disks.0.keys().filter_map(|node| disks.log(*node, tp)).any(|log| self.is_in(log, offset))
+        };
+        let mut vanished = (from..self.end()).filter(|offset| !self.is_gap(*offset) && !is_stored(*offset));
+        vanished.try_for_each(|offset| self.durability.check_loss(tp, offset, always))
+    }
+
     /// True if no election can know that the record at `offset` beats the newer one in `elected`. A still
-    /// later leader has committed it, and has lost its disk or stays away. No `due` replica has a trace of
-    /// that leader.
+    /// later leader has committed it, and has lost its disk or stays away. No other `due` replica was in
+    /// sync then, and none has a trace of that leader.
     fn is_untraceable(
         &self,
         tp: TopicPartitionId,
@@ -114,6 +131,9 @@ impl History {
         };
         elected.entry(offset).is_some_and(is_between)
             && self.leaders.get(&epoch).is_some_and(is_gone)
+            && due
+                .iter()
+                .all(|node| !self.durability.has_held(*node, offset) || self.durability.is_hit(*node, offset))
             && !due.iter().filter_map(|node| disks.log(*node, tp)).any(has_trace)
     }
 
@@ -213,7 +233,9 @@ impl Oracle {
             if !election.allowed && kept < history.end() {
                 let has_more = |other: &&NodeId| {
                     let log = disks.log(**other, tp);
-                    history.kept_by(log) > kept && log.and_then(Log::hole).is_none_or(|hole| hole > kept)
+                    let is_set_aside =
+                        log.and_then(Log::hole).is_some() && history.durability.is_set_aside(**other, kept);
+                    history.kept_by(log) > kept && !is_set_aside
                 };
                 if let Some(other) = election.due.iter().find(has_more)
                     && !history.is_untraceable(tp, kept, log, &election.due, disks)
@@ -229,10 +251,11 @@ impl Oracle {
                 {
                     history.durability.check_loss(tp, record, self.variant.always_syncs)?;
                 }
+                history.check_vanished(tp, kept, self.variant.always_syncs, disks)?;
             }
             let fork = history.lacks(Some(log), 0, Offset::MAX);
             let loses = fork.is_some();
-            history.durability.removals.extend(fork);
+            history.durability.removals.extend(fork.map(|fork| fork..Offset::MAX));
             // An old leader that stays away may still commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
             // The leader was away during an earlier election, and still has the records that were lost then.
@@ -283,7 +306,7 @@ impl Oracle {
     }
 
     /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
-    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId]) {
+    pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId], disks: &Disks<'_>) {
         for tp in tps {
             let (Some(old), Some(after)) = (
                 before.partition_by_id(tp.topic, tp.partition),
@@ -292,8 +315,11 @@ impl Oracle {
                 continue;
             };
             let is_unfinished = |node: &NodeId| !(old.is_in_sync(*node) && old.awaits_sync());
-            if old.adding_replicas.iter().any(|node| !after.is_replica(*node) && is_unfinished(node)) {
-                self.partitions.entry(*tp).or_default().durability.removals.push(0);
+            for node in
+                old.adding_replicas.iter().filter(|node| !after.is_replica(**node) && is_unfinished(node))
+            {
+                let copied = disks.log(*node, *tp).map(|log| log.start()..log.end());
+                self.partitions.entry(*tp).or_default().durability.removals.extend(copied);
             }
             let new_leader = after.has_leader() && after.leader_epoch != old.leader_epoch;
             let new_member = after.isr.iter().any(|member| !old.is_in_sync(*member));
@@ -328,6 +354,7 @@ impl Oracle {
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
             let skips_replicas = due.len() < after.replicas.len()
                 || unclean.awaited.iter().any(|earlier| earlier.skips_replicas);
+            unclean.has_election = true;
             unclean.skipped_logs |= allowed || skips_replicas;
             unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, skips_replicas });
             self.recoveries += usize::from(!allowed);
