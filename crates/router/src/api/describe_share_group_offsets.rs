@@ -95,8 +95,11 @@ impl Handler for DescribeShareGroupOffsets {
                 groups.push(group);
             }
             let summaries = summaries(&store, LARGE_ANSWERS.run(|| keys(&groups, &image))).await;
-            let with_lag: BTreeSet<TopicPartitionId> =
-                summaries.iter().filter(|(_, found)| has_lag(found)).map(|(key, _)| key.partition).collect();
+            let with_lag: BTreeSet<TopicPartitionId> = summaries
+                .iter()
+                .filter(|(_, found)| shows_lag(ctx.api_version) && has_lag(found))
+                .map(|(key, _)| key.partition)
+                .collect();
             let ends = log_ends.of(&image, with_lag, Side::HighWatermark).await;
             LARGE_ANSWERS.run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &ends)));
             Response::default().with_groups(groups)
@@ -200,6 +203,11 @@ fn has_lag(summary: &StateSummary) -> bool {
 }
 
 /// Writes start offsets and lags into the partitions of a group.
+/// True if the response has the lag (KIP-1226). Brokers ask each other without it, which needs no log ends.
+fn shows_lag(version: i16) -> bool {
+    version >= 1
+}
+
 fn fill(group: &mut Group, summaries: &Summaries, ends: &Ends) {
     let id = shared(&group.group_id);
     for topic in &mut group.topics {

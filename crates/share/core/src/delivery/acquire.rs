@@ -225,6 +225,9 @@ impl SharePartition {
         let deliverable = self.records.active_within(cursor..known_end).find(|(offsets, entry)| {
             entry.is_deliverable() && self.acquirable(offsets.start, entry.count, follows_records) > 0
         });
+        if deliverable.as_ref().is_some_and(|(_, entry)| self.lacks_lock(entry.count)) {
+            return None;
+        }
         let found = deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
         found.or_else(|| (cursor <= end && self.room() > 0).then_some(end))
     }

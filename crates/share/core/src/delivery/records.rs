@@ -21,6 +21,8 @@ pub(super) const ALL: Range<Offset> = Offset::MIN..Offset::MAX;
 struct Counts {
     open: i64,
     delivered: i64,
+    /// Records that members hold.
+    held: i64,
     archiving: i64,
     waiting: i64,
     blocked: i64,
@@ -34,6 +36,7 @@ impl Counts {
         }
         self.open += records;
         self.delivered += if entry.count > 0 { records } else { 0 };
+        self.held += if entry.lock().is_some() { records } else { 0 };
         match entry.state {
             State::Archiving(_) => self.archiving += records,
             State::Waiting(_) if entry.is_resting() => self.waiting += records,
@@ -75,9 +78,14 @@ impl Records {
     }
 
     pub(super) fn numbers(&self) -> Numbers {
-        let Counts { open, delivered, archiving, waiting, blocked } = self.counts;
+        let Counts { open, delivered, archiving, waiting, blocked, .. } = self.counts;
         let ranges = self.active.len() + self.resting.len();
         Numbers { start: self.start, end: self.end, open, delivered, archiving, waiting, blocked, ranges }
+    }
+
+    /// Returns the number of records that members hold.
+    pub(super) fn held(&self) -> i64 {
+        self.counts.held
     }
 
     /// Returns the entries in work, in order.

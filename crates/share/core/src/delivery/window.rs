@@ -81,9 +81,13 @@ impl SharePartition {
         let busiest = self.keys.as_ref().and_then(|keys| keys.awaited().max_by_key(|(_, waiting)| *waiting));
         let has_failed = |offset| self.records.at(offset).is_some_and(|(_, entry)| entry.has_failed());
         let (room, limit) = self.tightest_limit();
-        let advances = count(|entry| entry.is_deliverable() || matches!(entry.state, State::Finished(_))) > 0;
+        let advances = count(|entry| matches!(entry.state, State::Finished(_))) > 0
+            || self
+                .records
+                .active()
+                .any(|(_, entry)| entry.is_deliverable() && !self.lacks_lock(entry.count));
         Obstacles {
-            held: count(|entry| entry.lock().is_some()),
+            held: self.records.held(),
             retries: self.numbers().waiting
                 + count(|entry| entry.has_failed() && !matches!(entry.state, State::Archiving(_))),
             key: busiest.map(|(offset, waiting)| BlockingKey {
@@ -112,6 +116,11 @@ impl SharePartition {
         }
         // The first record always gets through, because its end shrinks the state.
         (MAX_STORED - self.stored_batches()).clamp(i64::from(offset == self.records.start()), MAX_OPEN)
+    }
+
+    /// True for a retry while members hold all locks. After their wait, many more retries can be due.
+    pub(super) fn lacks_lock(&self, deliveries: i16) -> bool {
+        deliveries > 0 && self.settings.lets_records_wait() && self.records.held() >= self.settings.max_locks
     }
 
     fn tightest_limit(&self) -> (i64, Limit) {

@@ -197,7 +197,11 @@ impl World {
         assert!(deliverable.starts_with(&offsets), "got {offsets:?} of {deliverable:?}");
         let is_due =
             deliverable.first().is_some_and(|first| *first < known_end || self.model.has_room_for(*first));
-        assert!(!is_due || !offsets.is_empty(), "got nothing of {deliverable:?}");
+        let held = self.model.offsets(|record| matches!(record.phase, Phase::Held { .. })).len() as i64;
+        let is_retry = deliverable.first().is_some_and(|first| self.model.at(*first).count > 0);
+        let lacks_lock =
+            is_retry && self.model.settings.lets_records_wait() && held >= self.model.settings.max_locks;
+        assert!(!is_due || lacks_lock || !offsets.is_empty(), "got nothing of {deliverable:?}");
         assert!(
             offsets.iter().all(|offset| sent.iter().any(|batch| batch.contains(offset))),
             "a batch is missing"
