@@ -159,6 +159,11 @@ def test_ends_a_search_when_its_connection_ends(start):
         until("the search in the budget", lambda: used(broker, "decompression") > 16 << 20)
         assert [it["Offset"] for it in answer.result()["Topics"][0]["Partitions"]] == [1] * 20
     assert of_abandoned < (read() - before) / 3
+    search.body["Topics"][0]["Partitions"][19]["Timestamp"] = 2000
+    with Connection(broker) as connection:
+        connection.write(search.frame() + requests.produce(8, "blocks", build_batch([b"later"]), 19).frame())
+        [topic] = search.response(connection.receive(), 1)["Topics"]
+    assert topic["Partitions"][19]["Offset"] == -1, "the steps of a search come before the next request"
 
 
 @pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
@@ -182,14 +187,21 @@ def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
         page = request(broker, "/groups")[2]
         return f"1 to 50 of {groups + len(kinds):,}" in page and f"{50 * groups:,}" in page and "No answer" not in page
 
-    with within_limit(broker), ThreadPoolExecutor(1) as thread:
+    last = {"Groups": [f"g{groups - 1}"]}
+    of_records = [page.format(topic=kind) for page in records.PAGES[3:8:2] for kind in kinds]
+    for urls in (["/groups", "/"] * 4, ["/groups", "/", *of_records]) if kinds else ():
+        broker.terminate()
+        with Connection(broker.start()) as connection:
+            until("the loaded offsets", lambda: not connection.ask("DescribeGroups", 5, last)["Groups"][0]["ErrorCode"])
+        with within_limit(broker):
+            assert at_once(broker, urls) == {200}
+    with within_limit(broker):
         until("the whole list", is_whole)
-        if kinds:
-            statuses = thread.submit(at_once, broker, ["/groups", "/groups", "/"] * 8)
+    if kinds:
+        # The metrics of so many offsets take memory, too. So they are read after the measurement.
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(at_once, broker, ["/groups"] * 16)
             until("the offsets in the budget", lambda: used(broker) >= 12 << 20)
-            assert statuses.result() == {200}
-            of_records = [page.format(topic=kind) for page in records.PAGES[3:8:2] for kind in kinds]
-            assert at_once(broker, ["/groups", "/", *of_records] * 2) == {200}
     until("the free memory", lambda: used(broker) == 0)
 
 

@@ -12,6 +12,7 @@ from harness.checks.console import create, write
 from harness.costs.special import envelope
 from harness.nodes import acls, sasl
 from harness.nodes.broker import Broker
+from harness.nodes.mixed import start_joined
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection, Place, Request
@@ -132,9 +133,12 @@ def test_names_both_when_the_sender_has_cluster_action(new_broker):
     assert requester(node, "sealed").endswith(f'through "User:a node\\n." at ::1 and User:ANONYMOUS at {acls.CLIENT}')
 
 
-def test_names_the_user_when_a_broker_forwards_without_acls(new_cluster):
-    cluster = new_cluster("1+1").start()
-    with acls.stranger(cluster.brokers[0]) as client:
+@pytest.mark.parametrize("kind", ["ottla", pytest.param("kafka", marks=pytest.mark.long)])
+def test_names_the_user_when_a_broker_forwards_without_acls(new_cluster, kind):
+    cluster = new_cluster("1")
+    forwarder = cluster.add(2, "broker", kind)
+    start_joined(cluster)
+    with acls.stranger(forwarder) as client:
         client.ask(*creation("signed"))
     named = f'User:ANONYMOUS at {acls.CLIENT} with client id "wire", through User:ANONYMOUS at '
     assert requester(cluster.controllers[0], "signed").startswith(named)
