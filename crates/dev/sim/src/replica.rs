@@ -294,6 +294,7 @@ impl Replica {
         let mut found = no_records(self.tp, ErrorCode::NONE);
         found.high_watermark = self.partition.high_watermark();
         found.log_start = self.partition.log_start();
+        found.local_start = Some(self.partition.local_start());
         match self.check(env, asked.position) {
             Ok(None) => {}
             Ok(diverging) => return (FetchedPartition { diverging, ..found }, None),

@@ -70,6 +70,8 @@ pub struct Fetched {
     pub diverging: Option<EpochEnd>,
     /// The holes of this log, if the follower has others. Then there are no records.
     pub holes: Option<Holes>,
+    /// True if the response names the local log start. A repair needs it.
+    pub names_local_start: bool,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// True if the records are being downloaded from remote storage. The end of the download ends a long
@@ -90,6 +92,7 @@ impl Fetched {
             end: 0,
             diverging: None,
             holes: None,
+            names_local_start: false,
             aborted: None,
             is_loading: false,
             busy: None,

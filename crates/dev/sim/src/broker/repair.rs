@@ -72,11 +72,13 @@ impl Case {
                 }
             }
             (Job::Read { source, read }, found) => {
-                let served = |FetchedPartition { log_start, high_watermark, batches, .. }| Served {
-                    log_start,
-                    high_watermark,
-                    last: batches.last().map(|it| it.facts.last_offset),
-                };
+                let served =
+                    |FetchedPartition { log_start, local_start, high_watermark, batches, .. }| Served {
+                        local_start,
+                        log_start,
+                        high_watermark,
+                        last: batches.last().map(|it| it.facts.last_offset),
+                    };
                 if let Some(is_healthy) = read.answered(found.map(served)) {
                     return self.repair.source_read(env.now, *source, is_healthy);
                 }
@@ -90,17 +92,19 @@ impl Case {
         let own = &replica.partition;
         let (to, from) = match &mut job {
             Job::Copy { results, untried } => match untried.last() {
-                Some(next) => *next,
+                Some(&(to, last)) => (to, last.max(own.local_start())),
                 None => {
                     return self
                         .repair
                         .copied(env.now, results.values().copied().fold(Copied::All, Ord::max));
                 }
             },
-            Job::Read { source, read } => (*source, read.offset(own.local_start(), own.high_watermark())),
+            Job::Read { source, read } => {
+                (*source, read.offset(own.log_start()..own.local_start(), own.high_watermark()))
+            }
         };
         let id = env.id();
-        let mut asked = FetchPartition::of_consumer(replica.tp, from.max(own.local_start()));
+        let mut asked = FetchPartition::of_consumer(replica.tp, from);
         asked.position.leader_only = false;
         asked.repairs = true;
         env.send(to, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });

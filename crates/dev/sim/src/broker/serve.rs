@@ -178,6 +178,7 @@ pub(crate) fn no_records(tp: TopicPartitionId, error: ErrorCode) -> FetchedParti
         holes: None,
         high_watermark: -1,
         log_start: -1,
+        local_start: None,
         batches: Vec::new(),
         aborted: Vec::new(),
     }

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_types::{ErrorCode, Millis, TopicPartitionId, is_internal_topic};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, TopicPartitionId, is_internal_topic};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known, OUTPUT};
 use crate::{
@@ -37,6 +37,8 @@ struct Queue {
     /// The place of the next batch on each open connection.
     connections: BTreeMap<Addr, Turn>,
     retry: Millis,
+    /// The highest leader epoch that the client has seen.
+    leader_epoch: LeaderEpoch,
     /// True if a batch with this producer id was acknowledged, so that leaders know it.
     known: bool,
     /// Number of metadata responses in a row without the topic.
@@ -142,7 +144,7 @@ impl Producer {
             }
         }
         for (tp, queue) in &mut self.partitions {
-            let Some(leader) = self.cluster.leader(*tp) else {
+            let Some(leader) = queue.leader(&self.cluster, *tp) else {
                 self.cluster.refresh();
                 queue.time_out(env.now);
                 queue.retry = queue.retry.max(env.now.plus(50));
@@ -178,6 +180,7 @@ impl Producer {
             pending: VecDeque::new(),
             connections: BTreeMap::new(),
             retry: Millis(0),
+            leader_epoch: 0,
             known: false,
             gone: 0,
             gaps: 0,
@@ -223,6 +226,14 @@ impl Producer {
 }
 
 impl Queue {
+    /// Returns the leader. Real clients ignore older leader epochs (KIP-320). As in [`Self::window`], this
+    /// client stops to care after its first acknowledgement.
+    fn leader(&mut self, cluster: &Cluster, tp: TopicPartitionId) -> Option<Addr> {
+        let epoch = cluster.image.partition_by_id(tp.topic, tp.partition)?.leader_epoch;
+        self.leader_epoch = self.leader_epoch.max(epoch);
+        if self.known || epoch == self.leader_epoch { cluster.leader(tp) } else { None }
+    }
+
     /// Returns the number of the first batch that may not be sent yet. Leaders remember five batches.
     ///
     /// Real clients repeat no batch while an earlier one is unanswered. Only leaders that do not know the

@@ -1,5 +1,7 @@
 //! Decides whether another replica serves all its committed records.
 
+use std::ops::Range;
+
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::LeaderEpochs;
@@ -15,6 +17,8 @@ pub fn is_candidate(own: &LeaderEpochs, last: Offset, epoch: LeaderEpoch, high_w
 pub struct Served {
     /// The source's log start.
     pub log_start: Offset,
+    /// The first offset on the source's disk. `None` from Kafka.
+    pub local_start: Option<Offset>,
     /// The source's high watermark.
     pub high_watermark: Offset,
     /// The last offset of the batches; `None` if there are none.
@@ -29,15 +33,21 @@ pub struct SourceRead {
     end: Option<Offset>,
     /// True if `next` was out of range. That error has no log start, so another Fetch must find it.
     seeks_start: bool,
+    /// The first offset that this read has fetched.
+    first: Option<Offset>,
+    /// The log start of the damaged replica.
+    own_start: Offset,
 }
 
 impl SourceRead {
-    /// Returns the offset of the next Fetch. The arguments describe the damaged replica.
-    pub fn offset(&mut self, local_start: Offset, high_watermark: Offset) -> Offset {
+    /// Returns the offset of the next Fetch. The arguments describe the damaged replica, which has the
+    /// offsets `remote` only in the bucket.
+    pub fn offset(&mut self, remote: Range<Offset>, high_watermark: Offset) -> Offset {
         if self.seeks_start {
             return high_watermark;
         }
-        self.next = self.next.max(local_start);
+        self.own_start = remote.start;
+        self.next = self.next.max(remote.start).max(*self.first.get_or_insert(remote.end));
         self.next
     }
 
@@ -49,6 +59,17 @@ impl SourceRead {
             // Only a source that lacks records serves such batches.
             (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
             (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
+            // A new log gets all local records of the source, also those that this one has offloaded.
+            (Ok(Served { local_start: Some(start), .. }), false)
+                if Some(start.max(self.own_start)) < self.first =>
+            {
+                self.next = start;
+                self.first = Some(start);
+            }
+            // The source still waits for the bucket.
+            (Ok(Served { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
+                return Some(false);
+            }
             (Ok(served), false) => {
                 let end = served.high_watermark.min(self.end.unwrap_or(Offset::MAX));
                 self.end = Some(end);
@@ -71,14 +92,19 @@ mod tests {
         let mut read = SourceRead::default();
         let mut offsets = Vec::new();
         loop {
-            let from = read.offset(10, 40);
+            let from = read.offset(10..10, 40);
             offsets.push(from);
             let answer = if !(log_start..=high_watermark).contains(&from) {
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE)
             } else if damaged == Some(from) {
                 Err(ErrorCode::KAFKA_STORAGE_ERROR)
             } else {
-                Ok(Served { log_start, high_watermark, last: (from < high_watermark).then_some(from + 9) })
+                Ok(Served {
+                    log_start,
+                    local_start: Some(log_start),
+                    high_watermark,
+                    last: (from < high_watermark).then_some(from + 9),
+                })
             };
             if let Some(is_healthy) = read.answered(answer) {
                 return (is_healthy, offsets);
@@ -93,6 +119,18 @@ mod tests {
     }
 
     #[test]
+    fn reads_offloaded_offsets_when_the_source_still_has_them() {
+        let mut read = SourceRead::default();
+        let steps = [(); 4].map(|()| {
+            let from = read.offset(0..30, 40);
+            let served =
+                Served { log_start: 0, local_start: Some(10), high_watermark: 40, last: Some(from + 9) };
+            (from, read.answered(Ok(served)))
+        });
+        assert_eq!(steps, [(30, None), (10, None), (20, None), (30, Some(true))]);
+    }
+
+    #[test]
     fn skips_unconfirmed_batch_when_its_epoch_differs() {
         let own = LeaderEpochs::new([(1, 0), (3, 20)]);
         assert_eq!([2, 3].map(|epoch| is_candidate(&own, 25, epoch, 10)), [false, true]);
@@ -102,7 +140,7 @@ mod tests {
     fn refuses_the_source_when_it_is_damaged_or_short() {
         assert_eq!(read(20, 40, Some(30)), (false, vec![10, 40, 20, 30]));
         assert_eq!(read(0, 0, None), (false, vec![10, 40]));
-        let unconfirmed = Served { log_start: 0, high_watermark: 0, last: Some(9) };
+        let unconfirmed = Served { log_start: 0, local_start: None, high_watermark: 0, last: Some(9) };
         assert_eq!(SourceRead::default().answered(Ok(unconfirmed)), Some(false));
     }
 }

@@ -18,7 +18,8 @@ use tokio::runtime::Handle;
 use crate::{LeaderLink, Replica, parts::Parts};
 
 /// Tag of the empty field that marks a Fetch request for a repair. The sender needs the permission of
-/// followers instead of the topic's. Kafka's brokers ignore it.
+/// followers instead of the topic's. Kafka's brokers ignore it. In the response, the partition's field with
+/// this tag has the local log start, as an int64.
 pub const REPAIR_TAG: i32 = 0x4f54;
 
 /// Longest wait for a response. The broker then counts as unavailable for this attempt.
@@ -71,7 +72,7 @@ impl<'a> Sources<'a> {
         let mut read = SourceRead::default();
         while !is_stopped() {
             let view = self.replica.view();
-            let from = read.offset(view.local_start, view.high_watermark);
+            let from = read.offset(view.log_start..view.local_start, view.high_watermark);
             if let Some(is_healthy) = read.answered(self.verify(node, from)) {
                 return is_healthy;
             }
@@ -95,7 +96,14 @@ impl<'a> Sources<'a> {
             let sound = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
             last = Some(sound.ok().filter(|last| *last >= from).ok_or(ErrorCode::CORRUPT_MESSAGE)?);
         }
-        Ok(Served { log_start: answer.log_start_offset, high_watermark: answer.high_watermark, last })
+        let field = answer.unknown_tagged_fields.get(&REPAIR_TAG).and_then(|it| it.first_chunk());
+        let local_start = field.map(|start| i64::from_be_bytes(*start));
+        Ok(Served {
+            log_start: answer.log_start_offset,
+            local_start,
+            high_watermark: answer.high_watermark,
+            last,
+        })
     }
 
     /// Returns a broker's response for the partition. `None` if there is none.

@@ -126,6 +126,7 @@ impl FetchContext {
             replica.compare_holes(epoch, &mut fetched);
         } else if terms.repairs && first {
             replica.add_unconfirmed(wanted.fetch_offset, request.max_bytes, &mut fetched);
+            fetched.names_local_start = true;
         }
         if let ReadAs::Follower(broker) = terms.reader
             && !terms.has_waited
