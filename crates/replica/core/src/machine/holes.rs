@@ -48,7 +48,9 @@ impl Partition {
         let first = self.holes.first_difference(&leaders, position.last_epoch);
         // The leader may have other records at offsets that this replica has deleted.
         let start = position.log_start.min(leader_start.max(0));
-        if let Some(hole) = first.map(|first| if first < position.log_start { start } else { first })
+        // An empty log has no epoch that could show an earlier difference.
+        let is_deleted = |first| first < position.log_start || position.log_start == position.log_end;
+        if let Some(hole) = first.map(|first| if is_deleted(first) { start } else { first })
             && hole < position.log_end
             && !is_eligible
         {
@@ -148,6 +150,13 @@ mod tests {
         };
         assert_eq!(starts_over(20, false), Some(30));
         assert_eq!([starts_over(30, false), starts_over(20, true)], [None, None]);
+    }
+
+    #[test]
+    fn fetches_all_when_it_is_empty_and_the_leader_has_more() {
+        let empty =
+            Partition::new(1, Rules::default(), (5, 5), 5, LeaderEpochs::default(), Default::default());
+        assert_eq!(cut(empty, &elected(10), false), Some(0));
     }
 
     #[test]
