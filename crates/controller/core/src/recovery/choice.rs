@@ -117,12 +117,24 @@ impl<'a> Ballot<'a> {
             let preference = (log.loss.is_none(), Some(*node) == last, Reverse(*place));
             (log.end >= start, shared, log.last_epoch(), log.end, preference)
         };
-        self.reports().enumerate().max_by_key(rank).map(|(_, best)| best)
+        self.candidates().enumerate().max_by_key(rank).map(|(_, best)| best)
+    }
+
+    /// Returns the reports, without logs whose deleted offsets the last leader has with a newer epoch. Such a
+    /// log has missed an unclean election, so neither its start nor its records count.
+    fn candidates(&self) -> impl Iterator<Item = (NodeId, &'a LogReport)> {
+        let last = self.reports().find(|(node, _)| self.partition.last_known_elr.first() == Some(node));
+        let epochs = last.map_or(&[][..], |(_, log)| &log.epochs);
+        self.reports().filter(move |(_, log)| {
+            let is_replaced =
+                epochs.iter().any(|(epoch, first)| *epoch > log.last_epoch() && *first < log.start);
+            log.epochs.is_empty() || !is_replaced
+        })
     }
 
     /// Returns the latest start. Only committed records are deleted, so logs that end before it are outdated.
     fn start(&self) -> Option<Offset> {
-        self.reports().map(|(_, report)| report.start).max()
+        self.candidates().map(|(_, report)| report.start).max()
     }
 
     /// Returns the newest known history of a leader. Logs that end before `start` are outdated.
@@ -201,6 +213,19 @@ mod tests {
         assert_eq!(winner([&long, &long, &empty]), Some(1), "then the preferred one");
         let deleted = LogReport { start: 200, ..log(&[], 200) };
         assert_eq!(winner([&long, &deleted, &short]), Some(2), "the others are outdated");
+    }
+
+    #[test]
+    fn ignores_a_late_start_when_its_log_was_replaced() {
+        let old = LogReport { start: 32, ..log(&[(0, 32)], 39) };
+        let newer = |end| log(&[(0, 0), (2, 12)], end);
+        assert_eq!(winner([&old, &newer(23), &newer(30)]), Some(3));
+        assert_eq!(winner([&old, &newer(23), &newer(15)]), Some(2));
+        assert_eq!(
+            winner([&old, &newer(23), &log(&[(0, 0)], 30)]),
+            Some(1),
+            "the last leader had its records"
+        );
     }
 
     #[test]
