@@ -82,7 +82,7 @@ fn restore_last_copies(world: &mut World) {
                         it.isr.iter().all(is_stuck)
                             && it.replicas.iter().any(|other| other != id && is_stuck(other))
                     });
-                // A cancellation lets only the remaining replicas lead, so none can start over from an added one.
+                // Only remaining replicas lead in a cancellation, so none starts over from an added one.
                 let blocks_cancellation = !log.damage[last].is_copyable
                     && assigned.is_some_and(|it| {
                         let mut remaining =

@@ -65,9 +65,11 @@ impl Tier {
     }
 
     /// Returns an undeleted offset before a new leader's log, whose committed record is in the bucket.
-    fn given_up(&self, history: &History, log: &Log) -> Option<Offset> {
+    ///
+    /// Retention may have changed `log` in the same event. It began at most at its first `high_watermark`.
+    fn given_up(&self, history: &History, log: &Log, high_watermark: Offset) -> Option<Offset> {
         let first = log.entry(log.first_offset())?;
-        let mut earlier = (0..log.first_offset()).zip(&history.committed);
+        let mut earlier = (0..log.first_offset().min(high_watermark)).zip(&history.committed);
         earlier.find_map(|(offset, (entry, _))| {
             let fits = (0..=first.leader_epoch).contains(&entry.leader_epoch);
             (offset >= self.deleted.max(log.start()) && fits && self.has(offset, *entry)).then_some(offset)
@@ -124,8 +126,10 @@ impl Tiers {
         let tier = self.partitions.entry(*tp).or_default();
         let is_empty = |offset| histories.get(tp).is_some_and(|it| it.may_skip(offset));
         match note {
-            Note::Led { .. } => {
-                if let Some(offset) = histories.get(tp).and_then(|history| tier.given_up(history, log)) {
+            Note::Led { high_watermark, .. } => {
+                if let Some(offset) =
+                    histories.get(tp).and_then(|history| tier.given_up(history, log, *high_watermark))
+                {
                     let what = format!("{tp:?}: node {node} leads without the copied record at {offset}");
                     return wrong("resumed-keeps-log-start", what);
                 }
