@@ -3,7 +3,8 @@
 import pytest
 
 from harness.checks.chaos import reassign
-from harness.disks import logs, rot
+from harness.clients import rdkafka
+from harness.disks import checks, logs, rot
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
 
@@ -60,6 +61,34 @@ def test_followers_take_the_hole_when_they_return(tmp_path, policy):
         assert numbers.read(len(ALL)) == REST
         machines.until_logged(last, "may have the only copy")
         assert numbers_in(last.data.glob("*-stray/*.log")) == [5, 6, *HOLE]
+
+
+@pytest.mark.parametrize("outcomes", [("abort", "commit"), ("commit", "abort")], ids=lambda it: it[0])
+def test_keeps_the_outcome_when_a_marker_is_in_the_hole(tmp_path, outcomes):
+    internal = {"transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1"}
+    with rot.Rotting(tmp_path, "1+2", SETTINGS | internal | {"transaction.state.log.num.partitions": "1"}) as machines:
+        (elected, whole), numbers = machines.brokers, Numbers(machines, [2, 3], FIVE_PER_SEGMENT)
+        producer = rdkafka.producer(elected.bootstrap, transactional_id="one")
+        producer.init_transactions()
+        # Each transaction fills a segment. The last one shows a reader the end.
+        for outcome in (*outcomes, "commit"):
+            producer.begin_transaction()
+            producer.produce(TOPIC, outcome.ljust(1000))
+            producer.flush()
+            getattr(producer, f"{outcome}_transaction")()
+        checks.read_to(machines, numbers.client, PARTITION, 6)
+        machines.terminate(whole, elected)
+        file, position, _ = rot.spots(*elected.segments(TOPIC))[1]
+        file.write_bytes(file.read_bytes()[:position])
+        elect(numbers, elected)
+        machines.boot(whole)
+        until_in_sync(numbers, whole)
+        machines.terminate(elected)
+        consumer = rdkafka.consumer(whole.bootstrap, isolation_level="read_committed")
+        consumer.assign([rdkafka.TopicPartition(TOPIC, 0, 0)])
+        found = rdkafka.read(consumer, lambda seen: seen.get(0, -1) >= 4)
+        consumer.close()
+        assert [message.value().strip() for message in found] == [b"commit"] * 2
 
 
 def test_fills_the_hole_when_a_whole_log_is_elected_later(tmp_path):

@@ -239,8 +239,8 @@ impl Partition {
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }
-            Event::HolesDiffer { holes, log_start, is_eligible } => {
-                self.holes_differ(holes, log_start, is_eligible, out)
+            Event::HolesDiffer { holes, log_start, keeps_log } => {
+                self.holes_differ(holes, log_start, keeps_log, out)
             }
             Event::Diverged(end) => self.diverged(end, out),
             Event::OutOfRange { leader_start, leader_end } => {

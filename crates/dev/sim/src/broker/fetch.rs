@@ -266,7 +266,7 @@ impl Broker {
         let correction = diverging.map(Event::Diverged).or(holes.map(|holes| Event::HolesDiffer {
             holes,
             log_start,
-            is_eligible,
+            keeps_log: is_eligible,
         }));
         let is_corrected = correction.is_some();
         self.with_replica(env, disk, tp, |replica, env, log| {

@@ -355,9 +355,10 @@ impl FetcherDriver {
             let leader = LeaderRef { node: self.leader, epoch: sent.leader_epoch };
             let event = match fetched.holes.clone() {
                 Some(holes) => Event::HolesDiffer {
+                    keeps_log: replica
+                        .peek(|owned| owned.is_eligible || owned.partition.may_lose_marker(&holes)),
                     holes,
                     log_start: fetched.log_start,
-                    is_eligible: replica.peek(|owned| owned.is_eligible),
                 },
                 None => Event::Diverged(fetched.diverging?),
             };
