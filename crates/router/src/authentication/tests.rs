@@ -54,6 +54,7 @@ fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcom
         client: Arc::default(),
         remote_client: None,
         sasl: Some(sasl),
+        is_querying: false,
         quotas: None,
         refusals: None,
         logins: Default::default(),
