@@ -156,7 +156,8 @@ impl Partition {
         let leader = self.leader()?;
         let last = self.producers.get().get(producer).and_then(|known| known.last_offset());
         let (epoch, start) = self.epochs.latest()?;
-        let led_by_others = epoch == leader.leader_epoch && epoch > 0 && !leader.remotes.is_empty();
+        // Even in epoch 0: the leadership may have moved away and back, before this broker hears of it.
+        let led_by_others = epoch == leader.leader_epoch && !leader.remotes.is_empty();
         (led_by_others && last.is_none_or(|last| last < start)).then_some(epoch)
     }
 
