@@ -68,7 +68,7 @@ pub fn controller_table(services: &ControllerServices) -> Table {
     let mut lines = lines();
     lines.push(envelope(inner));
     // Private APIs, which ApiVersions does not list.
-    lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
+    lines.push(line(|s| ottla_report::OttlaReport::new(s.reporter.clone())));
     lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
     lines.push(line(|s| {
         ottla_raft::OttlaRaft::new(s.quorum.clone(), s.raft_sender.clone(), s.cluster_id.clone(), s.node_id)

@@ -270,7 +270,7 @@ pub fn table(services: &Services) -> Table {
         listener: s.config.listeners.to_brokers.clone(),
         image: s.image.clone(),
     }));
-    lines.push(line(|s| ottla_report::OttlaReport { reporter: s.reporter.clone() }));
+    lines.push(line(|s| ottla_report::OttlaReport::new(s.reporter.clone())));
     lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
     Table::of(lines, services)
 }

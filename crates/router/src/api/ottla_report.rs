@@ -3,6 +3,8 @@
 //!
 //! Each part needs the permission of the Kafka request that tells the most similar facts.
 
+mod thread;
+
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use futures::future::BoxFuture;
@@ -13,6 +15,7 @@ use ottla_report::{
 };
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
+use thread::ReportThread;
 
 use super::ottla_act_as::answer;
 use crate::{Authorization, Handler, Reply, RequestContext};
@@ -21,7 +24,14 @@ use crate::{Authorization, Handler, Reply, RequestContext};
 pub type Reporter = Arc<dyn Fn(OttlaReportRequest, Vec<Probe>) -> BoxFuture<'static, Report> + Send + Sync>;
 
 pub(crate) struct OttlaReport {
-    pub(crate) reporter: Reporter,
+    reporter: Reporter,
+    thread: Arc<ReportThread>,
+}
+
+impl OttlaReport {
+    pub(crate) fn new(reporter: Reporter) -> Self {
+        Self { reporter, thread: Arc::default() }
+    }
 }
 
 impl Handler for OttlaReport {
@@ -45,16 +55,24 @@ impl Handler for OttlaReport {
         let Some(probes) = probes(ctx, &request.probes) else {
             return Reply::Now(answer(ErrorCode::INVALID_REQUEST));
         };
+        let has_all_groups = request.parts & part::GROUPS != 0 && name.is_none();
+        let thread = self.thread.clone();
         let report = (self.reporter)(request, probes.clone());
         let ctx = ctx.clone();
+        let encode = move |report| {
+            let mut report = Report { denied, ..report };
+            hide(&ctx, name.as_deref(), &mut report);
+            hide_producers(&ctx, &probes, &mut report);
+            serde_json::to_vec(&report).ok()
+        };
         let reply = Reply::later(async move {
-            let mut report = Report { denied, ..report.await };
-            let encoded = tokio::task::spawn_blocking(move || {
-                hide(&ctx, name.as_deref(), &mut report);
-                hide_producers(&ctx, &probes, &mut report);
-                serde_json::to_vec(&report).ok()
-            });
-            match encoded.await.ok().flatten() {
+            let encoded = if has_all_groups {
+                thread.run(Box::pin(async move { encode(report.await) })).await
+            } else {
+                let report = report.await;
+                tokio::task::spawn_blocking(move || encode(report)).await.ok()
+            };
+            match encoded.flatten() {
                 Some(json) => OttlaConsoleResponse { error_code: 0, report: json.into() },
                 None => answer(ErrorCode::UNKNOWN_SERVER_ERROR),
             }
