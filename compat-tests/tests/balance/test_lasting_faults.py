@@ -138,6 +138,7 @@ def test_drain_makes_one_copy_when_two_are_lost(new_cluster):
     # The setting adopts the move that cannot end. It keeps no command from ending.
     configure(cluster, enable="true", broker_timeout_ms="1000")
     until("the adoption", lambda: balance.throttles(cluster))
-    assert run(cluster, "set-replication-factor", "other", "1", *AGREED).status == 0
+    done = run(cluster, "set-replication-factor", "other", "1", *AGREED)
+    assert done.status == 0 and "Paused" not in done.text
     assert run(cluster, "set-replication-factor", TOPIC, "2", *AGREED).status == 0
     until_whole(cluster, 2)

@@ -85,9 +85,11 @@ def test_lower_factor_keeps_in_sync_when_a_broker_is_dead(cluster):
     cluster.nodes[4].kill()
     advice = run(cluster, "drain", "4", *AGREED)
     assert advice.status == 1 and SET in advice.text
+    assert run(cluster, SET, TOPIC, "3", *AGREED).status == 0
     refused = run(cluster, SET, TOPIC, "2", *AGREED)
     assert refused.status == 1 and "--allow-fewer-racks" in refused.text
-    assert run(cluster, SET, TOPIC, "2", "--allow-fewer-racks", *AGREED).status == 0
+    done = run(cluster, SET, TOPIC, "2", "--allow-fewer-racks", *AGREED)
+    assert done.status == 0 and "Paused" not in done.text
     assert places(cluster) == [{2, 3}] * 2
     assert run(cluster, "drain", "4", "--unregister", *AGREED).status == 0
     balancing.check_records(cluster)
@@ -101,6 +103,8 @@ def test_lowers_the_factor_when_a_new_replica_has_died(cluster):
         command.until("a throttled move", lambda: balance.moves(cluster) and balance.throttles(cluster))
         command.process.kill()
     cluster.nodes[3].kill()
+    # The blocked move keeps no command for another topic from ending.
+    assert run(cluster, SET, TOPIC, "2", *AGREED).status == 0 and balance.moves(cluster)
     done = run(cluster, SET, "small", "2", "--json", *AGREED)
     assert done.status == 0 and [move["to"] for move in done.json["plan"]["moves"]] == [[2, 4]]
     assert not balance.moves(cluster)

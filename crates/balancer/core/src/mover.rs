@@ -114,6 +114,22 @@ impl Mover {
         self.waiting.is_empty() && !self.running.is_empty() && self.running.values().all(is_parked)
     }
 
+    /// True if moves remain, but none can end before a broker or a replica works again.
+    #[must_use]
+    pub fn is_blocked(&self, cluster: &Cluster) -> bool {
+        let mut running = self.running.values();
+        self.waiting.is_empty() && !self.running.is_empty() && running.all(|run| run.is_blocked(cluster))
+    }
+
+    /// True if the goal is a replication factor, and no pause holds back the moves for it.
+    #[must_use]
+    pub fn ignores_pause(&self, cluster: &Cluster, goals: &Goals) -> bool {
+        let Some(factor) = &goals.factor else { return false };
+        let mut own = self.running.values().filter(|run| run.planned.topic == factor.topic);
+        self.waiting.iter().all(|one| one.is_urgent(cluster, goals))
+            && !own.any(|run| run.is_blocked(cluster))
+    }
+
     /// True if the waiting moves were dropped, because the cluster has changed.
     #[must_use]
     pub fn is_outdated(&self) -> bool {

@@ -132,6 +132,13 @@ pub enum Problem {
         /// Number of brokers that accept replicas.
         brokers: usize,
     },
+    /// The wanted replication factor is above the number of brokers.
+    FactorTooHigh {
+        /// The wanted replication factor.
+        factor: usize,
+        /// Number of brokers that accept replicas.
+        brokers: usize,
+    },
     /// Replicas cannot leave, because no allowed log dir has room below its limit.
     NoRoom {
         /// Number of such partitions.
@@ -204,6 +211,9 @@ impl fmt::Display for Reason {
     }
 }
 
+/// Commands and the continuous balancer take the disk limit from different places.
+const DISK_LIMIT: &str = "--disk-limit (for automatic moves: ottla.balance.disk.limit.percent)";
+
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let stuck = |partitions: usize, topic: &str| match partitions {
@@ -217,10 +227,15 @@ impl fmt::Display for Problem {
                  replicas. Add a broker, or lower the factor with ottla cluster set-replication-factor.",
                 stuck(*partitions, topic)
             ),
+            Self::FactorTooHigh { factor, brokers } => write!(
+                f,
+                "Each partition would need {factor} brokers, but only {brokers} of the brokers can take \
+                 replicas. Add brokers, or choose a lower factor."
+            ),
             Self::NoRoom { partitions, topic } => write!(
                 f,
                 "{}. No log directory has room below the disk limit. Add disks or brokers, or raise \
-                 the limit.",
+                 {DISK_LIMIT}.",
                 stuck(*partitions, topic)
             ),
             Self::Offline { partitions, topic } => write!(
@@ -243,7 +258,7 @@ impl fmt::Display for Problem {
             Self::DiskAboveLimit { broker, path } => write!(
                 f,
                 "Log directory {path} of broker {broker} stays above the disk limit. Add disks or brokers, \
-                 shorten the retention, or raise the limit."
+                 shorten the retention, or raise {DISK_LIMIT}."
             ),
         }
     }

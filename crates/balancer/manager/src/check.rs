@@ -10,6 +10,9 @@ use crate::run::{RunError, impossible};
 /// # Errors
 /// A broker is down and no move is urgent, or the goals cannot be reached.
 pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
+    if goals.factor.is_some() && is_reached(cluster, goals) {
+        return Ok(());
+    }
     match cluster.pause(goals) {
         Some(pause @ Pause::BrokerDown(_)) if !is_urgent(cluster, plan, goals) => {
             // A problem of the plan may remain when the broker is back.

@@ -81,6 +81,12 @@ fn way_back<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<It
 }
 
 impl Running {
+    /// True if the survey shows this move, and it cannot end.
+    pub(super) fn is_blocked(&self, cluster: &Cluster) -> bool {
+        let same = |now: &&Partition| now.target().eq(self.planned.to.iter().copied());
+        self.planned.find(cluster).filter(same).is_some_and(|partition| cluster.is_blocked(partition))
+    }
+
     /// Returns a move that runs already.
     pub(super) fn found(planned: Move, now: Millis) -> Self {
         Self {

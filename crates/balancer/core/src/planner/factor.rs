@@ -79,7 +79,7 @@ fn obstacle(
     } else if factor.replicas < minimum {
         Some(Problem::BelowMinimum { factor: factor.clone(), minimum })
     } else if brokers < factor.replicas {
-        Some(Problem::TooFewBrokers { partitions: changed.len(), topic, factor: factor.replicas, brokers })
+        Some(Problem::FactorTooHigh { factor: factor.replicas, brokers })
     } else {
         (offline > 0).then_some(Problem::Offline { partitions: offline, topic })
     }

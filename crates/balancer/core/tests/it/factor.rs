@@ -85,7 +85,7 @@ fn moves_nothing_when_factor_is_impossible() {
     };
     let mut cluster = racked(&[0; 3], &[&[0, 1], &[1, 2]], 2);
     assert!(matches!(problem(&cluster, 1), Problem::BelowMinimum { minimum: 2, .. }));
-    assert!(matches!(problem(&cluster, usize::MAX), Problem::TooFewBrokers { brokers: 3, .. }));
+    assert!(matches!(problem(&cluster, usize::MAX), Problem::FactorTooHigh { brokers: 3, .. }));
     cluster.brokers[2].dirs[0].free_bytes = 0;
     assert!(matches!(problem(&cluster, 3), Problem::NoRoom { partitions: 1, .. }));
     cluster.topics[0].partitions[1].leader = -1;
