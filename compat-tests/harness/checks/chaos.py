@@ -430,6 +430,7 @@ class Chaos:
     def finish(self) -> Outcome:
         """Stops the load, reads every replica and returns the results."""
         history = self.load.finish()
+        forgive_kafkas_gaps(self.cluster, history)
         history.stuck += self.stuck
         try:
             until(
@@ -486,6 +487,13 @@ def elect_preferred(cluster: Cluster) -> None:
                 return
         except (OSError, AssertionError):
             continue  # not required: the rounds also work with the present leaders
+
+
+def forgive_kafkas_gaps(cluster: Cluster, history: History) -> None:
+    """Accepts the batches that a client wrote twice after a Kafka broker had reported a gap (ADR 0012)."""
+    history.forgiven = [
+        gap for gap in history.gaps if gap.explained and cluster.nodes[gap.node].kind_at(gap.at) == "kafka"
+    ]
 
 
 def collect(cluster: Cluster, topic: str, partitions: int) -> dict:

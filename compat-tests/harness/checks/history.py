@@ -21,7 +21,7 @@ epoch with these batches. No broker can recognize them then.
 
 That error occurs if the next leader gets requests before it knows that it leads, and learns it between two batches
 of one connection. tests/librdkafka/test_librdkafka_duplicates.py shows the steps. Kafka does this sometimes. Ottla
-gives such a batch the error of the refused batch before it. Mixed clusters therefore accept duplicates after a `Gap`
+gives such a batch the error of the refused batch before it. The checks therefore accept duplicates after a `Gap`
 that a Kafka broker reported and that is `explained`, and no others. `_sent_again` has the conditions for the log.
 """
 

@@ -1,7 +1,7 @@
 """Shared code for tests of mixed clusters: the kinds and versions, their common release, and the check of a load."""
 
 from harness import settings
-from harness.checks.chaos import collect, elect_preferred, reassign, settled
+from harness.checks.chaos import collect, elect_preferred, forgive_kafkas_gaps, reassign, settled
 from harness.checks.history import anomalies
 from harness.clients.load import Load
 from harness.clients.rdkafka import admin
@@ -52,9 +52,7 @@ def judge(cluster: Cluster, load: Load, partitions: int) -> None:
     """Checks the history of a load. Segments must be equal byte for byte. If a Kafka broker reported a gap to a client,
     that client may have written batches twice (see harness/checks/history.py)."""
     history = load.finish()
-    history.forgiven = [
-        gap for gap in history.gaps if gap.explained and cluster.nodes[gap.node].kind_at(gap.at) == "kafka"
-    ]
+    forgive_kafkas_gaps(cluster, history)
     until("equal replicas", lambda: settled(cluster, TOPIC, partitions))
     history.replicas = collect(cluster, TOPIC, partitions)
     assert all(len(nodes) >= 2 for nodes in history.replicas.values()) and len(history.replicas) == partitions

@@ -7,7 +7,7 @@ import pytest
 from harness import balancing
 from harness.balancing import AGREED, Command
 from harness.checks import balance
-from harness.checks.chaos import GROUP, TOPIC, collect, make_topic, settled
+from harness.checks.chaos import GROUP, TOPIC, collect, forgive_kafkas_gaps, make_topic, settled
 from harness.checks.history import anomalies
 from harness.clients.load import Load, Plan
 from harness.nodes import view
@@ -88,12 +88,13 @@ def shrink(cluster) -> None:
 def check_history(cluster, load: Load) -> None:
     """Ends the load. No send has failed, and replicas and readers have each acknowledged record once."""
     history = load.finish()
+    forgive_kafkas_gaps(cluster, history)
     # The stopped brokers may still have files of replicas that they lost.
     del cluster.nodes[4], cluster.nodes[5]
     until("equal replicas", lambda: settled(cluster, TOPIC, PARTITIONS))
     history.replicas = collect(cluster, TOPIC, PARTITIONS)
     assert history.acked and history.read and all(len(nodes) == 3 for nodes in history.replicas.values())
-    assert [str(anomaly) for anomaly in anomalies(history)] == [], load.words()
+    assert [str(anomaly) for anomaly in anomalies(history)] == [], f"{history.gaps}\n{load.words()}"
     balancing.check_records(cluster, BALLAST)
 
 
