@@ -68,17 +68,21 @@ def eight(broker, url: str, form: bytes | None = None) -> set[int]:
     return at_once(broker, [url] * 8, form)
 
 
-def at_once(broker, urls: list[str], form: bytes | None = None) -> set[int]:
-    """Leaves out the status of pages that have waited too long for the others."""
+def pages_at_once(broker, urls: list[str], form: bytes | None = None) -> list[tuple[int, bytes]]:
+    """Returns the status and the body of each page. Eight run at a time."""
 
-    def status(url: str) -> int:
+    def page(url: str) -> tuple[int, bytes]:
         with contextlib.closing(ask(broker, url, form)) as connection:
             response = connection.getresponse()
-            response.read()
-            return response.status
+            return response.status, response.read()
 
     with ThreadPoolExecutor(8) as threads:
-        return set(threads.map(status, urls)) - {429}
+        return list(threads.map(page, urls))
+
+
+def at_once(broker, urls: list[str], form: bytes | None = None) -> set[int]:
+    """Leaves out the status of pages that have waited too long for the others."""
+    return {status for status, _ in pages_at_once(broker, urls, form)} - {429}
 
 
 def fetches(broker) -> float:
@@ -182,10 +186,14 @@ def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
             commit = lambda: connection.ask("OffsetCommit", 8, {"GroupId": f"g{n}", "Topics": topics})["Topics"][0]
             until("the commit", lambda: not commit()["Partitions"][0]["ErrorCode"])
 
-    def is_whole() -> bool:
+    def is_whole(page: str) -> bool:
         """On a busy machine, a report can come too late for its page."""
-        page = request(broker, "/groups")[2]
         return f"1 to 50 of {groups + len(kinds):,}" in page and f"{50 * groups:,}" in page and "No answer" not in page
+
+    def has_whole_list(urls: list[str]) -> bool:
+        pages = pages_at_once(broker, urls)
+        assert {status for status, _ in pages} <= {200, 429}
+        return any(is_whole(body.decode(errors="replace")) for _, body in pages)
 
     last = {"Groups": [f"g{groups - 1}"]}
     of_records = [page.format(topic=kind) for page in records.PAGES[3:8:2] for kind in kinds]
@@ -194,9 +202,9 @@ def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
         with Connection(broker.start()) as connection:
             until("the loaded offsets", lambda: not connection.ask("DescribeGroups", 5, last)["Groups"][0]["ErrorCode"])
         with within_limit(broker):
-            assert at_once(broker, urls) == {200}
+            until("a whole list among the pages", lambda: has_whole_list(urls))
     with within_limit(broker):
-        until("the whole list", is_whole)
+        until("the whole list", lambda: has_whole_list(["/groups"]))
     if kinds:
         # The metrics of so many offsets take memory, too. So they are read after the measurement.
         with ThreadPoolExecutor(1) as thread:

@@ -14,6 +14,7 @@ mod failure;
 mod rescue;
 mod running;
 mod task;
+mod task_thread;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -26,6 +27,7 @@ pub use failure::{abort_on_panic, flush_log, flush_log_with, halt, shut_down};
 pub use rescue::watch_workers;
 pub use running::running;
 pub use task::{Task, spawn_job, spawn_job_on};
+pub use task_thread::TaskThread;
 pub use thread::Thread;
 pub use wakeups::yield_now;
 pub use worker::{Alarm, Worker};

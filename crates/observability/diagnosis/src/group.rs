@@ -235,8 +235,10 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
             .remedy("The application's log names them. Create them, or correct their partitions."),
         ),
         "Stable" | "Empty" => (is_idle && !group.hides_topics).then(|| {
-            Finding::new(Warning, "no partitions", "The group has members, but none has a partition.")
-                .remedy("Check that their topics exist, and that they may describe them.")
+            Finding::new(Warning, "no partitions", "The group has members, but none has a partition.").remedy(
+                "New members get partitions within seconds. If this lasts, check that their topics exist, \
+                 and that they may describe them.",
+            )
         }),
         state => Some(
             Finding::new(

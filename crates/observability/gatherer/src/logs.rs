@@ -19,9 +19,18 @@ type Logs = HashMap<String, HashMap<(i32, i64), Log>>;
 
 pub(crate) async fn add(client: &Client, facts: &mut Facts) {
     let probes = probes(facts);
-    let logs = RefCell::default();
+    let logs = RefCell::new(tables_for(probes.values().flatten()));
     join_all(probes.iter().map(|(leader, probes)| ask(client, *leader, probes, &logs))).await;
     facts.logs = logs.into_inner();
+}
+
+/// Returns empty tables with room for all answers. A table that grows takes twice the memory.
+fn tables_for<'a>(probes: impl Iterator<Item = &'a Probe<'a>>) -> Logs {
+    let mut counts: HashMap<&str, usize> = HashMap::new();
+    for (topic, ..) in probes {
+        *counts.entry(topic).or_default() += 1;
+    }
+    counts.into_iter().map(|(topic, count)| (topic.to_owned(), HashMap::with_capacity(count))).collect()
 }
 
 /// Returns the probes for each leader that has answered before.
@@ -47,8 +56,8 @@ async fn ask(client: &Client, leader: NodeId, probes: &[Probe<'_>], logs: &RefCe
         let Some(answer) = report(client, To::Node(leader), request).await else { break };
         let mut logs = logs.borrow_mut();
         for (&(topic, partition, offset), log) in part.iter().zip(answer.logs) {
-            if let Some(log) = log {
-                logs.entry(topic.to_owned()).or_default().insert((partition, offset), log);
+            if let Some((log, table)) = log.zip(logs.get_mut(topic)) {
+                table.insert((partition, offset), log);
             }
         }
     }

@@ -202,12 +202,12 @@ fn has_lag(summary: &StateSummary) -> bool {
     summary.start != UNKNOWN_START && summary.finished != -1
 }
 
-/// Writes start offsets and lags into the partitions of a group.
 /// True if the response has the lag (KIP-1226). Brokers ask each other without it, which needs no log ends.
 fn shows_lag(version: i16) -> bool {
     version >= 1
 }
 
+/// Writes start offsets and lags into the partitions of a group.
 fn fill(group: &mut Group, summaries: &Summaries, ends: &Ends) {
     let id = shared(&group.group_id);
     for topic in &mut group.topics {

@@ -3,40 +3,74 @@
 //!
 //! Each part needs the permission of the Kafka request that tells the most similar facts.
 
-mod thread;
-
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_codec::messages::{OttlaConsoleResponse, OttlaReportRequest};
+use ottla_codec::{
+    EncodeError, ErrorCodes, encode_response,
+    messages::{OttlaConsoleResponse, OttlaReportRequest},
+};
+use ottla_net::Frame;
 use ottla_report::{
     Condition, Report, part,
     progress::{MAX_PROBE_BYTES, MAX_PROBES, Next, Probe},
 };
 use ottla_security_core::acl::{Operation, Resource};
+use ottla_service::TaskThread;
 use ottla_types::ErrorCode;
-use thread::ReportThread;
 
 use super::ottla_act_as::answer;
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::{Authorization, Handler, IntoFrame, Reply, RequestContext, Throttled};
+
+/// Number of probes from which a report counts as large.
+const MANY_PROBES: usize = 500;
 
 /// Collects the wanted parts of this node's report.
 pub type Reporter = Arc<dyn Fn(OttlaReportRequest, Vec<Probe>) -> BoxFuture<'static, Report> + Send + Sync>;
 
 pub(crate) struct OttlaReport {
     reporter: Reporter,
-    thread: Arc<ReportThread>,
+    /// Collects and encodes the large reports, which take megabytes (ADR 0071).
+    thread: Arc<TaskThread>,
 }
 
 impl OttlaReport {
     pub(crate) fn new(reporter: Reporter) -> Self {
-        Self { reporter, thread: Arc::default() }
+        Self { reporter, thread: Arc::new(TaskThread::new("group-reports")) }
+    }
+}
+
+/// The response. A report is encoded where it was made, so that no other thread allocates a copy.
+pub(crate) enum ReportReply {
+    Refused(ErrorCode),
+    Encoded(Bytes),
+}
+
+impl ErrorCodes for ReportReply {
+    fn error_codes(&self, _: i16, each: &mut dyn FnMut(i16)) {
+        each(if let Self::Refused(code) = self { code.0 } else { 0 });
+    }
+}
+
+impl Throttled for ReportReply {
+    fn throttle_time_ms(&mut self) -> Option<&mut i32> {
+        None
+    }
+}
+
+impl IntoFrame for ReportReply {
+    fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
+        match self {
+            Self::Refused(code) => answer(code).into_frame(key, version, correlation_id),
+            Self::Encoded(frame) => Ok(frame.into()),
+        }
     }
 }
 
 impl Handler for OttlaReport {
     type Request = OttlaReportRequest;
-    type Response = OttlaConsoleResponse;
+    type Response = ReportReply;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -47,15 +81,16 @@ impl Handler for OttlaReport {
         // A report is costly. Only consoles, brokers and the users of `ottla cluster status` need one.
         let is_of_node = ctx.client.user.get().is_some() || ctx.is_broker();
         if !is_of_node && !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
-            return Reply::Now(answer(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+            return Reply::Now(ReportReply::Refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
         }
         let denied = request.parts & denied_parts(ctx);
         request.parts &= !denied;
         let name = request.name.clone();
         let Some(probes) = probes(ctx, &request.probes) else {
-            return Reply::Now(answer(ErrorCode::INVALID_REQUEST));
+            return Reply::Now(ReportReply::Refused(ErrorCode::INVALID_REQUEST));
         };
         let has_all_groups = request.parts & part::GROUPS != 0 && name.is_none();
+        let is_large = has_all_groups || probes.len() >= MANY_PROBES;
         let thread = self.thread.clone();
         let report = (self.reporter)(request, probes.clone());
         let ctx = ctx.clone();
@@ -63,19 +98,21 @@ impl Handler for OttlaReport {
             let mut report = Report { denied, ..report };
             hide(&ctx, name.as_deref(), &mut report);
             hide_producers(&ctx, &probes, &mut report);
-            serde_json::to_vec(&report).ok()
+            let json = serde_json::to_vec(&report).ok()?;
+            drop(report);
+            let response = OttlaConsoleResponse { error_code: 0, report: json.into() };
+            encode_response(ctx.api_key, ctx.api_version, ctx.correlation_id, &response).ok()
         };
         let reply = Reply::later(async move {
-            let encoded = if has_all_groups {
-                thread.run(Box::pin(async move { encode(report.await) })).await
+            let encoded = if is_large {
+                thread.run(async move || encode(report.await)).await
             } else {
                 let report = report.await;
                 tokio::task::spawn_blocking(move || encode(report)).await.ok()
             };
-            match encoded.flatten() {
-                Some(json) => OttlaConsoleResponse { error_code: 0, report: json.into() },
-                None => answer(ErrorCode::UNKNOWN_SERVER_ERROR),
-            }
+            encoded
+                .flatten()
+                .map_or(ReportReply::Refused(ErrorCode::UNKNOWN_SERVER_ERROR), ReportReply::Encoded)
         });
         reply.before_next_request()
     }

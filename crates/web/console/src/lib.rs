@@ -39,7 +39,7 @@ use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
 use ottla_security_core::acl::Authorizer;
-use ottla_service::Task;
+use ottla_service::{Task, TaskThread};
 use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::{
@@ -110,7 +110,7 @@ struct ConsoleState {
     resends: tokio::sync::Mutex<()>,
     memory: memory::Memory,
     large_pages: server::LargePages,
-    record_thread: records::RecordThread,
+    record_thread: TaskThread,
     runs: watch::Receiver<()>,
 }
 
@@ -149,7 +149,7 @@ impl Console {
             resends: Default::default(),
             memory,
             large_pages: Default::default(),
-            record_thread: Default::default(),
+            record_thread: TaskThread::new("console-records"),
             runs,
         });
         shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, |shared| shared.memory.used());

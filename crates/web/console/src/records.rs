@@ -11,7 +11,6 @@ use std::{collections::VecDeque, ops::Range};
 pub(crate) use fetch::{Fate, Item, Source};
 use futures::{StreamExt as _, stream};
 use ottla_types::SharedSort as _;
-pub(crate) use thread::RecordThread;
 pub(crate) use wanted::Wanted;
 
 use crate::{
