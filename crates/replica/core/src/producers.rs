@@ -263,6 +263,11 @@ impl ProducerTable {
         self.transactions.first_unstable()
     }
 
+    /// Returns the first offset and the producer of each open transaction that begins before `end`.
+    pub fn open_before(&self, end: Offset) -> impl Iterator<Item = (Offset, ProducerId)> {
+        self.transactions.open.range(..end).map(|(first, producer)| (*first, *producer))
+    }
+
     /// Updates the transactions after the high watermark moved. Transactions with a marker below it no longer
     /// limit the last stable offset.
     pub fn high_watermark_moved(&mut self, high_watermark: Offset) {

@@ -82,6 +82,34 @@ impl SegmentEnd {
     }
 }
 
+impl ProducerTable {
+    /// Completes the `aborted` transactions of a read that ends at `read_end`, in a copy that ends at
+    /// `copy_end`. This table is the copy's [`SegmentEnd::producers`].
+    ///
+    /// Only stable segments are copied, so each open transaction here was aborted. The copy with its marker
+    /// may not know that, if it comes from a replica that has started over after a deletion. The marker's
+    /// offset is then unknown, and `copy_end` stands for it.
+    pub fn complete_aborted(
+        &self,
+        copy_end: Offset,
+        read_end: Offset,
+        aborted: &mut Vec<AbortedTransaction>,
+    ) {
+        for (first_offset, producer_id) in self.open_before(read_end) {
+            if !aborted.iter().any(|one| one.first_offset == first_offset) {
+                aborted.retain(|one| one.producer_id != producer_id || one.last_offset < copy_end);
+                aborted.push(AbortedTransaction {
+                    producer_id,
+                    first_offset,
+                    last_offset: copy_end,
+                    last_stable_offset: first_offset,
+                });
+            }
+        }
+        aborted.sort_by_key(|one| one.last_offset);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -89,7 +89,7 @@ pub struct RemoteRecords {
     /// if the bucket's segments have no record among them, as after compaction. Otherwise it is 0 then.
     pub end: Offset,
     /// The aborted transactions among the records whose markers are before the local log start, ordered by
-    /// them. Empty unless they were wanted.
+    /// them. Some with later markers may be among them. Empty unless they were wanted.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -160,13 +160,15 @@ impl Replica {
             return if end > from { self.read(&ReadRequest { position, ..*request }) } else { nothing };
         }
         if wants_aborted {
-            let Some(later) = self.aborted(from..end) else {
+            let Some(mut later) = self.aborted(from..end) else {
                 return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
             };
             if self.is_offloaded(view.local_start, &view) {
                 return self.read(request);
             }
-            aborted.extend(later.into_iter().filter(|one| one.last_offset >= view.local_start));
+            later.retain(|one| one.last_offset >= view.local_start);
+            aborted.retain(|one| later.iter().all(|local| local.first_offset != one.first_offset));
+            aborted.extend(later);
         }
         let bytes = parts.iter().map(Bytes::len).sum();
         let records = parts.into_iter().map(Part::Bytes).collect();

@@ -73,6 +73,8 @@ pub struct Indexes {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// Producers at the segment's end. Their open transactions include all that were aborted later.
     pub producers: ProducerTable,
+    /// True if all these open transactions were aborted. Kafka's copies also list committed ones.
+    pub are_open_aborted: bool,
     /// For each chunk from the second on, a timestamp that no earlier chunk reaches. Ascending. The last
     /// chunks may lack one.
     times: Vec<i64>,
@@ -117,6 +119,7 @@ impl Indexes {
             aborted: parts::read_aborted(aborted, segment)?,
             epochs: parts::read_epochs(epochs)?,
             producers: parts::read_producers(producers)?,
+            are_open_aborted: layout.seal.is_some(),
         })
     }
 

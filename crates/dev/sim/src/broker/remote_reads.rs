@@ -52,6 +52,9 @@ impl Broker {
             let batches = object.batches.iter().filter(|batch| wanted.contains(&batch.facts.last_offset));
             response.batches = batches.take(4).cloned().collect();
             if !response.batches.is_empty() {
+                if reader == Reader::Committed && end == found.segment.offsets.end {
+                    object.producers.complete_aborted(end, wanted.end, &mut response.aborted);
+                }
                 env.note(Note::Tiers { tp, event: TierEvent::Served(response.batches.clone()) });
                 return Ok(());
             }

@@ -50,6 +50,14 @@ fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<
     offsets.end == layout.segment.offsets.end && offsets.end >= end && open.all(|start| start >= end)
 }
 
+/// True if the log has the segment up to its end, and the segment knows of aborts after that. A read ends
+/// there, because later copies may not know where these transactions end.
+pub(super) fn has_later_aborts(layout: &Layout, offsets: &Range<Offset>) -> bool {
+    layout.indexes.are_open_aborted
+        && offsets.end == layout.segment.offsets.end
+        && layout.indexes.producers.open_before(offsets.end).next().is_some()
+}
+
 impl Caches {
     /// Continues the walk that a read waits for, if there is one. The read must not demand its own layout
     /// meanwhile, because that could evict the walk's.
@@ -100,6 +108,11 @@ impl Caches {
                 self.awaited.insert(id, key, now);
             }
             ready!(walked)?;
+        }
+        if let Some((layout, offsets)) = read.segments.last()
+            && has_later_aborts(layout, offsets)
+        {
+            layout.indexes.producers.complete_aborted(offsets.end, end, &mut aborted);
         }
         aborted.retain(|one| one.last_offset < log.local_start);
         Poll::Ready(Ok(aborted))

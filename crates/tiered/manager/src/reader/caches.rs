@@ -14,7 +14,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{
     CHUNK_BYTES, IDLE_MS, UNREAD_IDLE_MS,
-    aborted::{Walk, WalkId},
+    aborted::{Walk, WalkId, has_later_aborts},
     cache::{Cache, Damaged, Failure, MIN_ENTRY_BYTES},
     chain::{Chain, weight},
     memo::Memo,
@@ -185,8 +185,9 @@ impl Caches {
             }
             let layout = ready!(self.layout(segment, now))?;
             let is_passed = ready!(self.gather_in(&layout, offsets, read, &mut out, now))?;
+            let must_end = read.wants_aborted && out.is_transactional && has_later_aborts(&layout, offsets);
             out.segments.push((layout, offsets.clone()));
-            if !is_passed {
+            if !is_passed || must_end {
                 return Poll::Ready(Ok(out));
             }
         }

@@ -226,6 +226,35 @@ fn finds_later_markers_when_only_one_index_fits() {
 }
 
 #[test]
+fn finds_abort_when_the_next_copy_lacks_its_start() {
+    // The second copy is from a replica that has started over at offset 4, or at 3.
+    for known in [Vec::new(), vec![AbortedTransaction { first_offset: 3, ..aborted(2, 5, 6) }]] {
+        let mut world = World::new(8, 64 << 20);
+        world.aborted = vec![aborted(2, 5, 6)];
+        world.add(0..4);
+        world.aborted = known;
+        world.add(4..8);
+        assert_eq!(world.consume(usize::MAX), Vec::from_iter(0..8));
+        let records = world.read(0, usize::MAX).expect("records");
+        assert_eq!(records.aborted, [aborted(2, 4, 2)]);
+        assert_eq!(records.end, 4, "later records of the producer may be committed");
+    }
+}
+
+#[test]
+fn serves_open_transaction_when_kafka_has_copied_it() {
+    let mut world = World::new(8, 64 << 20);
+    world.aborted = vec![aborted(2, 5, 6)];
+    world.add(0..4);
+    world.aborted.clear();
+    world.add(4..8);
+    for (layout, _) in world.objects.values_mut() {
+        Arc::get_mut(layout).expect("no read has begun").indexes.are_open_aborted = false;
+    }
+    assert!(world.read(2, 1).expect("records").aborted.is_empty());
+}
+
+#[test]
 fn fails_only_when_open_transaction_reaches_a_gap() {
     let mut world = World::new(12, 64 << 20);
     world.aborted = vec![aborted(2, 9, 10)];
