@@ -249,7 +249,12 @@ impl Oracle {
             Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
             Note::Tiers { tp, event: TierEvent::Resumed(remote, producers) } => {
-                self.partitions.entry(*tp).or_default().resumed.push((remote.end, producers.clone()));
+                let history = self.partitions.entry(*tp).or_default();
+                history.resumed.push((remote.end, producers.clone()));
+                // A broker with old metadata continues after the purged copies of a deleted topic.
+                if self.image.topic_by_id(tp.topic).is_none() {
+                    history.deleted = history.deleted.max(remote.start.min(history.end()));
+                }
                 Ok(())
             }
             Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) } => {

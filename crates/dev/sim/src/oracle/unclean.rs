@@ -28,8 +28,8 @@ struct Election {
     allowed: bool,
     /// The replicas whose records the leader must have otherwise.
     due: Vec<NodeId>,
-    /// True if the election has not waited for all replicas.
-    skips_replicas: bool,
+    /// The replicas that this election has not waited for, or an earlier one whose leader has not started.
+    skipped: Vec<NodeId>,
 }
 
 /// The effects of unclean elections on one partition.
@@ -237,7 +237,9 @@ impl Oracle {
                         log.and_then(Log::hole).is_some() && history.durability.is_set_aside(**other, kept);
                     history.kept_by(log) > kept && !is_set_aside
                 };
-                if let Some(other) = election.due.iter().find(has_more)
+                // No report proves that an earlier winner has never led, so its other records there stand.
+                let is_outvoted = |other| election.skipped.contains(other) && log.entry(kept).is_some();
+                if let Some(other) = election.due.iter().filter(|other| !is_outvoted(*other)).find(has_more)
                     && !history.is_untraceable(tp, kept, log, &election.due, disks)
                 {
                     let what =
@@ -268,7 +270,7 @@ impl Oracle {
             // The checks of groups forget all offsets after a loss, and need the later ones again.
             let is_offsets = self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic);
             let lost = is_affected.then(|| history.sort_out(fork, (!is_offsets).then_some(log)));
-            if election.allowed || loses || has_gap || revives || election.skips_replicas {
+            if election.allowed || loses || has_gap || revives || !election.skipped.is_empty() {
                 history.adopt(election.epoch, log);
                 history.durability.lost_from(history.end(), log.end());
             }
@@ -349,14 +351,13 @@ impl Oracle {
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
             let is_due = |node: &NodeId| !((has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
-            let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
+            let (due, mut skipped): (Vec<_>, _) = after.replicas.iter().copied().partition(is_due);
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
-            let skips_replicas = due.len() < after.replicas.len()
-                || unclean.awaited.iter().any(|earlier| earlier.skips_replicas);
+            skipped.extend(unclean.awaited.last().into_iter().flat_map(|earlier| &earlier.skipped));
             unclean.has_election = true;
-            unclean.skipped_logs |= allowed || skips_replicas;
-            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, skips_replicas });
+            unclean.skipped_logs |= allowed || !skipped.is_empty();
+            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, skipped });
             self.recoveries += usize::from(!allowed);
         }
     }
