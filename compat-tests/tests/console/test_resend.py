@@ -51,7 +51,7 @@ class Queue:
         ]
         done = subprocess.run([*line, self.name, "--json", *options], input=b"", capture_output=True)
         assert done.returncode == code, done
-        return json.loads(done.stdout)
+        return json.loads(done.stdout) | {"stderr": done.stderr.decode()}
 
     def jobs(self) -> list[tuple]:
         return [(it.key(), it.value(), it.headers()) for it in read_all(self.broker.bootstrap, self.name)]
@@ -113,6 +113,18 @@ def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue
     assert queue.resend("--yes", "--discard")["discarded"] == 7
     assert queue.resend()["found"] == 0
     assert queue.values() == ["kept", "kept", "small", "z" * 1000, "last"] and offsets(broker, victim) == (0, 0)
+
+
+def test_names_the_rest_when_the_progress_cannot_be_stored(new_broker):
+    """The broker refuses each note, and the progress needs one only behind a gap."""
+    queue = Queue(new_broker({"offset.metadata.max.bytes": "1"}).start(), "jobs")
+    queue.add(queue.letter(str(n)) for n in range(5))
+    failed = queue.resend("--yes", "--only=0:1,0:3-", code=1)
+    assert (failed["sent"], failed["complete"], failed["rest"]) == (1, False, "0:3-4")
+    assert "sends them twice" in failed["stderr"]
+    whole = queue.resend("--yes")
+    assert (whole["complete"], whole["rest"]) == (True, None) and "twice" not in whole["stderr"]
+    assert queue.values() == list("101234")
 
 
 def test_keeps_the_partitions_when_letters_are_mixed(broker, new_queue):
