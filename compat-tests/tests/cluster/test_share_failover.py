@@ -94,7 +94,8 @@ def test_delivers_all_records_again_when_state_is_lost(new_cluster):
 
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka skips the new records")
-def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster):
+@pytest.mark.parametrize("between", ["nothing", "reset", "epochs"])
+def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster, between):
     """The new log is longer than the old one before any worker comes."""
     cluster = new_cluster("1", overrides=PLACED)
     for number in (2, 3):
@@ -111,12 +112,21 @@ def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster):
         queue.nodes[3].terminate()
         assert (session.take(2), session.acknowledge(ack(0, 1))) == (delivered(0, 1), 0)
         queue.leave_some_open(session)
+    if between == "reset":
+        queue.member.leave()
+        assert queue.group.alter_offsets(JOBS, {0: 7}) == 0
     queue.nodes[2].terminate()
     start_again(queue.nodes[3])
     until_led(cluster, JOBS, 0, 3)
     with queue.session() as session:
         assert queue.group.write(JOBS, 8) == 2
-        assert session.take() == delivered(2, 9)
+        last = 9
+        for _ in range(9 if between == "epochs" else 0):
+            # The removal of a replica begins an epoch.
+            for replicas in ([3, 1], [3]):
+                rearrange(cluster, JOBS, {0: replicas})
+            last = queue.group.write(JOBS)
+        assert session.take() == delivered(2, last)
     assert "goes back from offset 7 to 2 of jobs-0" in queue.nodes[1].log
 
 

@@ -9,8 +9,10 @@ use ottla_types::{LeaderEpoch, Offset};
 
 /// Tag of the field in requests and records that has a [`LogHistory`]. Kafka ignores it.
 const HISTORY_TAG: i32 = 10_001;
-/// Maximum number of epochs. Each stored record repeats them. A loss before the oldest one is not found.
-const MAX_EPOCHS: usize = 8;
+/// Maximum number of epochs in a write. Each stored record repeats them, so older ones are left out.
+const STORED_EPOCHS: usize = 8;
+/// Maximum number of epochs in a read. A loss before the oldest one is not found.
+const MAX_EPOCHS: usize = 4096;
 const ENTRY_BYTES: usize = size_of::<LeaderEpoch>() + size_of::<Offset>();
 
 /// The last epochs of a leader's log, each with its first offset. The default stands for an unknown log.
@@ -18,10 +20,23 @@ const ENTRY_BYTES: usize = size_of::<LeaderEpoch>() + size_of::<Offset>();
 pub struct LogHistory(Vec<(LeaderEpoch, Offset)>);
 
 impl LogHistory {
-    /// Takes the last ones of a log's epochs, which ascend.
+    /// Takes the last ones of a log's epochs, which ascend. A read needs all since the state's last write.
     #[must_use]
     pub fn of(epochs: &[(LeaderEpoch, Offset)]) -> Self {
         Self(epochs[epochs.len().saturating_sub(MAX_EPOCHS)..].to_vec())
+    }
+
+    /// Returns the part that a write needs.
+    #[must_use]
+    pub fn recent(mut self) -> Self {
+        self.0.drain(..self.0.len().saturating_sub(STORED_EPOCHS));
+        self.0.shrink_to_fit();
+        self
+    }
+
+    /// Returns the history of a log of which only the present epoch is known, without its start.
+    pub(crate) fn up_to(epoch: LeaderEpoch) -> Self {
+        Self(vec![(epoch, Offset::MAX)])
     }
 
     /// Reads the history from tagged fields. A malformed one counts as unknown.
@@ -88,9 +103,9 @@ mod tests {
 
     #[test]
     fn reads_an_unknown_log_when_the_field_is_malformed() {
-        let longest = LogHistory::of(&(0..20).zip(0..).collect::<Vec<_>>());
+        let longest = LogHistory::of(&(0..).zip(0..).take(MAX_EPOCHS + 12).collect::<Vec<_>>());
         assert_eq!((longest.0[0], &LogHistory::from_fields(&longest.to_fields())), ((12, 12), &longest));
-        for bytes in [vec![0; 13], vec![0; 108], vec![0xff; 12]] {
+        for bytes in [vec![0; 13], vec![0; (MAX_EPOCHS + 1) * ENTRY_BYTES], vec![0xff; 12]] {
             assert_eq!(LogHistory::from_fields(&[(HISTORY_TAG, bytes.into())].into()), LogHistory::default());
         }
     }

@@ -80,7 +80,7 @@ pub enum Command {
     Summarize(Summarize),
     /// DeleteShareGroupState for one share partition.
     Delete(Delete),
-    /// The set of partitions has changed. See [`on_change`](Self::on_change).
+    /// Partitions have changed. A reset needs their leader epochs. See [`on_change`](Self::on_change).
     SetImage {
         /// The newest metadata.
         image: Arc<Image>,
@@ -102,8 +102,7 @@ impl Command {
     pub fn on_change(before: &Image, image: &Arc<Image>) -> Option<Self> {
         let TopicsDelta { created, changed, deleted } = TopicsDelta::between(before, image);
         let has_deletions = !deleted.is_empty();
-        let has_grown = changed.iter().any(|(old, new)| old.partition_count() != new.partition_count());
-        (has_deletions || has_grown || !created.is_empty())
+        (has_deletions || !changed.is_empty() || !created.is_empty())
             .then(|| Self::SetImage { image: image.clone(), has_deletions })
     }
 }

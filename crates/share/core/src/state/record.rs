@@ -99,7 +99,7 @@ macro_rules! from_value {
             start: $value.start_offset,
             finished: $value.delivery_complete_count,
             batches: $value.state_batches.iter().filter_map(|it| StateBatch::try_from(it).ok()).collect(),
-            history: LogHistory::from_fields(&$value.unknown_tagged_fields),
+            history: LogHistory::from_fields(&$value.unknown_tagged_fields).recent(),
         }
     };
 }

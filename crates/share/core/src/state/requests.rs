@@ -25,13 +25,19 @@ impl ShareStates {
         if old.is_some_and(|old| old.state_epoch == state_epoch && (old.is_used || start == UNKNOWN_START)) {
             return Ok(None);
         }
+        // Records of later epochs are newer than a reset, even if they get offsets before its start.
+        let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
+        let history = match partition {
+            Some(partition) if start > 0 => LogHistory::up_to(partition.leader_epoch),
+            _ => LogHistory::default(),
+        };
         let content = Update {
             snapshot_epoch: old.map_or(0, |old| old.snapshot_epoch.wrapping_add(1)),
             leader_epoch: 0,
             start,
             finished: if start == UNKNOWN_START { -1 } else { 0 },
             batches: Vec::new(),
-            history: LogHistory::default(),
+            history,
         };
         let snapshot = Snapshot { state_epoch, created: wall, written: wall, is_used: false, content };
         Ok(Some(Record::Snapshot(key, snapshot)))
@@ -79,8 +85,11 @@ impl ShareStates {
         }
         // The record of the leader's read may be lost, too.
         let stored = &*stored.within(&write.history);
-        let history =
-            if write.history.is_older_than(&stored.history) { stored.history.clone() } else { write.history };
+        let history = if write.history.is_older_than(&stored.history) {
+            stored.history.clone()
+        } else {
+            write.history.recent()
+        };
         // Writes may arrive out of order. The start never goes back, and a count belongs to its start.
         let (start, finished) = match write.start.cmp(&stored.start) {
             Ordering::Less => (stored.start, stored.finished),

@@ -21,7 +21,7 @@ fn image(partitions: i32) -> Arc<Image> {
     }
     for index in 0..partitions {
         let partition = PartitionRecord::default().with_topic_id(TOPIC.0).with_partition_id(index);
-        let partition = partition.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1);
+        let partition = partition.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1).with_leader_epoch(0);
         image.apply(&Fact::Record(MetadataRecord::Partition(partition), 0));
     }
     Arc::new(image)
@@ -145,7 +145,7 @@ fn keeps_the_largest_snapshot_within_a_batch() {
         start: 0,
         finished: 0,
         batches,
-        history: LogHistory::of(&[(0, 0); 100]),
+        history: LogHistory::of(&[(0, 0); 100]).recent(),
     };
     let snapshot =
         Snapshot { state_epoch: 0, created: Millis(0), written: Millis(0), is_used: true, content };

@@ -92,7 +92,7 @@ impl Queue {
         {
             return Ok(history);
         }
-        let (epoch, history) = self.replica.leader_epochs(LogHistory::of)?;
+        let (epoch, history) = self.replica.leader_epochs(|all| LogHistory::of(all).recent())?;
         // After another leader, the log may no longer be the one that the outcomes belong to.
         if let Some(state) = lock(&self.state).as_mut()
             && state.core.continue_in(epoch)

@@ -7,6 +7,7 @@
 //! - `write P [epoch=] [leader=] [start=] [finished=] BATCH...`
 //! - `log="EPOCH/START ..."` gives a read or a write the epochs of the leader's log.
 //! - `partitions COUNT [unseen]`: changes the topic; 0 deletes it. `unseen` hides it from this leader.
+//! - `elect P`: begins the next leader epoch.
 //! - `tick MS`: lets time pass. `deadline` prints the next timer.
 //! - `restart`: another coordinator loads the log.
 //! - `refuse`: the log refuses the next records.
@@ -14,6 +15,7 @@
 use std::{error::Error, path::Path, str::FromStr};
 
 use goldenscript::{Command as Line, Context};
+use ottla_codec::persisted::metadata::PartitionChangeRecord;
 
 use super::*;
 use crate::{StateSummary, StoredState};
@@ -45,6 +47,11 @@ impl goldenscript::Runner for Harness {
                 let command = Command::on_change(&self.core.image, &image(first().parse()?));
                 self.submit(command.ok_or("nothing has changed")?);
             }
+            "elect" => {
+                let command =
+                    Command::on_change(&self.core.image, &elect(&self.core.image, first().parse()?));
+                self.submit(command.ok_or("the coordinator misses the election")?);
+            }
             "tick" => self.tick(first().parse()?),
             "deadline" => {
                 return Ok(self.core.deadline().map_or("no timer".into(), |at| format!("at {}", at.0)));
@@ -55,6 +62,13 @@ impl goldenscript::Runner for Harness {
         }
         Ok(self.events.drain(..).map(|event| show(&event) + "\n").collect())
     }
+}
+
+fn elect(before: &Image, partition: i32) -> Arc<Image> {
+    let change = PartitionChangeRecord::default().with_topic_id(TOPIC.0).with_partition_id(partition);
+    let mut image = before.clone();
+    image.apply(&Fact::Record(MetadataRecord::PartitionChange(change.with_leader(1)), 0));
+    Arc::new(image)
 }
 
 fn words(line: &Line) -> Vec<&str> {
