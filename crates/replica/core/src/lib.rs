@@ -30,8 +30,9 @@ pub use holes::{HOLES_TAG, Holes};
 pub use machine::{Admitted, AppendRefusal, Doubt, Effects, Event, HeldLog, Partition, Role, Rules};
 pub use perform::ReplicaLog;
 pub use producers::{
-    AbortedTransaction, BatchInfo, EarlyExpiry, Marker, Origin, PRODUCER_BYTES, ProducerRefusal,
-    ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, next_sequence,
+    AbortedBatches, AbortedTransaction, BatchInfo, EarlyExpiry, Marker, Origin, PRODUCER_BYTES,
+    ProducerRefusal, ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, marker,
+    next_sequence,
 };
 pub use replication::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,

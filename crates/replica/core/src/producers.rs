@@ -4,6 +4,8 @@
 //! the log start or from a snapshot on. [`ProducerTable::check`] decides about a batch before it is written,
 //! and changes no state.
 
+mod aborted;
+mod control;
 mod entry;
 mod kafka;
 mod lost;
@@ -19,6 +21,8 @@ use std::collections::HashSet;
 use ottla_records::BatchHeader;
 use ottla_types::{Millis, NO_PRODUCER_ID, Offset, ProducerEpoch, ProducerId, Sequence};
 
+pub use aborted::AbortedBatches;
+pub use control::marker;
 pub use entry::{ProducerState, next_sequence};
 use map::ProducerMap;
 use memory::Forgotten;

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use ottla_net::Part;
 use ottla_records::{Batch, BatchHeader};
-use ottla_replica_core::FetchPosition;
+use ottla_replica_core::{AbortedBatches, FetchPosition};
 use ottla_types::{ErrorCode, Offset};
 use smallvec::{SmallVec, smallvec};
 
@@ -62,18 +62,10 @@ impl Replica {
                 }
             }
         }
-        let mut aborted = aborted.unwrap_or_default();
-        aborted.sort_unstable_by_key(|one| (one.producer_id, one.last_offset));
-        for LogBatch { header, is_aborted, .. } in
-            batches.iter_mut().filter(|batch| batch.header.is_transactional())
-        {
-            // The producer's first abort after the batch. The marker itself is no aborted record.
-            let at = aborted.partition_point(|one| {
-                (one.producer_id, one.last_offset) <= (header.producer_id, header.base_offset)
-            });
-            let next = aborted.get(at).filter(|one| one.producer_id == header.producer_id);
-            *is_aborted =
-                !header.is_control() && next.is_some_and(|one| one.first_offset < header.next_offset());
+        let aborted = AbortedBatches::new(aborted.unwrap_or_default());
+        for LogBatch { header, is_aborted, .. } in &mut batches {
+            let offsets = header.base_offset..header.next_offset();
+            *is_aborted = header.is_transactional() && aborted.contains(header.producer_id, &offsets);
         }
         Ok(batches)
     }

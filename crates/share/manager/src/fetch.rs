@@ -243,9 +243,7 @@ impl Deliveries {
                 attempt.batches = 0;
                 break;
             }
-            // librdkafka never acknowledges a marker without records. It would stay open until its limit.
-            let is_hidden =
-                batch.is_aborted || (batch.header.is_control() && (sends_excerpts || outgoing.is_empty()));
+            let is_hidden = batch.is_aborted || (batch.header.is_control() && wanted.hides_marker);
             let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
             let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
             let offered = OfferedBatch { offsets, is_hidden, keys };

@@ -27,10 +27,6 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.parts.is_empty() && self.excerpts.is_empty()
-    }
-
     pub(crate) fn add_excerpt(&mut self, excerpt: Batch) {
         self.excerpts.push(excerpt);
     }

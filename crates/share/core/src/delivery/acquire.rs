@@ -120,6 +120,8 @@ pub struct Wanted {
     pub from: Offset,
     /// Set if the keys of the records from this offset on are needed.
     pub keys_from: Option<Offset>,
+    /// True if the marker of a transaction must be offered as [hidden](OfferedBatch::is_hidden).
+    pub hides_marker: bool,
 }
 
 impl Wanted {
@@ -167,7 +169,10 @@ impl SharePartition {
             return None;
         };
         let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
-        Some(Wanted { from, keys_from: known_end.filter(|end| *end < self.records.end() || self.room() > 0) })
+        let keys_from = known_end.filter(|end| *end < self.records.end() || self.room() > 0);
+        // librdkafka never acknowledges a marker without records. It would stay open until its limit.
+        let hides_marker = self.settings.lets_records_wait() || fetch.acquired.is_empty();
+        Some(Wanted { from, keys_from, hides_marker })
     }
 
     /// Acquires records of the batch that `wanted` has asked for. Returns true if the member needs the batch.

@@ -1,0 +1,28 @@
+//! Finds the aborted batches of a read. The broker does that for share groups.
+
+use std::ops::Range;
+
+use ottla_types::{Offset, ProducerId};
+
+use super::AbortedTransaction;
+
+/// The aborted transactions of a read with `read_committed`, sorted by producer.
+#[derive(Debug, Default)]
+pub struct AbortedBatches(Vec<AbortedTransaction>);
+
+impl AbortedBatches {
+    /// Takes the transactions in any order.
+    #[must_use]
+    pub fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
+        aborted.sort_unstable_by_key(|one| (one.producer_id, one.last_offset));
+        Self(aborted)
+    }
+
+    /// True if the producer's transactional batch at `offsets` has aborted records. A marker has none.
+    #[must_use]
+    pub fn contains(&self, producer: ProducerId, offsets: &Range<Offset>) -> bool {
+        let next =
+            self.0.partition_point(|one| (one.producer_id, one.last_offset) <= (producer, offsets.start));
+        self.0.get(next).is_some_and(|one| one.producer_id == producer && one.first_offset < offsets.end)
+    }
+}
