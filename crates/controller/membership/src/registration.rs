@@ -14,7 +14,7 @@ use ottla_codec::{
 use ottla_config::BrokerConfig;
 use ottla_controller_core::registration_request;
 use ottla_metadata::{Endpoint, Image, ImageCell, directory, feature};
-use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, STANDING_TAG, SessionGrant, encode_reports};
+use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, STANDING_TAG, encode_reports};
 use ottla_service::{Task, halt};
 use ottla_storage::LogDir;
 use ottla_types::{Backoff, ErrorCode, NodeId, WarnOnce, warn_once};
@@ -287,17 +287,14 @@ impl Registration {
         let standing = replicas.standing();
         request.unknown_tagged_fields.insert(STANDING_TAG, standing.rules.lock().report().encode());
         let sent = standing.now();
-        match controller.send(request).await {
+        let answer = controller.send(request).await;
+        if let Ok(answer) = &answer {
+            standing.rules.lock().heartbeat_answered(sent, standing.now(), answer);
+        }
+        match answer {
             Ok(answer) => match ErrorCode(answer.error_code) {
-                ErrorCode::NONE if answer.is_fenced => Ok(answer),
-                ErrorCode::NONE => {
-                    let grant = answer.unknown_tagged_fields.get(&STANDING_TAG);
-                    let grant = grant.and_then(|field| SessionGrant::decode(field));
-                    standing.rules.lock().renew(sent, standing.now(), grant);
-                    Ok(answer)
-                }
+                ErrorCode::NONE => Ok(answer),
                 code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => {
-                    standing.rules.lock().seen_replaced();
                     bail!(
                         "The controller no longer knows this process as broker {}: another one was started with this \
                          node.id, or the broker was unregistered ({code})",

@@ -10,9 +10,7 @@ use ottla_codec::{
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
-use ottla_replica_manager::{
-    OtherBroker, ReachReport, ReplicaManager, STANDING_TAG, SharedStanding, is_left_out,
-};
+use ottla_replica_manager::{ReachReport, ReplicaManager, STANDING_TAG, SharedStanding, is_left_out};
 use ottla_service::Task;
 use ottla_types::{NodeId, Offset, millis};
 use tokio::time::{MissedTickBehavior, interval};
@@ -83,14 +81,13 @@ impl Driver {
 
     fn tick(&mut self) {
         let image = self.parts.image.get();
-        let others = self.others(&image);
+        let responses = self.parts.replicas.leader_responses();
+        let fetched = |id| responses.get(&id).copied();
+        let has_ended = |id, epoch| self.parts.losses.has_ended(id, epoch);
         let replicas = &self.parts.replicas;
         let node = replicas.node();
         let mut rules = replicas.standing().rules.lock();
-        let due = rules.tick(replicas.standing().now(), image.position.offset, &others);
-        if is_left_out(node, image.alive_brokers().map(|broker| broker.id).collect()) {
-            rules.seen_fenced(node);
-        }
+        let due = rules.tick_with(replicas.standing().now(), node, &image, &has_ended, &fetched);
         if rules.is_in_doubt()
             && let Some(quorum) = &self.parts.quorum
         {
@@ -123,21 +120,6 @@ impl Driver {
             self.probes
                 .push(probe(peer, replicas.node(), newer_than).map(move |probed| (id, probed)).boxed());
         }
-    }
-
-    fn others(&self, image: &Image) -> Vec<OtherBroker> {
-        let StandingParts { replicas, losses, .. } = &self.parts;
-        let responses = replicas.leader_responses();
-        let others = image.brokers.values().filter(|broker| broker.id != replicas.node());
-        others
-            .map(|broker| OtherBroker {
-                id: broker.id,
-                epoch: broker.epoch,
-                is_fenced: broker.fenced,
-                has_ended: losses.has_ended(broker.id, broker.epoch),
-                fetched: responses.get(&broker.id).copied(),
-            })
-            .collect()
     }
 
     fn note(&mut self, id: NodeId, probed: Probed) {

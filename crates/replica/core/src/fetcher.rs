@@ -495,6 +495,24 @@ impl Core {
         }
     }
 
+    /// Notes the position after a response that has told it to truncate. True if the log has changed.
+    pub fn corrected(
+        &mut self,
+        key: &TopicPartitionId,
+        sent: &PartitionFetch,
+        to: Position,
+        now: Millis,
+    ) -> bool {
+        let has_moved = to.log_end != sent.offset;
+        if has_moved {
+            self.progressed(key, sent.leader_epoch, to);
+        } else {
+            // An immediate retry would get the same response.
+            self.stuck(key, sent.leader_epoch, to, now);
+        }
+        has_moved
+    }
+
     /// Notes that the replica's log start is on disk, so that requests may report it.
     pub fn log_start_synced(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, start: Offset) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };

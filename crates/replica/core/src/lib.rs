@@ -9,6 +9,7 @@ pub mod compaction;
 mod epochs;
 pub mod fetcher;
 mod holes;
+pub mod hosting;
 mod machine;
 mod on_demand;
 mod perform;

@@ -8,7 +8,7 @@ mod source;
 use ottla_metadata::{Partition, directory};
 use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
-pub use source::{Served, SourceRead, is_candidate};
+pub use source::{Served, SourceRead, is_candidate, sources};
 
 /// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
 const CONTROLLER_MS: i64 = 5_000;

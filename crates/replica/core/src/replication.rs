@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned};
+use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, directory::WITHDRAWN};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
 
 use crate::Rules;
@@ -72,6 +72,8 @@ pub struct LeaderTerm {
     pub isr: Vec<NodeId>,
     /// Replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
     pub newcomers: Vec<NodeId>,
+    /// Followers that have withdrawn. Their fetches do not count, so that they are not proposed as in sync.
+    pub withdrawn: Vec<NodeId>,
     /// True if a reassignment removes replicas as soon as this leader reports that its log is synced.
     pub awaits_sync: bool,
     /// True if the leader must scrub its log before that report. A removed replica may have the last healthy
@@ -92,12 +94,15 @@ impl LeaderTerm {
         // A cancellation must be able to end a move that is stuck at damage without a healthy copy.
         let may_remove_copy = !assigned.is_cancelled()
             || assigned.removing_replicas.iter().any(|node| assigned.is_in_sync(*node));
+        let has_left =
+            |node: &NodeId| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(WITHDRAWN);
         Self {
             leader_epoch: assigned.leader_epoch,
             partition_epoch: assigned.partition_epoch,
             replicas: assigned.replicas.clone(),
             isr: assigned.isr.clone(),
             newcomers: assigned.newcomers().collect(),
+            withdrawn: assigned.replicas.iter().copied().filter(has_left).collect(),
             awaits_sync: assigned.awaits_sync(),
             awaits_scrub: assigned.awaits_sync() && may_remove_copy,
             recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
@@ -160,6 +165,11 @@ pub enum IsrOutcome {
 }
 
 impl IsrOutcome {
+    /// True if the next request must wait, because it would repeat the proposal.
+    pub fn needs_pause(&self) -> bool {
+        matches!(self, Self::Retry | Self::Answered(IsrAnswer::Refused))
+    }
+
     /// Interprets the fields of the response.
     pub(crate) fn of(
         error: ErrorCode,
@@ -279,6 +289,8 @@ pub(crate) struct Leader {
     pub(crate) partition_epoch: i32,
     pub(crate) isr: Vec<NodeId>,
     pub(crate) remotes: Vec<RemoteReplica>,
+    /// See [`LeaderTerm::withdrawn`].
+    withdrawn: Box<[NodeId]>,
     /// First offset of this term. A follower must reach it before it can join the in-sync set.
     term_start: Offset,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
@@ -319,6 +331,7 @@ impl Leader {
             partition_epoch: term.partition_epoch,
             isr: term.isr,
             remotes,
+            withdrawn: term.withdrawn.into(),
             term_start,
             pending: None,
             awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
@@ -332,6 +345,7 @@ impl Leader {
     /// replicas. Ignores replicas and in-sync set of an older partition epoch.
     pub(crate) fn renew(&mut self, node: NodeId, term: LeaderTerm, log_end: Offset, now: Millis) {
         self.brokers = term.brokers;
+        self.withdrawn = term.withdrawn.into();
         let is_newer = term.partition_epoch > self.partition_epoch;
         // The same partition epoch can still bring new replicas, because the answer to a proposal does not
         // contain them.
@@ -419,10 +433,10 @@ impl Leader {
         self.pending.is_none() && self.isr.contains(&broker) && self.remotes.iter().any(has_all)
     }
 
-    /// Records a follower's fetch. Returns false if it has no effect, because the broker has no replica or
-    /// has restarted since the request.
+    /// Records a follower's fetch. Returns false if it has no effect, because the broker has no replica,
+    /// has withdrawn, or has restarted since the request.
     pub(crate) fn fetched(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) -> bool {
-        if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) {
+        if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) || self.withdrawn.contains(&fetch.broker) {
             return false;
         }
         let Some(remote) = self.remotes.iter_mut().find(|remote| remote.broker == fetch.broker) else {

@@ -14,7 +14,9 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use ottla_types::{Millis, NodeId, Offset};
+use ottla_codec::messages::BrokerHeartbeatResponse;
+use ottla_metadata::Image;
+use ottla_types::{ErrorCode, Millis, NodeId, Offset};
 
 pub use fields::{ReachReport, STANDING_TAG, SessionGrant};
 
@@ -25,7 +27,7 @@ pub struct StandingSettings {
     pub session_ms: i64,
     /// `replica.lag.time.max.ms`, if the operator has set it.
     pub explicit_lag_ms: Option<i64>,
-    /// Time between two calls of [`Standing::tick`]. Any further time counts as a pause of this process.
+    /// Time between two calls of [`Standing::tick_with`]. More time counts as a pause of the process.
     pub tick_ms: i64,
 }
 
@@ -108,9 +110,24 @@ impl Standing {
         }
     }
 
+    /// Takes the response to a heartbeat that was sent at `sent`.
+    pub fn heartbeat_answered(&mut self, sent: Millis, now: Millis, answer: &BrokerHeartbeatResponse) {
+        match ErrorCode(answer.error_code) {
+            ErrorCode::NONE if !answer.is_fenced => {
+                let grant = answer.unknown_tagged_fields.get(&STANDING_TAG);
+                self.renew(sent, now, grant.and_then(|field| SessionGrant::decode(field)));
+            }
+            // With a successor, the id is not fenced, so no probe would show this.
+            ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED => {
+                self.proof.get_or_insert(Aside::Replaced);
+            }
+            _ => {}
+        }
+    }
+
     /// Notes that the controller has accepted a heartbeat of the unfenced broker. The heartbeat was sent at
     /// `sent`. Kafka's controllers send no `grant`.
-    pub fn renew(&mut self, sent: Millis, now: Millis, grant: Option<SessionGrant>) {
+    fn renew(&mut self, sent: Millis, now: Millis, grant: Option<SessionGrant>) {
         if let Some(grant) = grant {
             if !self.is_renewed(now) {
                 self.needed_offset = grant.metadata_offset;
@@ -144,8 +161,31 @@ impl Standing {
         self.settings.session_ms / 3
     }
 
-    /// Lets time pass. `offset` is that of this broker's image. Returns the brokers to probe.
-    pub fn tick(&mut self, now: Millis, offset: Offset, others: &[OtherBroker]) -> Vec<NodeId> {
+    /// Lets time pass for the broker `node` with its image. Returns the brokers to probe. The last two
+    /// arguments return the fields of [`OtherBroker`] with the same names.
+    pub fn tick_with(
+        &mut self,
+        now: Millis,
+        node: NodeId,
+        image: &Image,
+        has_ended: &dyn Fn(NodeId, i64) -> bool,
+        fetched: &dyn Fn(NodeId) -> Option<Millis>,
+    ) -> Vec<NodeId> {
+        let others = image.brokers.values().filter(|broker| broker.id != node).map(|broker| OtherBroker {
+            id: broker.id,
+            epoch: broker.epoch,
+            is_fenced: broker.fenced,
+            has_ended: has_ended(broker.id, broker.epoch),
+            fetched: fetched(broker.id),
+        });
+        let due = self.tick(now, image.position.offset, &others.collect::<Vec<_>>());
+        if is_left_out(node, image.alive_brokers().map(|broker| broker.id).collect()) {
+            self.seen_fenced(node);
+        }
+        due
+    }
+
+    fn tick(&mut self, now: Millis, offset: Offset, others: &[OtherBroker]) -> Vec<NodeId> {
         let passed = now.since(std::mem::replace(&mut self.last_tick, now)).clamp(0, self.settings.tick_ms);
         self.age_session(now, offset, passed);
         self.watched = others.iter().filter_map(|it| Some((it.id, self.watch(it, now, passed)?))).collect();
@@ -213,11 +253,6 @@ impl Standing {
     /// metadata must not be older than this broker's image.
     pub fn seen_fenced(&mut self, witness: NodeId) {
         self.proof.get_or_insert(Aside::Fenced(witness));
-    }
-
-    /// Notes that the controller has refused this broker's epoch. With a successor, the id is not fenced.
-    pub fn seen_replaced(&mut self) {
-        self.proof.get_or_insert(Aside::Replaced);
     }
 
     /// Notes the voters that the controller of this `node` knows.

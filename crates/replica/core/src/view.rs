@@ -90,6 +90,15 @@ impl View {
         if self.has_loss { from >= self.high_watermark } else { !self.is_leader && from >= self.log_end }
     }
 
+    /// True if the replica gives up its remote records at once. `has_consent` is true if its settings switch
+    /// tiering off and allow the deletion.
+    ///
+    /// Settings that were not tiered before may be from outdated metadata. A broker with a store then moves
+    /// the log start only after it has ruled that out.
+    pub fn drops_remote(&self, has_consent: bool, was_tiered: bool, has_store: bool) -> bool {
+        self.log_start < self.local_start && has_consent && (was_tiered || !has_store)
+    }
+
     /// Checks the leader epoch that a client sent (KIP-320). Negative epochs mean "none" and pass.
     ///
     /// # Errors
@@ -193,6 +202,13 @@ mod tests {
         let follower = View { is_leader: false, ..VIEW };
         assert_eq!([29, 30].map(|from| follower.may_have_unconfirmed(from)), [false, true]);
         assert!(!VIEW.may_have_unconfirmed(30));
+    }
+
+    #[test]
+    fn drops_remote_records_only_when_consent_is_current() {
+        let view = View { local_start: 15, ..VIEW };
+        assert!(view.drops_remote(true, true, true) && view.drops_remote(true, false, false));
+        assert!(!view.drops_remote(true, false, true) && !view.drops_remote(false, true, true));
     }
 
     #[test]

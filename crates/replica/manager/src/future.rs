@@ -9,9 +9,9 @@ use std::{
 };
 
 use ottla_records::Stamped;
-use ottla_replica_core::Partition;
+use ottla_replica_core::{Partition, hosting::first_difference};
 use ottla_storage::{Fault, Log, LogReader, ReadError};
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::Offset;
 use parking_lot::Mutex;
 
 use crate::dirs::Dir;
@@ -210,22 +210,6 @@ pub(crate) fn truncate_to_match(copy: &mut Log, log: &Log) -> Result<(), Fault> 
     if end < copy.log_end() { copy.truncate_to(end) } else { Ok(()) }
 }
 
-/// Returns the first offset, from `start` on, whose leader epoch differs.
-fn first_difference(
-    copy: &[(LeaderEpoch, Offset)],
-    log: &[(LeaderEpoch, Offset)],
-    start: Offset,
-) -> Option<Offset> {
-    let epoch_at = |epochs: &[(LeaderEpoch, Offset)], offset| {
-        epochs.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
-    };
-    let mut offsets: Vec<Offset> = copy.iter().chain(log).map(|(_, start)| *start).collect();
-    offsets.push(start);
-    offsets.sort_unstable();
-    let differs = |at: &Offset| epoch_at(copy, *at) != epoch_at(log, *at);
-    offsets.into_iter().filter(|at| *at >= start).find(differs)
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -247,7 +231,7 @@ mod tests {
         Arc::new(Dir::open(0, dir, &ReplicaOptions::new(1), &Arc::default()).expect("opens"))
     }
 
-    fn append(log: &mut Log, epoch: LeaderEpoch) {
+    fn append(log: &mut Log, epoch: ottla_types::LeaderEpoch) {
         let mut builder = BatchBuilder::new(0);
         builder.append(1, None, Some(b"value"), &[]);
         let built: Bytes = builder.build();
@@ -295,19 +279,5 @@ mod tests {
         assert!(future.replace(&log, &here, &partition).is_some());
         assert_eq!(future.reader.recovery_point(), 1);
         assert_eq!(there.storage.store().syncs() - before, 1);
-    }
-
-    #[test]
-    fn finds_the_first_offset_of_another_epoch() {
-        let log = [(0, 0), (2, 100), (5, 150)];
-        assert_eq!(first_difference(&log, &log, 0), None);
-        assert_eq!(first_difference(&[(0, 0)], &log, 0), Some(100), "the copy stayed in the old epoch");
-        assert_eq!(first_difference(&[(0, 0), (2, 100)], &log[..2], 0), None);
-        assert_eq!(first_difference(&[(0, 0), (3, 120)], &log, 0), Some(100));
-        assert_eq!(first_difference(&[(0, 0), (2, 100), (4, 150)], &log, 0), Some(150));
-        let copy = [(0, 0), (2, 100), (5, 150)];
-        let log = [(2, 120), (5, 150)];
-        assert_eq!(first_difference(&copy, &log, 120), None, "the difference was deleted since");
-        assert_eq!(first_difference(&[], &[], 0), None);
     }
 }

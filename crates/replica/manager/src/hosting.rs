@@ -15,7 +15,11 @@ use std::{
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta};
 use ottla_metrics::Counter;
-use ottla_replica_core::{Brokers, Event, Rules, recovery::Epochs};
+use ottla_replica_core::{
+    Brokers, Event, Rules,
+    hosting::{Removal, may_be_elected},
+    recovery::Epochs,
+};
 use ottla_storage::Log;
 use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
@@ -40,6 +44,8 @@ struct Changes {
     leaderless: Vec<(TopicPartitionId, Epochs)>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
+    /// Leaders that commit nothing, because the store has refused the facts of their election.
+    unstored: Vec<Arc<Replica>>,
     /// Elected replicas that may be behind the bucket.
     held: Vec<Held>,
     /// New partitions of existing topics.
@@ -55,7 +61,7 @@ pub(crate) struct Hosting {
     /// Partitions without a replica because file descriptors ran out, or a disk hangs. Upkeep tries again.
     refused: HashSet<TopicPartition>,
     /// Removed replicas whose disks hang.
-    unremoved: Vec<(Arc<Replica>, remove::Removal)>,
+    unremoved: Vec<(Arc<Replica>, Removal)>,
     /// Numbers of the dirs that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
     preferred: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
@@ -151,7 +157,7 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { following, proposing, leaderless, unclean, held, .. } =
+        let Changes { following, proposing, leaderless, unclean, unstored, held, .. } =
             std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
@@ -160,6 +166,16 @@ impl Hosting {
                 unclean.len()
             );
         }
+        if let Some(first) = unstored.first() {
+            tracing::warn!(
+                "Partitions whose election this broker cannot store: {}, such as {}. Those with several replicas \
+                 commit no records until the disk has room",
+                unstored.len(),
+                first.name
+            );
+        }
+        // An earlier retry may have missed a new replica, which was not in the registry yet.
+        unstored.iter().for_each(|replica| replica.place().dir.unstored.note(false));
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
         self.parts.leaderless.add(leaderless);
         held.into_iter().for_each(|held| self.newly_held.add(held));
@@ -229,7 +245,9 @@ impl Hosting {
         for (replica, assigned, settings) in std::mem::take(&mut self.elected) {
             // Only the first call for a dir has work to do.
             let dir = &replica.place().dir;
-            dir.unstored.note(dir.check(dir.storage.sync_store()).is_some());
+            if dir.check(dir.storage.sync_store()).is_none() {
+                replica.with(|owned| owned.partition.await_store());
+            }
             self.apply_role(&replica, &assigned, &settings);
         }
         let mut loaded = Vec::new();
@@ -392,14 +410,7 @@ impl Hosting {
         let Logs { found, futures, damaged, .. } = std::mem::take(&mut self.logs);
         let image = self.parts.registry.image();
         let node = self.parts.registry.node;
-        let counts = |name: &TopicPartition| {
-            let partition = image.partition(&name.topic, name.partition);
-            partition.is_some_and(|partition| partition.is_in_sync(node) || partition.elr.contains(&node))
-        };
-        // The broker epoch is the offset of the registration in the metadata log. An older image may lack the
-        // partition.
-        let is_old = image.position.offset < broker_epoch;
-        let lost = has_loss || (!damaged.is_empty() && (is_old || damaged.iter().any(counts)));
+        let lost = has_loss || damaged.iter().any(|name| may_be_elected(node, broker_epoch, name, &image));
         let found = found.into_values().map(|(dir, found)| (dir, found.log));
         (if lost { -1 } else { broker_epoch }, found.chain(futures.into_values()).collect())
     }

@@ -166,13 +166,10 @@ impl InSync {
         let mut pause = false;
         let mut answers = Vec::new();
         for (id, asked, outcome) in requests::isr_outcomes(proposals, &response) {
+            pause |= outcome.needs_pause();
             match outcome {
-                IsrOutcome::Answered(answer) => {
-                    pause |= answer == IsrAnswer::Refused;
-                    answers.push((id, asked, answer));
-                }
+                IsrOutcome::Answered(answer) => answers.push((id, asked, answer)),
                 IsrOutcome::Retry => {
-                    pause = true;
                     self.proposals.lock().insert(id);
                 }
                 IsrOutcome::Dropped(error) => {

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_replica_core::hosting::refetched_end;
 use ottla_storage::{Fault, KeptSegments, Log};
 use ottla_types::{Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -62,17 +63,12 @@ impl Kept {
     }
 }
 
-/// Returns the offset up to which the log has the leader's batches: [`Offset::MAX`] once it is in sync.
-/// `None` while the log is offline, or still has the old segments.
+/// Returns the [`refetched_end`] of a replica. `None` while its log is offline.
 fn fetched_end(replica: &Replica) -> Option<Offset> {
     if replica.is_offline() {
         return None;
     }
-    replica.with(|owned| match owned.partition.loss() {
-        None if owned.is_eligible => Some(Offset::MAX),
-        Some(loss) if loss.hole.is_some() || owned.must_start_over => None,
-        _ => Some(owned.partition.log_end()),
-    })
+    replica.with(|owned| refetched_end(&owned.partition, owned.is_eligible, owned.must_start_over))
 }
 
 fn finish(kept: &KeptSegments) {

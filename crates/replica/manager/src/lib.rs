@@ -91,9 +91,9 @@ pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{
     AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, HOLES_TAG, Holes, IsrAnswer, IsrProposal,
-    Marker, Origin, ProducerState, RemoteReplica, TransactionEnd, View,
+    Marker, Origin, ProducerState, RemoteReplica, TransactionEnd, View, marker,
     recovery::{REPORTS_TAG, encode_reports},
-    standing::{OtherBroker, ReachReport, STANDING_TAG, SessionGrant, is_left_out},
+    standing::{ReachReport, STANDING_TAG, is_left_out},
 };
 pub use poll::LongPoll;
 pub use read::{Fetched, ReadAs, ReadRequest};
@@ -107,5 +107,5 @@ pub use replica::Replica;
 pub use slow_calls::DiskCall;
 pub use standing::SharedStanding;
 pub use ticket::Ticket;
-pub use transactions::{Verification, abort_markers, marker};
+pub use transactions::Verification;
 pub use waiting::Waiting;

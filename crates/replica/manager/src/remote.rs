@@ -115,15 +115,9 @@ impl Replica {
     }
 
     /// Gives up the remote records if the topic's settings order that. Otherwise they stay readable.
-    ///
-    /// Settings that were not tiered before may be from outdated metadata. Tiered storage then moves the log
-    /// start, once it has ruled that out.
     pub(crate) fn drop_remote_if_switched_off(&self, was_tiered: bool) {
         let view = self.view();
-        if view.log_start < view.local_start
-            && self.settings.load().drops_remote
-            && (was_tiered || self.remote().is_none())
-        {
+        if view.drops_remote(self.settings.load().drops_remote, was_tiered, self.remote().is_some()) {
             self.wake(self.with(|owned| self.advance_log_start(owned, view.local_start)));
         }
     }

@@ -66,8 +66,6 @@ pub(crate) struct Owned {
     pub(crate) lacks_producers: bool,
     /// The history of the last election, while the store refuses it.
     pub(crate) unstored_history: Option<Epochs>,
-    /// Followers that have withdrawn. Their fetches do not count, so that they are not proposed as in sync.
-    pub(crate) withdrawn: Box<[NodeId]>,
 }
 
 impl Owned {
@@ -174,7 +172,6 @@ impl Replica {
                 must_start_over,
                 lacks_producers,
                 unstored_history: None,
-                withdrawn: Box::default(),
             }),
             view: Mutex::new(view),
         })

@@ -8,7 +8,7 @@ mod topics;
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_replica_core::{Lineage, retention::RetentionLimits};
-use ottla_types::{LeaderEpoch, Millis};
+use ottla_types::{LeaderEpoch, Millis, Offset};
 
 pub use self::{
     segments::{Expiry, Leftovers, MAX_SEGMENTS, Sweep, retirements},
@@ -79,6 +79,31 @@ impl Markers {
 }
 
 impl Segments {
+    /// Returns the offset up to which a replica may delete local records, because verified segments have them
+    /// all. Also returns the first `most` segments before `wanted` that need a check.
+    pub fn verified_end(
+        &self,
+        log: &Lineage,
+        wanted: Offset,
+        is_verified: &dyn Fn(SegmentId) -> bool,
+        most: usize,
+    ) -> (Offset, Vec<Arc<RemoteSegment>>) {
+        let mut end = log.local_start;
+        let mut unverified = Vec::new();
+        // Reads use the same segments.
+        for found in self.chain(log, end).take_while(|found| found.offsets.start < wanted) {
+            if !is_verified(found.segment.id) {
+                unverified.push(found.segment);
+            } else if found.offsets.start == end {
+                end = found.offsets.end;
+            }
+            if unverified.len() == most {
+                break;
+            }
+        }
+        (end.min(wanted), unverified)
+    }
+
     /// Returns the finished copies, and those that began before `abandoned_before`. The catalog must name the
     /// objects of other copies until no write of them can arrive any more.
     fn settled(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {

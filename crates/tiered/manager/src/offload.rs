@@ -46,24 +46,12 @@ impl Offloads {
     ) -> Offset {
         let verified = self.verified.lock();
         let is_verified = |id| verified.get(&id).is_some_and(|at| now.since(*at) < VALID_MS);
-        let mut end = log.local_start;
-        let mut unverified = Vec::new();
-        // Reads use the same segments.
-        for found in segments.chain(log, end).take_while(|found| found.offsets.start < wanted) {
-            if !is_verified(found.segment.id) {
-                unverified.push(found.segment);
-            } else if found.offsets.start == end {
-                end = found.offsets.end;
-            }
-            if unverified.len() == MAX_SEGMENTS {
-                break;
-            }
-        }
+        let (end, unverified) = segments.verified_end(log, wanted, &is_verified, MAX_SEGMENTS);
         if let Some(partition) = unverified.first().map(|first| first.partition) {
             self.wanted.lock().insert(partition, unverified);
             self.has_work.notify_one();
         }
-        end.min(wanted)
+        end
     }
 }
 

@@ -164,6 +164,7 @@ mod tests {
             newcomers: Vec::new(),
             awaits_sync: false,
             awaits_scrub: false,
+            withdrawn: Vec::new(),
             recovering: false,
             brokers: Brokers::new([1, 2].map(|id| (id, BrokerRegistration { epoch: 5, active: true }))),
             rules: Rules::default(),

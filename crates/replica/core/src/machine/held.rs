@@ -41,7 +41,15 @@ impl HeldLog {
 
 impl Partition {
     /// Returns the reason why a replica is held before it leads in `term`. `None` if it leads at once.
-    pub fn doubt(&self, term: &LeaderTerm) -> Option<Doubt> {
+    ///
+    /// `has_remote` is true if the bucket may have its records. `is_added` is true for a new partition of an
+    /// existing topic.
+    pub fn hold_for(&self, term: &LeaderTerm, has_remote: bool, is_added: bool) -> Option<Doubt> {
+        // Old metadata may have lost an added partition, whose objects are still in the bucket.
+        if has_remote { self.doubt(term).or(is_added.then_some(Doubt::Unchecked)) } else { None }
+    }
+
+    fn doubt(&self, term: &LeaderTerm) -> Option<Doubt> {
         if self.leader().is_some_and(|leader| leader.leader_epoch >= term.leader_epoch) {
             return None;
         }
@@ -142,6 +150,7 @@ mod tests {
             newcomers: Vec::new(),
             awaits_sync: false,
             awaits_scrub: false,
+            withdrawn: Vec::new(),
             recovering: false,
             brokers: Brokers::default(),
             rules: Rules::default(),
@@ -161,6 +170,12 @@ mod tests {
         on(&mut follower, Event::LeaderProgress { high_watermark: 9, log_start: 0 });
         assert_eq!(follower.doubt(&term(3)), None);
         assert_eq!(follower.doubt(&LeaderTerm { recovering: true, ..term(3) }), Some(Doubt::Loss));
+    }
+
+    #[test]
+    fn holds_an_added_partition_when_the_bucket_may_have_it() {
+        let held = [true, false].map(|has_remote| opened(&[], 0).hold_for(&term(0), has_remote, true));
+        assert_eq!(held, [Some(Doubt::Unchecked), None]);
     }
 
     #[test]

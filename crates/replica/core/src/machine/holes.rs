@@ -29,15 +29,6 @@ impl Partition {
         }
     }
 
-    /// True if a hole of the leader may have a marker whose transaction begins before that hole. Without the
-    /// marker, the producer's next one would decide the transaction. So such a follower must keep its log.
-    pub fn may_lose_marker(&self, leaders: &Holes) -> bool {
-        let position = self.position();
-        let is_inside = |hole| leaders.has(hole) && position.log_start < hole && hole < position.log_end;
-        self.holes.first_difference(leaders, position.last_epoch).is_some_and(is_inside)
-            && (self.producers().has_aborted() || self.producers().has_transactions())
-    }
-
     /// Treats the first difference like a hole of this log. So the follower keeps the later segments aside,
     /// fetches them again, and reports the missing records to elections.
     ///
@@ -47,7 +38,7 @@ impl Partition {
         &mut self,
         leaders: Holes,
         leader_start: Offset,
-        keeps_log: bool,
+        is_eligible: bool,
         out: &mut Effects,
     ) {
         if self.leader().is_some() {
@@ -57,17 +48,26 @@ impl Partition {
         let first = self.holes.first_difference(&leaders, position.last_epoch);
         // The leader may have other records at offsets that this replica has deleted.
         let start = position.log_start.min(leader_start.max(0));
-        // An empty log has no epoch that could show an earlier difference.
-        let is_deleted = |first| first < position.log_start || position.log_start == position.log_end;
-        if let Some(hole) = first.map(|first| if is_deleted(first) { start } else { first })
+        let cut_for = |first: Offset| {
+            if first < position.log_start && self.log_start < self.log_end {
+                // A cut at the log start would keep the producers of the deleted records.
+                start.min(first)
+            } else if position.log_start == position.log_end {
+                // An empty log has no epoch that could show an earlier difference.
+                start
+            } else {
+                first
+            }
+        };
+        if let Some(hole) = first.map(cut_for)
             && hole < position.log_end
-            && !keeps_log
+            && !is_eligible
         {
             let loss = Loss { synced: self.high_watermark.max(hole), hole: Some(hole) };
             self.loss = Loss::merge(self.loss(), Some(loss), self.log_end).map(Box::new);
             self.high_watermark = self.high_watermark.min(hole).max(self.local_start);
             out.store_loss = true;
-        } else if !keeps_log && self.log_start == self.log_end && first.is_some_and(|first| first < start) {
+        } else if !is_eligible && self.log_start == self.log_end && first.is_some_and(|first| first < start) {
             // An empty log still has the producers of the lost records.
             out.start_over_at = Some(start);
         }
@@ -109,6 +109,7 @@ mod tests {
             newcomers: Vec::new(),
             awaits_sync: false,
             awaits_scrub: false,
+            withdrawn: Vec::new(),
             recovering: true,
             brokers: Brokers::default(),
             rules: Rules::default(),
@@ -119,9 +120,9 @@ mod tests {
     }
 
     /// Returns the offset at which a follower cuts its log for a leader with these holes.
-    fn cut(mut follower: Partition, holes: &Holes, keeps_log: bool) -> Option<Offset> {
+    fn cut(mut follower: Partition, holes: &Holes, is_eligible: bool) -> Option<Offset> {
         assert!(
-            on(&mut follower, Event::HolesDiffer { holes: holes.clone(), log_start: 0, keeps_log })
+            on(&mut follower, Event::HolesDiffer { holes: holes.clone(), log_start: 0, is_eligible })
                 .store_holes
         );
         assert_eq!(follower.position().hole_epoch, holes.epoch());
@@ -150,11 +151,21 @@ mod tests {
     }
 
     #[test]
+    fn starts_over_when_both_logs_have_deleted_the_hole() {
+        let mut follower = log(1);
+        on(&mut follower, Event::HolesDiffer { holes: elected(2), log_start: 5, is_eligible: false });
+        assert_eq!(
+            on(&mut follower, Event::OutOfRange { leader_start: 5, leader_end: 30 }).start_over_at,
+            Some(5)
+        );
+    }
+
+    #[test]
     fn starts_over_when_it_has_deleted_the_lost_records() {
-        let starts_over = |hole, keeps_log| {
+        let starts_over = |hole, is_eligible| {
             let mut empty = log(1);
             on(&mut empty, Event::LogStartMoved { to: 30 });
-            on(&mut empty, Event::HolesDiffer { holes: elected(hole), log_start: 30, keeps_log })
+            on(&mut empty, Event::HolesDiffer { holes: elected(hole), log_start: 30, is_eligible })
                 .start_over_at
         };
         assert_eq!(starts_over(20, false), Some(30));

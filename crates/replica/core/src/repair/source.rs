@@ -2,9 +2,19 @@
 
 use std::ops::Range;
 
-use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use ottla_metadata::{Image, Partition};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::LeaderEpochs;
+
+/// Returns the replicas that `node` asks for the copy of a batch, in this order.
+pub fn sources(node: NodeId, assigned: &Partition, image: &Image) -> Vec<NodeId> {
+    let is_other = |other: &NodeId| *other != node && image.broker(*other).is_some_and(|it| !it.fenced);
+    let mut others: Vec<_> = assigned.replicas.iter().copied().filter(is_other).collect();
+    // An unconfirmed batch must not hide a confirmed one.
+    others.sort_by_key(|other| !assigned.is_in_sync(*other));
+    others
+}
 
 /// True if a source's batch with this last offset and epoch may replace one in a log with the epochs `own`.
 /// From the source's high watermark on, a batch may come from a replaced leader.

@@ -195,3 +195,17 @@ fn decodes_fields_and_rejects_cut_bytes() {
 fn is_left_out_only_when_clients_have_another_broker() {
     assert_eq!([vec![], vec![1, 2], vec![2]].map(|unfenced| is_left_out(1, unfenced)), [false, false, true]);
 }
+
+#[test]
+fn renews_the_session_only_when_the_heartbeat_is_accepted() {
+    let accepted = BrokerHeartbeatResponse::default().with_is_fenced(false);
+    let fenced = accepted.clone().with_is_fenced(true);
+    let stale = accepted.clone().with_error_code(ErrorCode::STALE_BROKER_EPOCH.0);
+    let results = [accepted, fenced, stale].map(|answer| {
+        let mut standing = Scene::new(3).standing;
+        let late = Millis(60_000);
+        standing.heartbeat_answered(late, late, &answer);
+        (standing.has_session(late, 5), standing.proof)
+    });
+    assert_eq!(results, [(true, None), (false, None), (false, Some(Aside::Replaced))]);
+}

@@ -161,6 +161,7 @@ impl Runner for Node {
                     awaits_sync: args.take_key("awaits_sync").is_some(),
                     awaits_scrub: args.take_key("awaits_scrub").is_some(),
                     newcomers: args.take_key("newcomers").map_or(Ok(Vec::new()), list)?,
+                    withdrawn: args.take_key("withdrawn").map_or(Ok(Vec::new()), list)?,
                     recovering: args.take_key("recovering").map_or(Ok(false), str::parse)?,
                     brokers: self.brokers.clone(),
                     rules: self.rules(args.take_key("min_isr"))?,

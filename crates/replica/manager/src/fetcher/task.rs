@@ -355,8 +355,7 @@ impl FetcherDriver {
             let leader = LeaderRef { node: self.leader, epoch: sent.leader_epoch };
             let event = match fetched.holes.clone() {
                 Some(holes) => Event::HolesDiffer {
-                    keeps_log: replica
-                        .peek(|owned| owned.is_eligible || owned.partition.may_lose_marker(&holes)),
+                    is_eligible: replica.peek(|owned| owned.is_eligible),
                     holes,
                     log_start: fetched.log_start,
                 },
@@ -368,15 +367,11 @@ impl FetcherDriver {
         for (Append { replica, sent, fetched, .. }, result) in diverged.iter().zip(results) {
             let epoch = sent.leader_epoch;
             match result {
-                // The log already ended where it had to be truncated. An immediate retry would get the same
-                // response.
-                Ok(position) if position.log_end == sent.offset => {
-                    self.core.lock().stuck(&fetched.key, epoch, position, now);
-                }
                 Ok(position) => {
                     let mut core = self.core.lock();
-                    core.progressed(&fetched.key, epoch, position);
-                    core.set_lag(&fetched.key, (fetched.high_watermark - position.log_end).max(0));
+                    if core.corrected(&fetched.key, sent, position, now) {
+                        core.set_lag(&fetched.key, (fetched.high_watermark - position.log_end).max(0));
+                    }
                 }
                 Err(error) => self.handle_error(replica, epoch, &error, now),
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_config::TopicConfig;
 use ottla_metadata::{Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
-use ottla_replica_core::{LeaderEpochs, Partition, recovery::Loss};
+use ottla_replica_core::{LeaderEpochs, Partition, hosting::FoundCopy, recovery::Loss};
 use ottla_storage::Log;
 use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
@@ -185,16 +185,18 @@ impl Hosting {
     /// log.
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
         let (to, mut copy) = self.logs.futures.remove(log.partition())?;
-        if log.loss().is_some() {
-            put_aside(&to, copy, "it is an unfinished copy of a log that has lost records");
-            return None;
+        let fits = !Arc::ptr_eq(dir, &to) && copy.topic_id() == log.topic_id() && copy.loss().is_none();
+        match FoundCopy::of(log.loss().is_some(), fits) {
+            FoundCopy::PutAside => {
+                put_aside(&to, copy, "it is an unfinished copy of a log that has lost records")
+            }
+            FoundCopy::Delete => to.remove(copy),
+            FoundCopy::Continue => {
+                to.check(future::truncate_to_match(&mut copy, log))?;
+                return Some(FutureLog::new(to, copy));
+            }
         }
-        if Arc::ptr_eq(dir, &to) || copy.topic_id() != log.topic_id() || copy.loss().is_some() {
-            to.remove(copy);
-            return None;
-        }
-        to.check(future::truncate_to_match(&mut copy, log))?;
-        Some(FutureLog::new(to, copy))
+        None
     }
 
     /// Puts aside the logs that have no replica in the first image. Their topics were deleted, or moved to

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_config::TopicConfig;
-use ottla_metadata::{Partition as Assigned, directory::WITHDRAWN};
-use ottla_replica_core::{Doubt, Event, LeaderTerm};
+use ottla_metadata::Partition as Assigned;
+use ottla_replica_core::{Event, LeaderTerm};
 
 use super::Hosting;
 use crate::{Held, Replica};
@@ -19,8 +19,9 @@ impl Hosting {
             replica.is_backed_up() && self.parts.registry.config().remote.backup_interval_ms >= 0;
         let may_be_tiered = replica.tiering().is_some()
             || (self.described.contains(&replica.topic_id) && replica.ignores_bucket());
-        let remote = if has_backup || may_be_tiered { replica.remote() } else { None };
-        let Some(doubt) = remote.and_then(|_| self.doubt(replica, &term)) else {
+        let has_remote = (has_backup || may_be_tiered) && replica.remote().is_some();
+        let is_added = self.changes.added.contains(&replica.id());
+        let Some(doubt) = replica.with(|owned| owned.partition.hold_for(&term, has_remote, is_added)) else {
             return self.lead(replica, assigned, term);
         };
         let held = Held { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, doubt };
@@ -28,12 +29,6 @@ impl Hosting {
             replica.on(Event::Hold { leader_epoch: term.leader_epoch });
             self.changes.held.push(held);
         }
-    }
-
-    fn doubt(&self, replica: &Replica, term: &LeaderTerm) -> Option<Doubt> {
-        // Old metadata may have lost an added partition, whose objects are still in the bucket.
-        let is_unchecked = self.changes.added.contains(&replica.id());
-        replica.with(|owned| owned.partition.doubt(term)).or(is_unchecked.then_some(Doubt::Unchecked))
     }
 
     /// Lets a held replica lead, unless its election is over or its disk hangs.
@@ -51,17 +46,20 @@ impl Hosting {
 
     fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
         let awaits_scrub = term.awaits_scrub;
+        if replica.has_lost_records() {
+            // Records after a hole may be committed only once the end of the loss is stored.
+            replica.with(|owned| owned.partition.await_store());
+        }
         if replica.on(Event::Lead(term)) {
             self.changes.proposing.push(replica.id());
+        }
+        if !replica.confirm_store() {
+            self.changes.unstored.push(Arc::clone(replica));
         }
         if awaits_scrub {
             replica.place().dir.request_scrub(replica.id());
         }
         if assigned.replicas.len() > 1 {
-            let has_left =
-                |node: &i32| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(WITHDRAWN);
-            replica
-                .with(|owned| owned.withdrawn = assigned.replicas.iter().copied().filter(has_left).collect());
             self.parts.in_sync.add_leader(replica);
         }
     }

@@ -2,55 +2,18 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{Partition as Assigned, Topic, TopicsDelta};
+use ottla_metadata::TopicsDelta;
+use ottla_replica_core::hosting::Removal;
 use ottla_storage::Log;
-use ottla_types::{ErrorCode, NodeId};
 
 use super::{Hosting, create::put_aside};
 use crate::{HostedTopic, Replica, dirs::Dir, fetcher::Following};
 
-/// The reason why a replica ends.
-#[derive(Clone, Copy)]
-pub(super) enum Removal {
-    /// Its topic was deleted.
-    Deleted,
-    /// A later state of its partition has other replicas.
-    Reassigned,
-    /// The image merely lacks it. The image may come from controllers that have started from old disks.
-    Absent,
-}
-
-impl Removal {
-    /// Returns the reason why a change of a partition ends the replica on `node`. `None` if it stays.
-    fn after_change(
-        node: NodeId,
-        before: Option<&Arc<Assigned>>,
-        after: Option<&Arc<Assigned>>,
-    ) -> Option<Self> {
-        match (before, after) {
-            (_, Some(after)) if after.is_replica(node) => None,
-            (Some(before), Some(after)) if after.partition_epoch > before.partition_epoch => {
-                Some(Self::Reassigned)
-            }
-            _ => Some(Self::Absent),
-        }
-    }
-
-    /// Returns the error for waiting acknowledgements.
-    fn error(self) -> ErrorCode {
-        match self {
-            Self::Deleted | Self::Absent => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            Self::Reassigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        }
-    }
-
-    fn dispose(self, dir: &Dir, log: Log) {
-        match self {
-            Self::Deleted | Self::Reassigned => dir.remove(log),
-            Self::Absent => {
-                put_aside(dir, log, "the metadata lacks this replica, but shows no deletion or move")
-            }
-        }
+fn dispose(why: Removal, dir: &Dir, log: Log) {
+    if why.deletes_log() {
+        dir.remove(log);
+    } else {
+        put_aside(dir, log, "the metadata lacks this replica, but shows no deletion or move");
     }
 }
 
@@ -61,23 +24,10 @@ impl Hosting {
         let image = registry.image();
         let mut remaining = Vec::new();
         let mut removed = Vec::new();
-        let deleted = delta.deleted.iter().map(|before| (before, None::<&Arc<Topic>>));
-        for (before, after) in
-            deleted.chain(delta.changed.iter().map(|(before, after)| (before, Some(after))))
-        {
+        for before in delta.deleted.iter().chain(delta.changed.iter().map(|(before, _)| before)) {
             let Some(hosted) = registry.topic_by_id(before.id) else { continue };
-            let removal = |replica: &Arc<Replica>| {
-                let number = replica.name.partition;
-                match after {
-                    Some(after) => Removal::after_change(
-                        registry.node,
-                        before.partition(number),
-                        after.partition(number),
-                    ),
-                    None if image.removed_topics.get(before.id).is_some() => Some(Removal::Deleted),
-                    None => Some(Removal::Absent),
-                }
-            };
+            let removal =
+                |replica: &Arc<Replica>| Removal::of(registry.node, replica.id(), Some(before), &image);
             let stays = |replica: &Arc<Replica>| removal(replica).is_none();
             if hosted.replicas().all(stays) {
                 continue;
@@ -113,10 +63,10 @@ impl Hosting {
         if let Some(future) = replica.with(|owned| owned.future.take())
             && let Some(log) = future.take()
         {
-            why.dispose(&future.dir, log);
+            dispose(why, &future.dir, log);
         }
         if let Some(log) = replica.retire(why.error()) {
-            why.dispose(&replica.place().dir, log);
+            dispose(why, &replica.place().dir, log);
         }
     }
 }

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
     fetch_response::PartitionData,
 };
 use ottla_records::batches_lenient;
-use ottla_replica_core::repair::{Served, SourceRead, is_candidate};
+use ottla_replica_core::repair::{Served, SourceRead, is_candidate, sources};
 use ottla_service::spawn_job_on;
 use ottla_types::{ErrorCode, NodeId, Offset};
 use tokio::runtime::Handle;
@@ -48,17 +48,12 @@ impl<'a> Sources<'a> {
     pub(super) fn copy(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let image = self.parts.registry.image();
         let id = self.replica.id();
-        let is_other = |node: &&NodeId| {
-            **node != self.parts.registry.node && image.broker(**node).is_some_and(|broker| !broker.fenced)
-        };
-        let assigned = image.partition_by_id(id.topic, id.partition)?;
-        let mut others: Vec<_> = assigned.replicas.iter().filter(is_other).collect();
-        // An unconfirmed batch must not hide a confirmed one.
-        others.sort_by_key(|node| !assigned.is_in_sync(**node));
+        let others =
+            sources(self.parts.registry.node, image.partition_by_id(id.topic, id.partition)?, &image);
         let offset = offset.max(self.replica.view().local_start);
         let epochs = self.replica.lineage().epochs;
         others.into_iter().find_map(|node| {
-            let answer = self.fetch(*node, offset, bytes).filter(|it| it.error_code == 0)?;
+            let answer = self.fetch(node, offset, bytes).filter(|it| it.error_code == 0)?;
             let records = answer.records?;
             let first = batches_lenient(records.clone()).next()?.ok()?;
             first.verify_crc().ok()?;

@@ -29,7 +29,7 @@ impl Replica {
     /// an append, it counts as the earlier event.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
         let mut owned = blocking::lock(&self.owned);
-        if owned.partition.leads() != Some(epoch) || owned.withdrawn.contains(&fetch.broker) {
+        if owned.partition.leads() != Some(epoch) {
             return false;
         }
         let (wakeup, proposes) = self.apply(&mut owned, Event::FollowerFetched(fetch));
@@ -106,8 +106,13 @@ impl Replica {
             lacks_producers: &mut owned.lacks_producers,
             must_start_over: &mut owned.must_start_over,
             unstored_history: &mut owned.unstored_history,
+            is_stored: true,
         };
         owned.partition.perform(&mut log, effects);
+        if !log.is_stored {
+            owned.partition.await_store();
+            self.place().dir.unstored.note(false);
+        }
     }
 
     /// Publishes a new view and completes acknowledgements. The caller passes the result to
@@ -163,6 +168,8 @@ struct DiskLog<'a> {
     lacks_producers: &'a mut bool,
     must_start_over: &'a mut bool,
     unstored_history: &'a mut Option<Epochs>,
+    /// False if the store has refused a history, a loss or holes.
+    is_stored: bool,
 }
 
 impl DiskLog<'_> {
@@ -244,12 +251,11 @@ impl ReplicaLog for DiskLog<'_> {
     fn store_history(&mut self, history: Epochs) {
         let is_stored = self.replica.on_disk(|| self.log.set_history(&history)).is_some();
         *self.unstored_history = (!is_stored).then_some(history);
-        self.replica.place().dir.unstored.note(is_stored);
+        self.is_stored &= is_stored;
     }
 
     fn store_holes(&mut self, partition: &Partition) {
-        let is_stored = self.replica.on_disk(|| holes::store(self.log, partition)).is_some();
-        self.replica.place().dir.unstored.note(is_stored);
+        self.is_stored &= self.replica.on_disk(|| holes::store(self.log, partition)).is_some();
     }
 
     fn store_loss(&mut self, partition: &Partition) {

@@ -171,3 +171,13 @@ fn decides_again_when_notices_change_or_grace_ends() {
     assert!(!waits.still_holds(&[NoticeKind::Deleted, NoticeKind::Purged], at(1000)));
     assert!(Fate::Orphaned.still_holds(&[], OFF) && !Fate::Orphaned.still_holds(&[NoticeKind::Purged], OFF));
 }
+
+#[test]
+fn offloads_records_only_when_their_segment_is_verified() {
+    let catalog = catalog(&[SegmentState::CopyFinished]);
+    let log = Lineage { epochs: LeaderEpochs::new([(1, 10)]), log_start: 10, local_start: 10, log_end: 30 };
+    for (is_verified, wanted, expected) in [(false, 20, (10, 1)), (true, 30, (20, 0)), (true, 15, (15, 0))] {
+        let (end, unverified) = catalog.of(PARTITION).verified_end(&log, wanted, &|_| is_verified, 8);
+        assert_eq!((end, unverified.len()), expected);
+    }
+}

@@ -1,0 +1,186 @@
+//! Decides which logs and copies a broker gives up, and for which it vouches.
+
+use std::sync::Arc;
+
+use ottla_metadata::{Image, Topic};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
+
+use crate::Partition;
+
+/// The reason why a replica ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// Its topic was deleted.
+    Deleted,
+    /// A later state of its partition has other replicas.
+    Reassigned,
+    /// The image merely lacks it. The image may come from controllers that have started from old disks.
+    Absent,
+}
+
+impl Removal {
+    /// Returns the reason why `image` ends a replica on `node`. `None` if it stays. `before` is its topic in
+    /// the previous image.
+    pub fn of(
+        node: NodeId,
+        id: TopicPartitionId,
+        before: Option<&Arc<Topic>>,
+        image: &Image,
+    ) -> Option<Self> {
+        let Some(after) = image.topic_by_id(id.topic) else {
+            return Some(image.removed_topics.get(id.topic).map_or(Self::Absent, |_| Self::Deleted));
+        };
+        match (before.and_then(|topic| topic.partition(id.partition)), after.partition(id.partition)) {
+            (_, Some(after)) if after.is_replica(node) => None,
+            (Some(before), Some(after)) if after.partition_epoch > before.partition_epoch => {
+                Some(Self::Reassigned)
+            }
+            _ => Some(Self::Absent),
+        }
+    }
+
+    /// True if the log is deleted. Without evidence, it stays as a stray.
+    pub fn deletes_log(self) -> bool {
+        self != Self::Absent
+    }
+
+    /// Returns the error for waiting acknowledgements.
+    pub fn error(self) -> ErrorCode {
+        match self {
+            Self::Deleted | Self::Absent => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            Self::Reassigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        }
+    }
+}
+
+/// True if the controller may still elect the replica on `node`. If its log is damaged, the broker must not
+/// claim a clean shutdown.
+pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, image: &Image) -> bool {
+    // The broker epoch is the offset of the registration in the metadata log. An older image may lack the
+    // partition.
+    let is_old = image.position.offset < broker_epoch;
+    is_old || image.partition(&name.topic, name.partition).is_some_and(|it| it.is_eligible(node))
+}
+
+/// Returns the offset up to which kept segments may go, if the log has their batches: [`Offset::MAX`] once
+/// the replica is eligible to lead. `None` while the log still has the old segments.
+pub fn refetched_end(partition: &Partition, is_eligible: bool, must_start_over: bool) -> Option<Offset> {
+    match partition.loss() {
+        None if is_eligible => Some(Offset::MAX),
+        Some(loss) if loss.hole.is_some() || must_start_over => None,
+        _ => Some(partition.log_end()),
+    }
+}
+
+/// The fate of an unfinished copy that a start finds beside its log (KIP-113).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FoundCopy {
+    /// The move goes on.
+    Continue,
+    /// The copy stays as a stray, because it may have the records that the log has lost.
+    PutAside,
+    /// The log has all records, and the copy is useless.
+    Delete,
+}
+
+impl FoundCopy {
+    /// Decides the fate. `fits` is true if the copy is in another dir, has the log's topic id, and no loss.
+    pub fn of(log_has_loss: bool, fits: bool) -> Self {
+        match (log_has_loss, fits) {
+            (true, _) => Self::PutAside,
+            (false, true) => Self::Continue,
+            (false, false) => Self::Delete,
+        }
+    }
+}
+
+/// Returns the first offset, from `start` on, whose leader epoch differs.
+/// The copy of a log in another log dir is truncated there.
+pub fn first_difference(
+    copy: &[(LeaderEpoch, Offset)],
+    log: &[(LeaderEpoch, Offset)],
+    start: Offset,
+) -> Option<Offset> {
+    let epoch_at = |epochs: &[(LeaderEpoch, Offset)], offset| {
+        epochs.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
+    };
+    let mut offsets: Vec<Offset> = copy.iter().chain(log).map(|(_, start)| *start).collect();
+    offsets.push(start);
+    offsets.sort_unstable();
+    let differs = |at: &Offset| epoch_at(copy, *at) != epoch_at(log, *at);
+    offsets.into_iter().filter(|at| *at >= start).find(differs)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_codec::persisted::metadata::{PartitionRecord, RemoveTopicRecord, TopicRecord};
+    use ottla_metadata::Fact;
+    use ottla_types::TopicId;
+
+    use super::*;
+
+    const ID: TopicPartitionId = TopicPartitionId { topic: TopicId(uuid::Uuid::from_u128(77)), partition: 0 };
+
+    fn placed(leader: NodeId, partition_epoch: i32) -> Image {
+        let topic_id = ID.topic.0;
+        let partition = PartitionRecord {
+            topic_id,
+            partition_id: 0,
+            replicas: vec![leader],
+            isr: vec![leader],
+            leader,
+            partition_epoch,
+            ..Default::default()
+        };
+        let mut image = Image::new();
+        image.apply(&Fact::at_level(TopicRecord { name: "t".into(), topic_id, ..Default::default() }, 33));
+        image.apply(&Fact::at_level(partition, 33));
+        image
+    }
+
+    #[test]
+    fn deletes_a_log_only_when_the_image_has_evidence() {
+        let before = placed(1, 5);
+        let deletes =
+            |image| Removal::of(1, ID, before.topic_by_id(ID.topic), &image).map(Removal::deletes_log);
+        let mut deleted = before.clone();
+        deleted.apply(&Fact::at_level(RemoveTopicRecord { topic_id: ID.topic.0, ..Default::default() }, 33));
+        assert_eq!(deletes(placed(1, 6)), None);
+        assert_eq!([deleted, placed(2, 6)].map(deletes), [Some(true); 2]);
+        assert_eq!([Image::new(), placed(2, 5)].map(deletes), [Some(false); 2]);
+    }
+
+    #[test]
+    fn finds_the_first_offset_of_another_epoch() {
+        let log = [(0, 0), (2, 100), (5, 150)];
+        assert_eq!(first_difference(&log, &log, 0), None);
+        assert_eq!(first_difference(&[(0, 0)], &log, 0), Some(100), "the copy stayed in the old epoch");
+        assert_eq!(first_difference(&[(0, 0), (2, 100)], &log[..2], 0), None);
+        assert_eq!(first_difference(&[(0, 0), (3, 120)], &log, 0), Some(100));
+        assert_eq!(first_difference(&[(0, 0), (2, 100), (4, 150)], &log, 0), Some(150));
+        let copy = [(0, 0), (2, 100), (5, 150)];
+        let log = [(2, 120), (5, 150)];
+        assert_eq!(first_difference(&copy, &log, 120), None, "the difference was deleted since");
+        assert_eq!(first_difference(&[], &[], 0), None);
+    }
+
+    #[test]
+    fn keeps_segments_when_the_log_is_not_fetched_again() {
+        let log = |loss| {
+            let opened =
+                Partition::new(1, Default::default(), (0, 9), 0, Default::default(), Default::default());
+            opened.after_restart(true, loss)
+        };
+        let lost = |hole| log(Some(crate::recovery::Loss { synced: 20, hole }));
+        assert_eq!(refetched_end(&lost(Some(3)), true, false), None);
+        assert_eq!([true, false].map(|anew| refetched_end(&lost(None), true, anew)), [None, Some(9)]);
+        assert_eq!(refetched_end(&log(None), false, false), Some(9));
+        assert_eq!(refetched_end(&log(None), true, false), Some(Offset::MAX));
+    }
+
+    #[test]
+    fn counts_a_replica_when_it_is_in_sync_or_the_image_is_old() {
+        let counts = |node, epoch| may_be_elected(node, epoch, &TopicPartition::new("t", 0), &placed(1, 0));
+        assert_eq!([counts(1, 0), counts(2, 0), counts(2, 9)], [true, false, true]);
+    }
+}
