@@ -3,16 +3,18 @@
 //! `ottla-replica-manager` runs the same core with locks, files and threads. The core has the rules for
 //! appends, fetches and acknowledgements.
 
+use std::collections::VecDeque;
+
 use ottla_replica_core::{
-    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, IsrProposal, Origin, Partition,
-    ProducerTable, RemoteHead, ReplicaLog, Rules, View, WaitingAcks, recovery::Epochs,
+    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, Origin, Partition, ProducerTable,
+    RemoteHead, ReplicaLog, Rules, View, WaitingAcks, recovery::Epochs,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
 use crate::{
     PlantedFault,
-    broker::{ShardId, no_records},
-    env::{Addr, Env, Note},
+    broker::{Client, ShardId, no_records},
+    env::{Env, Note},
     log::{Batch, Log, Payload, unplaced},
     message::{FetchPartition, FetchedPartition, Reader},
 };
@@ -20,16 +22,10 @@ use crate::{
 /// Receiver of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ticket {
-    Produce {
-        to: Addr,
-        id: u64,
-        base_offset: Offset,
-    },
+    /// A client's batch, with its base offset.
+    Produce(Client, Offset),
     /// Records of a coordinator's shard, up to this position of the shard.
-    Records {
-        shard: ShardId,
-        position: u64,
-    },
+    Records(ShardId, u64),
 }
 
 /// A ticket with its result.
@@ -55,7 +51,9 @@ pub(crate) struct Replica {
     waiting: WaitingAcks<Ticket>,
     syncs: Vec<Sync>,
     /// Finished tickets that the broker has not answered yet.
-    pub(crate) done: Vec<Done>,
+    pub(crate) done: VecDeque<Done>,
+    /// True if the core has proposed an in-sync set that is not sent yet.
+    pub(crate) proposes: bool,
     seen_high_watermark: Offset,
 }
 
@@ -74,17 +72,20 @@ impl Replica {
         .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
         let waiting = WaitingAcks::default();
-        Self { tp, partition, waiting, syncs: Vec::new(), done: Vec::new(), seen_high_watermark }
+        let done = VecDeque::new();
+        Self { tp, partition, waiting, syncs: Vec::new(), done, proposes: false, seen_high_watermark }
     }
 
     /// Passes an event to the core and carries out the effects, like `Replica::on` of
     /// `ottla-replica-manager`.
-    pub(crate) fn on(&mut self, env: &mut Env<'_>, log: &mut Log, event: Event) -> Option<IsrProposal> {
+    pub(crate) fn on(&mut self, env: &mut Env<'_>, log: &mut Log, event: Event) {
         let before = self.partition.leads();
         let mut effects = Effects::default();
         let is_repair = matches!(event, Event::StartOver);
         if is_repair {
-            self.acknowledge_synced(env, log);
+            // A later sync may have overtaken these. The real driver serves all tickets with one sync, so
+            // none of them waits when the log is cleared.
+            self.end_syncs(env, log, |sync, log| sync.end <= log.recovery_point());
         }
         self.partition.on(env.now, event, &mut effects);
         self.perform(env, log, &mut effects, is_repair);
@@ -98,7 +99,6 @@ impl Replica {
             env.note(Note::Led { tp: self.tp, epoch, high_watermark: self.seen_high_watermark });
         }
         self.publish(env, log, &effects);
-        effects.propose_isr
     }
 
     /// Tells the oracles of the records that go, and lets the core change the log.
@@ -124,19 +124,11 @@ impl Replica {
         }
     }
 
-    /// Replaces the log of a held replica, like `Held::continue_after` of `ottla-replica-manager`. `batches`
-    /// are the remote ones.
-    pub(crate) fn continue_after(
-        &mut self,
-        env: &mut Env<'_>,
-        log: &mut Log,
-        head: RemoteHead,
-        batches: Vec<Batch>,
-    ) {
+    /// Replaces the log of a held replica, like `Held::continue_after` of `ottla-replica-manager`.
+    pub(crate) fn continue_after(&mut self, env: &mut Env<'_>, log: &mut Log, head: RemoteHead) {
         let mut effects = Effects::default();
         self.partition.on(env.now, Event::BehindRemote(Box::new(head)), &mut effects);
         self.perform(env, log, &mut effects, false);
-        log.stand_for(batches);
         self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
     }
 
@@ -149,6 +141,7 @@ impl Replica {
     }
 
     fn publish(&mut self, env: &mut Env<'_>, log: &Log, effects: &Effects) {
+        self.proposes |= effects.propose_isr.is_some();
         if !effects.moved {
             return;
         }
@@ -164,7 +157,9 @@ impl Replica {
             let tp = self.tp;
             self.done.extend(self.waiting.take_all().map(|it| (tp, it, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
         }
-        self.acknowledge(env, log);
+        while let Some((end, ticket)) = self.waiting.take_replicated(&self.partition) {
+            self.sync_or_acknowledge(env, log, end, ticket);
+        }
     }
 
     /// Stops the replica and fails all requests that wait for it, like `Replica::retire` of
@@ -174,21 +169,6 @@ impl Replica {
         self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch });
         let syncs = std::mem::take(&mut self.syncs).into_iter().map(|sync| sync.ticket);
         self.done.extend(syncs.map(|ticket| (self.tp, ticket, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
-    }
-
-    fn acknowledge(&mut self, env: &mut Env<'_>, log: &Log) {
-        while let Some((end, ticket)) = self.waiting.take_replicated(&self.partition) {
-            self.sync_or_acknowledge(env, log, end, ticket);
-        }
-    }
-
-    /// Ends the syncs that a later one has overtaken. The real driver serves all tickets with one sync, so
-    /// none of these waits when the log is cleared.
-    fn acknowledge_synced(&mut self, env: &mut Env<'_>, log: &Log) {
-        let synced: Vec<Sync> = self.syncs.extract_if(.., |sync| sync.end <= log.recovery_point()).collect();
-        for sync in synced {
-            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket);
-        }
     }
 
     /// Acknowledges the replicated records before `end`, after a sync if they need one.
@@ -206,40 +186,52 @@ impl Replica {
 
     fn acknowledged(&mut self, env: &mut Env<'_>, (epoch, end): (LeaderEpoch, Offset), ticket: Ticket) {
         env.note(Note::Acknowledges { tp: self.tp, epoch, end });
-        self.done.push((self.tp, ticket, ErrorCode::NONE));
+        self.done.push_back((self.tp, ticket, ErrorCode::NONE));
     }
 
-    /// Appends as leader, like `Replica::append` of `ottla-replica-manager`. Returns the base offset.
+    fn end_syncs(&mut self, env: &mut Env<'_>, log: &mut Log, is_done: impl Fn(&Sync, &Log) -> bool) {
+        for sync in self.syncs.extract_if(.., |sync| is_done(sync, log)).collect::<Vec<_>>() {
+            log.sync_to(sync.end);
+            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket);
+        }
+    }
+
+    /// Appends as leader, like `Replica::append` of `ottla-replica-manager`. The ticket is done when the
+    /// batch is durable.
     pub(crate) fn append(
         &mut self,
         env: &mut Env<'_>,
         log: &mut Log,
         mut batch: Batch,
         (origin, ticket): (Origin, impl FnOnce(Offset) -> Ticket),
-    ) -> Result<Offset, ErrorCode> {
+    ) -> Result<(), ErrorCode> {
         if env.hangs || env.is_full {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         let skips = env.has(PlantedFault::SkipSequenceCheck) && origin.is_client();
         let origin = if skips { Origin::Coordinator } else { origin };
         let admitted = self.partition.admit(&batch.facts, origin, true).map_err(|refusal| refusal.code())?;
-        match admitted {
+        let (ticket, end) = match admitted {
             Admitted::Append { base_offset, leader_epoch } => {
                 place(&mut batch, base_offset, leader_epoch);
                 self.write(env, log, batch, origin);
-                self.wait(env, log, log.end(), ticket(base_offset));
-                Ok(base_offset)
+                (ticket(base_offset), log.end())
             }
             Admitted::Duplicate { last_offset, .. }
                 if env.variant.always_syncs && self.partition.is_unconfirmed(last_offset + 1) =>
             {
-                Err(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+                return Err(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
             }
-            Admitted::Duplicate { base_offset, last_offset, .. } => {
-                self.wait(env, log, last_offset + 1, ticket(base_offset));
-                Ok(base_offset)
-            }
+            Admitted::Duplicate { base_offset, last_offset, .. } => (ticket(base_offset), last_offset + 1),
+        };
+        if env.has(PlantedFault::AckBeforeReplication) {
+            self.done.push_back((self.tp, ticket, ErrorCode::NONE));
+        } else if self.partition.high_watermark() < end {
+            self.waiting.add(end, ticket);
+        } else {
+            self.sync_or_acknowledge(env, log, end, ticket);
         }
+        Ok(())
     }
 
     fn write(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch, origin: Origin) {
@@ -249,37 +241,20 @@ impl Replica {
         self.publish(env, log, &effects);
     }
 
-    /// Acknowledges an append with acks=all when everything before `end` is durable.
-    fn wait(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, ticket: Ticket) {
-        let replicated = self.partition.high_watermark() >= end;
-        if env.has(PlantedFault::AckBeforeReplication) {
-            self.done.push((self.tp, ticket, ErrorCode::NONE));
-        } else if !replicated {
-            self.waiting.add(end, ticket);
-        } else {
-            self.sync_or_acknowledge(env, log, end, ticket);
-        }
-    }
-
     /// Returns when [`on_time`](Self::on_time) must be called next.
     pub(crate) fn deadline(&self) -> Option<Millis> {
         self.syncs.iter().map(|sync| sync.due).chain(self.partition.deadline()).min()
     }
 
     /// Finishes syncs, and looks for lagging followers.
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, log: &mut Log) -> Option<IsrProposal> {
-        let due: Vec<Sync> = self.syncs.extract_if(.., |sync| sync.due <= env.now).collect();
-        for sync in due {
-            log.sync_to(sync.end);
-            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket);
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, log: &mut Log) {
+        let now = env.now;
+        self.end_syncs(env, log, |sync, _| sync.due <= now);
+        if self.partition.deadline().is_some_and(|at| at <= now) {
+            let mut effects = Effects::default();
+            self.partition.on_deadline(now, &mut effects);
+            self.publish(env, log, &effects);
         }
-        if self.partition.deadline().is_none_or(|at| at > env.now) {
-            return None;
-        }
-        let mut effects = Effects::default();
-        self.partition.on_deadline(env.now, &mut effects);
-        self.publish(env, log, &effects);
-        effects.propose_isr
     }
 
     /// Serves one partition of a Fetch, like the Fetch handler and `Replica::read` of
@@ -290,51 +265,46 @@ impl Replica {
         log: &mut Log,
         reader: Reader,
         asked: &FetchPartition,
-    ) -> (FetchedPartition, Option<IsrProposal>) {
+    ) -> FetchedPartition {
         let mut found = no_records(self.tp, ErrorCode::NONE);
         found.high_watermark = self.partition.high_watermark();
         found.log_start = self.partition.log_start();
         found.local_start = Some(self.partition.local_start());
         match self.check(env, asked.position) {
             Ok(None) => {}
-            Ok(diverging) => return (FetchedPartition { diverging, ..found }, None),
-            Err(error) => return (FetchedPartition { error, ..found }, None),
+            Ok(diverging) => return FetchedPartition { diverging, ..found },
+            Err(error) => return FetchedPartition { error, ..found },
         }
         if asked.position.from < self.partition.local_start() {
             // The broker reads remote records for consumers.
             if matches!(reader, Reader::Follower { .. }) {
                 found.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
             }
-            return (found, None);
+            return found;
         }
-        let mut proposal = None;
-        let bound = match reader {
-            Reader::Consumer => self.partition.high_watermark(),
-            Reader::Committed if env.has(PlantedFault::ReadUnstable) => self.partition.high_watermark(),
-            Reader::Committed => self.partition.last_stable_offset(),
-            Reader::Follower { broker, broker_epoch } => {
-                let broker_epoch = if env.has(PlantedFault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
-                let names_epoch = asked.position.current_leader_epoch >= 0;
-                if let Err(error) = self.partition.check_follower(broker, broker_epoch, names_epoch) {
-                    found.error = error;
-                    return (found, None);
-                }
-                if asked.hole_epoch.is_some_and(|epoch| epoch != self.partition.holes().epoch()) {
-                    found.holes = Some(self.partition.holes().clone());
-                    return (found, None);
-                }
-                let early = env.has(PlantedFault::HighWatermarkEarly);
-                let offset = if early { self.partition.log_end() } else { asked.position.from };
-                let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
-                proposal = self.on(env, log, Event::FollowerFetched(fetch));
-                if View::of(&self.partition).needs_empty_batch(offset)
-                    && log.read(offset, log.end(), 1).is_empty()
-                {
-                    self.append_empty_batch(env, log);
-                }
-                self.partition.log_end()
+        if let Reader::Follower { broker, broker_epoch } = reader {
+            let broker_epoch = if env.has(PlantedFault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
+            let names_epoch = asked.position.current_leader_epoch >= 0;
+            if let Err(error) = self.partition.check_follower(broker, broker_epoch, names_epoch) {
+                return FetchedPartition { error, ..found };
             }
-        };
+            if asked.hole_epoch.is_some_and(|epoch| epoch != self.partition.holes().epoch()) {
+                found.holes = Some(self.partition.holes().clone());
+                return found;
+            }
+            let early = env.has(PlantedFault::HighWatermarkEarly);
+            let offset = if early { self.partition.log_end() } else { asked.position.from };
+            let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
+            self.on(env, log, Event::FollowerFetched(fetch));
+            if View::of(&self.partition).needs_empty_batch(offset)
+                && log.read(offset, log.end(), 1).is_empty()
+            {
+                let mut batch = own_batch(env, self.tp, 1, Payload::Values(Vec::new()));
+                place(&mut batch, log.end(), self.partition.leader_epoch());
+                self.write(env, log, batch, Origin::Coordinator);
+            }
+        }
+        let bound = self.bound(env, reader);
         found.high_watermark = self.partition.high_watermark();
         match log.read_verified(env, asked.position.from, bound) {
             Ok(batches) => found.batches = batches,
@@ -343,15 +313,16 @@ impl Replica {
         if reader == Reader::Committed && !env.has(PlantedFault::HideAborted) {
             found.aborted = self.partition.producers().aborted(asked.position.from, bound).collect();
         }
-        (found, proposal)
+        found
     }
 
-    fn append_empty_batch(&mut self, env: &mut Env<'_>, log: &mut Log) {
-        let facts = unplaced((-1, -1, -1), 1, env.wall);
-        let payload = Payload::Values(Vec::new()).into();
-        let mut batch = Batch { facts, tp: self.tp, leader_epoch: -1, content: env.id(), payload };
-        place(&mut batch, log.end(), self.partition.leader_epoch());
-        self.write(env, log, batch, Origin::Coordinator);
+    /// Returns the first offset that a reader may not see.
+    pub(crate) fn bound(&self, env: &Env<'_>, reader: Reader) -> Offset {
+        match reader {
+            Reader::Committed if !env.has(PlantedFault::ReadUnstable) => self.partition.last_stable_offset(),
+            Reader::Committed | Reader::Consumer => self.partition.high_watermark(),
+            Reader::Follower { .. } => self.partition.log_end(),
+        }
     }
 
     fn check(&self, env: &Env<'_>, mut position: FetchPosition) -> Result<Option<EpochEnd>, ErrorCode> {
@@ -389,6 +360,12 @@ impl Replica {
             self.publish(env, log, &effects);
         }
     }
+}
+
+/// Returns a batch of the broker itself, with `count` records.
+pub(crate) fn own_batch(env: &mut Env<'_>, tp: TopicPartitionId, count: usize, payload: Payload) -> Batch {
+    let facts = unplaced((-1, -1, -1), i32::try_from(count).expect("few"), env.wall);
+    Batch { facts, tp, leader_epoch: -1, content: env.id(), payload: payload.into() }
 }
 
 /// Gives a batch its offsets and its leader epoch.

@@ -2,21 +2,20 @@
 //!
 //! Simulates `ottla-coordinator-manager` without threads: loads shards, appends records and sends answers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use ottla_metadata::Image;
 use ottla_replica_core::{BatchInfo, Origin, TransactionEnd};
 use ottla_state_machine::{Coordinator, Decision, DecisionOf, Marker, Refusal, Shard, Token, Transactional};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use super::Broker;
+use super::{Broker, Client};
 use crate::{
     PlantedFault,
-    disk::Disk,
     env::{Addr, Env},
-    log::{Batch, Log, Payload, unplaced},
+    log::{Batch, Log, Payload},
     message::Message,
-    replica::Ticket,
+    replica::{Ticket, own_batch},
 };
 
 /// `offsets.commit.timeout.ms`.
@@ -39,7 +38,7 @@ pub(super) trait Simulated: Coordinator<Command: Clone> + Sized {
     fn answer(id: u64, answer: Result<Box<Self::Answer>, ErrorCode>) -> Message;
 
     /// Starts work that had to wait until its records were durable, such as writing transaction markers.
-    fn start_work(broker: &mut Broker, env: &mut Env<'_>, disk: &mut Disk, shard: ShardId, work: Self::Work);
+    fn start_work(broker: &mut Broker, env: &mut Env<'_>, shard: ShardId, work: Self::Work);
 
     /// Makes a request wrong if the test has planted such a [`PlantedFault`].
     fn falsify_command(_: &Env<'_>, _: &mut Self::Command) {}
@@ -55,7 +54,7 @@ pub(crate) type ShardId = (i32, u64);
 /// A partition of a coordinator's topic that this broker leads.
 pub(super) struct Led<C: Coordinator> {
     tp: TopicPartitionId,
-    id: u64,
+    id: ShardId,
     pub(super) shard: Shard<C>,
     /// Time of the next attempt to load the partition. `None` once it is loaded.
     load_at: Option<Millis>,
@@ -70,16 +69,12 @@ impl<C: Simulated> Led<C> {
         let takes = env.rng.between(0, 20);
         Self {
             tp,
-            id: env.id(),
+            id: (tp.partition, env.id()),
             shard: Shard::new(epoch, COMMIT_TIMEOUT_MS),
             load_at: Some(env.now.plus(takes)),
             load_up_to: None,
             waiting: BTreeMap::new(),
         }
-    }
-
-    pub(super) fn id(&self) -> ShardId {
-        (self.tp.partition, self.id)
     }
 
     pub(super) fn deadline(&self) -> Option<Millis> {
@@ -115,39 +110,28 @@ impl<C: Simulated> Led<C> {
 
 impl Broker {
     /// Loads and drops shards as leadership moves, like `Coordinators::follow_leadership`.
-    pub(super) fn follow_leadership<C: Simulated>(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        image: &Image,
-    ) {
+    pub(super) fn follow_leadership<C: Simulated>(&mut self, env: &mut Env<'_>, image: &Image) {
         let mine = image.led_by(C::TOPIC, self.id);
         let shards = C::shards(self);
-        shards.retain(|_, led| {
-            let stays = mine.get(&led.tp).is_some_and(|epoch| led.shard.continue_in(*epoch));
-            if !stays {
-                for (token, to) in &led.waiting {
-                    env.send(*to, C::answer(token.0, Err(ErrorCode::NOT_COORDINATOR)));
-                }
-            }
-            stays
-        });
+        let stays = |led: &mut Led<C>| mine.get(&led.tp).is_some_and(|epoch| led.shard.continue_in(*epoch));
+        for (token, to) in shards.extract_if(.., |_, led| !stays(led)).flat_map(|(_, led)| led.waiting) {
+            env.send(to, C::answer(token.0, Err(ErrorCode::NOT_COORDINATOR)));
+        }
         for (tp, epoch) in mine {
             shards.entry(tp.partition).or_insert_with(|| Led::new(env, tp, epoch));
         }
-        self.shards_on_time::<C>(env, disk);
+        self.shards_on_time::<C>(env);
+    }
+
+    /// Returns a shard, unless this broker has dropped it.
+    pub(super) fn led<C: Simulated>(&mut self, shard: ShardId) -> Option<&mut Led<C>> {
+        C::shards(self).get_mut(&shard.0).filter(|led| led.id == shard)
     }
 
     /// Tells all shards of an event.
-    pub(super) fn notify_all<C: Simulated>(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        command: &C::Command,
-    ) {
-        let indexes: Vec<i32> = C::shards(self).keys().copied().collect();
-        for index in indexes {
-            self.notify::<C>(env, disk, index, command.clone());
+    pub(super) fn notify_all<C: Simulated>(&mut self, env: &mut Env<'_>, command: &C::Command) {
+        for shard in C::shards(self).values().map(|led| led.id).collect::<Vec<_>>() {
+            self.notify::<C>(env, shard, command.clone());
         }
     }
 
@@ -155,8 +139,7 @@ impl Broker {
     pub(super) fn submit<C: Simulated>(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
-        (to, id): (Addr, u64),
+        (to, id): Client,
         partition: i32,
         mut command: C::Command,
     ) {
@@ -168,129 +151,97 @@ impl Broker {
             None => Err(ErrorCode::NOT_COORDINATOR),
         };
         match decision {
-            Ok(decision) => self.carry_out::<C>(env, disk, partition, decision),
+            Ok(decision) => self.carry_out::<C>(env, partition, decision),
             Err(error) => env.send(to, C::answer(id, Err(error))),
         }
-        self.confirm_leadership::<C>(env, disk, partition);
+        self.confirm_leadership::<C>(env, partition);
     }
 
     /// Appends a barrier if reads wait for one.
-    fn confirm_leadership<C: Simulated>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
-        let Some((tp, epoch)) = C::shards(self).get(&partition).map(|led| (led.tp, led.shard.epoch())) else {
-            return;
-        };
+    fn confirm_leadership<C: Simulated>(&mut self, env: &mut Env<'_>, partition: i32) -> Option<()> {
+        let (tp, epoch) = C::shards(self).get(&partition).map(|led| (led.tp, led.shard.epoch()))?;
         let alone = self.replicas.get(&tp).is_some_and(|replica| replica.partition.commits_alone(epoch));
         let alone = alone || env.has(PlantedFault::SkipBarrier);
-        let led = C::shards(self).get_mut(&partition);
-        if let Some(decision) = led.and_then(|led| led.shard.poll_barrier(|_| alone)) {
-            self.carry_out::<C>(env, disk, partition, decision);
-        }
+        let decision = C::shards(self).get_mut(&partition)?.shard.poll_barrier(|_| alone)?;
+        self.carry_out::<C>(env, partition, decision);
+        Some(())
     }
 
     /// Tells a shard that its records up to `position` are durable.
-    pub(super) fn records_durable<C: Simulated>(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        shard: ShardId,
-        position: u64,
-    ) {
-        if let Some(led) = C::shards(self).get_mut(&shard.0).filter(|led| led.id() == shard) {
+    pub(super) fn records_durable<C: Simulated>(&mut self, env: &mut Env<'_>, shard: ShardId, position: u64) {
+        if let Some(led) = self.led::<C>(shard) {
             led.shard.commit(position);
-            led.send_answers(env);
-            self.start_work::<C>(env, disk, shard.0);
-            self.confirm_leadership::<C>(env, disk, shard.0);
+            self.go_on::<C>(env, shard.0);
+            self.confirm_leadership::<C>(env, shard.0);
         }
     }
 
-    fn start_work<C: Simulated>(&mut self, env: &mut Env<'_>, disk: &mut Disk, partition: i32) {
-        while let Some(led) = C::shards(self).get_mut(&partition)
-            && let (shard, Some(work)) = (led.id(), led.shard.poll_work())
-        {
-            C::start_work(self, env, disk, shard, work);
+    /// Sends the answers that are due, and starts the work whose records are durable.
+    fn go_on<C: Simulated>(&mut self, env: &mut Env<'_>, partition: i32) {
+        while let Some(led) = C::shards(self).get_mut(&partition) {
+            led.send_answers(env);
+            let (shard, Some(work)) = (led.id, led.shard.poll_work()) else { return };
+            C::start_work(self, env, shard, work);
         }
     }
 
     /// Loads shards and runs their timers.
-    pub(super) fn shards_on_time<C: Simulated>(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let indexes: Vec<i32> = C::shards(self).keys().copied().collect();
-        for index in indexes {
-            let Some(led) = C::shards(self).get_mut(&index) else { continue };
+    pub(super) fn shards_on_time<C: Simulated>(&mut self, env: &mut Env<'_>) {
+        for shard in C::shards(self).values().map(|led| led.id).collect::<Vec<_>>() {
+            let Some(led) = self.led::<C>(shard) else { continue };
             led.send_answers(env);
-            let mut commands = led.shard.due(env.now);
-            if let Some((decision, kept)) = self.load::<C>(env, disk, index) {
-                self.carry_out::<C>(env, disk, index, decision);
-                commands = kept;
-            }
-            for command in commands {
-                self.notify::<C>(env, disk, index, command);
+            let due = led.shard.due(env.now);
+            for command in self.load::<C>(env, shard.0).unwrap_or(due) {
+                self.notify::<C>(env, shard, command);
             }
         }
     }
 
-    /// Loads a shard and lets it lead, when its partition can be loaded.
-    fn load<C: Simulated>(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &Disk,
-        index: i32,
-    ) -> Option<(DecisionOf<C>, Vec<C::Command>)> {
+    /// Loads a shard and lets it lead, when its partition can be loaded. Returns the events that it kept.
+    fn load<C: Simulated>(&mut self, env: &mut Env<'_>, index: i32) -> Option<Vec<C::Command>> {
         let (tp, epoch) = C::shards(self).get(&index).map(|led| (led.tp, led.shard.epoch()))?;
-        let log = disk.logs.get(&tp)?;
+        let log = self.disk.logs.get(&tp)?;
         // A load that cannot read the log is tried again.
         let is_readable = !env.hangs && log.damage.is_empty();
         let replica = self.replicas.get(&tp).filter(|it| is_readable && it.partition.leads() == Some(epoch));
         let readable = replica.map_or(-1, |it| it.partition.high_watermark());
-        let end = C::shards(self).get_mut(&index)?.due_load(env, readable, log.end())?;
+        let log_end = log.end();
+        let end = C::shards(self).get_mut(&index)?.due_load(env, readable, log_end)?;
         let mut core = C::new(self);
-        load(&mut core, log, end);
+        load(&mut core, &self.disk.logs[&tp], end);
         let led = C::shards(self).get_mut(&index)?;
-        let leads = env.with_ctx(|ctx| led.shard.lead(ctx, core));
+        let (decision, kept) = env.with_ctx(|ctx| led.shard.lead(ctx, core))?;
         if env.has(PlantedFault::ForgetPrepared) {
             env.with_ctx(|ctx| led.shard.appended(ctx, Decision::nothing(), Ok(())));
             while led.shard.poll_work().is_some() {}
         }
-        leads
+        self.carry_out::<C>(env, index, decision);
+        Some(kept)
     }
 
     /// Lets a shard decide on an event that no client waits for.
-    pub(super) fn notify<C: Simulated>(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        partition: i32,
-        command: C::Command,
-    ) {
+    pub(super) fn notify<C: Simulated>(&mut self, env: &mut Env<'_>, shard: ShardId, command: C::Command) {
+        let Some(led) = self.led::<C>(shard) else { return };
         let token = Token(env.id());
-        if let Some(led) = C::shards(self).get_mut(&partition)
-            && let Some(decision) = env.with_ctx(|ctx| led.shard.notify(ctx, token, command))
-        {
-            self.carry_out::<C>(env, disk, partition, decision);
+        if let Some(decision) = env.with_ctx(|ctx| led.shard.notify(ctx, token, command)) {
+            self.carry_out::<C>(env, shard.0, decision);
         }
     }
 
     /// Appends a decision's records and sends the answers that are due.
-    fn carry_out<C: Simulated>(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        partition: i32,
-        mut decision: DecisionOf<C>,
-    ) {
+    fn carry_out<C: Simulated>(&mut self, env: &mut Env<'_>, partition: i32, mut decision: DecisionOf<C>) {
         C::falsify(env, &mut decision);
         let Some(led) = C::shards(self).get(&partition) else { return };
-        let tp = led.tp;
+        let Led { tp, id: shard, .. } = *led;
         let epoch = led.shard.epoch();
-        let shard = led.id();
         let before = led.shard.accepted();
         let mut accepted = 0;
         let mut result = Ok(());
         for records in split::<C>(env, &decision.records) {
             let (origin, batch) = batch::<C>(env, tp, records);
             let position = before + (accepted + records.len()) as u64;
-            let ticket = |_| Ticket::Records { shard, position };
-            let leader = self.replicas.get_mut(&tp).filter(|it| it.partition.leads() == Some(epoch));
-            let appended = match leader.zip(disk.logs.get_mut(&tp)) {
+            let ticket = |_| Ticket::Records(shard, position);
+            let appended = match self.replica(tp).filter(|(it, _)| it.partition.leads() == Some(epoch)) {
                 Some((replica, log)) => replica.append(env, log, batch, (origin, ticket)),
                 None => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             };
@@ -306,8 +257,7 @@ impl Broker {
         if env.has(PlantedFault::AnswerBeforeDurable) || env.has(PlantedFault::AssignBeforeDurable) {
             led.shard.commit(led.shard.accepted());
         }
-        led.send_answers(env);
-        self.start_work::<C>(env, disk, partition);
+        self.go_on::<C>(env, partition);
     }
 }
 
@@ -329,12 +279,11 @@ fn batch<C: Simulated>(env: &mut Env<'_>, tp: TopicPartitionId, records: &[C::Re
         return marker_batch(env, tp, (producer_id, producer_epoch), marker);
     }
     let encoded = records.iter().map(|record| C::encode(record).expect("names are short"));
-    let payload = Arc::new(Payload::Records(encoded.collect()));
-    let mut facts = unplaced((-1, -1, -1), i32::try_from(records.len()).expect("few"), env.wall);
+    let mut batch = own_batch(env, tp, records.len(), Payload::Records(encoded.collect()));
     if let Some(Transactional { producer_id, producer_epoch, .. }) = C::transaction(&records[0]) {
-        facts = BatchInfo { producer_id, epoch: producer_epoch, transactional: true, ..facts };
+        batch.facts = BatchInfo { producer_id, epoch: producer_epoch, transactional: true, ..batch.facts };
     }
-    (Origin::Coordinator, Batch { facts, tp, leader_epoch: -1, content: env.id(), payload })
+    (Origin::Coordinator, batch)
 }
 
 /// Returns the control batch that ends a transaction.
@@ -345,12 +294,10 @@ pub(super) fn marker_batch(
     Marker { commit, coordinator_epoch, transaction_version }: Marker,
 ) -> (Origin, Batch) {
     use ottla_replica_core::Marker::{Abort, Commit};
-    let plain = unplaced((-1, -1, -1), 1, env.wall);
-    let facts = BatchInfo { producer_id, epoch, transactional: true, control: true, ..plain };
     let end = TransactionEnd { marker: if commit { Commit } else { Abort }, coordinator_epoch };
-    let payload = Arc::new(Payload::End(end));
-    let origin = Origin::Marker { coordinator_epoch, transaction_version };
-    (origin, Batch { facts, tp, leader_epoch: -1, content: env.id(), payload })
+    let mut batch = own_batch(env, tp, 1, Payload::End(end));
+    batch.facts = BatchInfo { producer_id, epoch, transactional: true, control: true, ..batch.facts };
+    (Origin::Marker { coordinator_epoch, transaction_version }, batch)
 }
 
 /// Applies all records before `end`, like `load` in `ottla-coordinator-manager`.

@@ -7,11 +7,10 @@ use ottla_metadata::Image;
 use ottla_replica_core::retention::{RetentionLimits, StoredLog};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
-use super::Broker;
+use super::{Broker, Client};
 use crate::{
     PlantedFault,
-    disk::Disk,
-    env::{Addr, Env, Note},
+    env::{Env, Note},
     message::Message,
 };
 
@@ -21,7 +20,7 @@ pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 /// A DeleteRecords request that waits for followers.
 #[derive(Debug)]
 pub(super) struct Deletion {
-    client: (Addr, u64),
+    client: Client,
     tp: TopicPartitionId,
     before: Offset,
 }
@@ -30,19 +29,17 @@ impl Broker {
     pub(super) fn delete_records(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
-        client: (Addr, u64),
+        client: Client,
         tp: TopicPartitionId,
         before: Offset,
     ) {
         let mut before = if env.hangs { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(before) };
-        self.with_replica(env, disk, tp, |replica, env, log| {
+        if let Some((replica, log)) = self.replica(tp) {
             before = before.and_then(|before| replica.partition.start_after_deletion(before));
             if let Ok(to) = before {
                 replica.delete_before(env, log, to);
             }
-            None
-        });
+        }
         match before {
             Ok(before) => self.deletions.push(Deletion { client, tp, before }),
             Err(code) => env.send(client.0, Message::RecordsDeleted { id: client.1, result: Err(code) }),
@@ -73,19 +70,19 @@ impl Broker {
 
     /// Deletes old batches of all logs, like `Retention::delete_old_segments`. In tiered topics, only the
     /// leader applies retention (see `tiers`).
-    pub(super) fn delete_old_batches(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+    pub(super) fn delete_old_batches(&mut self, env: &mut Env<'_>) {
         if env.variant.tiers {
             return;
         }
         for (tp, replica) in &mut self.replicas {
-            let Some(bytes) = retention_bytes(&self.image, tp.topic) else { continue };
-            let Some(log) = disk.logs.get_mut(tp) else { continue };
+            let Some(limits) = retention(&self.image, tp.topic) else { continue };
+            let Some(log) = self.disk.logs.get_mut(tp) else { continue };
             let segments = log.segments();
             let mut stored = StoredLog::of(&replica.partition, &segments);
             if env.has(PlantedFault::DeleteUncommitted) {
                 stored.high_watermark = log.end();
             }
-            if let Some(expired) = stored.expired(RetentionLimits { ms: -1, bytes }, env.wall) {
+            if let Some(expired) = stored.expired(limits, env.wall) {
                 replica.delete_before(env, log, expired.log_start);
             }
         }
@@ -93,7 +90,7 @@ impl Broker {
 }
 
 /// Returns `retention.bytes` of a topic, if it is set.
-pub(super) fn retention_bytes(image: &Image, topic: TopicId) -> Option<i64> {
-    let topic = image.topic_by_id(topic)?;
-    image.configs.topic_value(&topic.name, RETENTION_BYTES)?.parse().ok()
+pub(super) fn retention(image: &Image, topic: TopicId) -> Option<RetentionLimits> {
+    let bytes = image.configs.topic_value(&image.topic_by_id(topic)?.name, RETENTION_BYTES)?;
+    Some(RetentionLimits { ms: -1, bytes: bytes.parse().ok()? })
 }

@@ -11,25 +11,22 @@ use ottla_raft::{
     SnapshotId,
     observer::{Action, Address, Identity, LogEnd, MAX_WAIT_MS, NextRequest, Observer},
 };
-use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{LeaderEpoch, Millis, NodeId};
 
-use super::{Asked, CLUSTER, REQUEST_TIMEOUT_MS, dirs::log_dir};
+use super::{Asked, Broker, CLUSTER, Purpose, dirs::log_dir, requests::RETRY_MS};
 use crate::{
     PlantedFault,
     env::{Addr, Env},
     message::Message,
 };
 
-/// Pause after a failed request, in milliseconds.
-const RETRY_MS: i64 = 40;
 /// Maximum bytes in one response. It is small, so that snapshots arrive in several pieces.
 const MAX_BYTES: i32 = 2_000;
 
 pub(super) struct Feed {
     observer: Observer,
-    /// The outstanding request, and its receiver.
-    asked: Option<(Asked, Addr)>,
-    retry: Millis,
+    /// Time of the next request. `None` while one is outstanding.
+    pub(super) next_fetch: Option<Millis>,
     /// All metadata that was fetched.
     image: Image,
     end: LogEnd,
@@ -54,79 +51,7 @@ impl Feed {
         let voters: BTreeMap<_, _> = controllers.iter().map(|node| (*node, address(*node))).collect();
         let observer = Observer::new(identity, voters.values().cloned().collect(), voters, 0);
         let end = LogEnd { offset: 0, epoch: 0 };
-        Self { observer, asked: None, retry: env.now, image: Image::new(), end, unfinished: Vec::new() }
-    }
-
-    pub(super) fn deadline(&self) -> Millis {
-        self.asked.as_ref().map_or(self.retry, |(asked, _)| asked.deadline)
-    }
-
-    pub(super) fn disconnected(&mut self, now: Millis, from: Addr) {
-        if let Some((asked, _)) = self.asked.as_mut().filter(|(_, to)| *to == from) {
-            asked.deadline = now;
-        }
-    }
-
-    /// Sends the next request, if it is due.
-    pub(super) fn ask(&mut self, env: &mut Env<'_>) {
-        if self.asked.take_if(|(asked, _)| asked.deadline <= env.now).is_some() {
-            self.observer.failed();
-            self.retry = env.now.plus(RETRY_MS);
-        }
-        if self.asked.is_some() || self.retry > env.now {
-            return;
-        }
-        let id = env.id();
-        let to = Addr::from(self.observer.target().1);
-        let message = match self.observer.next_request() {
-            NextRequest::Log => {
-                Message::FetchLog { id, request: Box::new(self.observer.fetch(self.end, 18)) }
-            }
-            NextRequest::Snapshot { id: snapshot, position } => {
-                let request = Box::new(self.observer.fetch_snapshot(snapshot, position, 1));
-                Message::FetchSnapshot { id, request }
-            }
-        };
-        env.send(to, message);
-        let deadline = env.now.plus(i64::from(MAX_WAIT_MS) + REQUEST_TIMEOUT_MS);
-        self.asked = Some((Asked { id, deadline }, to));
-    }
-
-    /// Handles a controller's response. Returns the image if it has changed.
-    pub(super) fn answered(&mut self, env: &mut Env<'_>, message: Message) -> Option<Arc<Image>> {
-        let asked = self.asked.as_ref()?.0.id;
-        let action = match message {
-            Message::LogFetched { id, response } if id == asked => self.observer.fetched(*response, self.end),
-            Message::SnapshotFetched { id, response } if id == asked => {
-                self.observer.fetched_snapshot(*response)
-            }
-            _ => return None,
-        };
-        let before = self.end;
-        self.asked = None;
-        self.retry = env.now;
-        match action {
-            Action::Append { records, high_watermark } => self.append(records, high_watermark),
-            Action::BeginSnapshot(_) => self.unfinished.clear(),
-            Action::AppendToSnapshot { id, bytes, last } => {
-                self.unfinished.extend_from_slice(&bytes);
-                if last {
-                    self.load_snapshot(env, id);
-                }
-            }
-            Action::AskLeader => {}
-            Action::Wait(None) => self.retry = env.now.plus(RETRY_MS),
-            // Controllers serve committed records only, so no observer has to truncate its log.
-            Action::Truncate { .. } | Action::Foreign(_) | Action::Wait(Some(_)) => {
-                panic!("the metadata feed of node {} got {action:?} at {before:?}", env.node)
-            }
-        }
-        (self.end != before).then(|| Arc::new(self.image.clone()))
-    }
-
-    fn append(&mut self, batches: Bytes, high_watermark: Offset) {
-        self.replay(batches, None);
-        assert!(self.end.offset <= high_watermark, "controllers serve committed records only");
+        Self { observer, next_fetch: Some(env.now), image: Image::new(), end, unfinished: Vec::new() }
     }
 
     fn load_snapshot(&mut self, env: &Env<'_>, id: SnapshotId) {
@@ -150,6 +75,62 @@ impl Feed {
             facts.iter().for_each(|fact| self.image.apply(fact));
             self.image.position.offset = header.last_offset();
             self.end = LogEnd { offset: header.next_offset(), epoch };
+        }
+    }
+}
+
+impl Broker {
+    /// Sends the feed's next request, if it is due.
+    pub(super) fn fetch_metadata(&mut self, env: &mut Env<'_>) {
+        let Some(Feed { observer, next_fetch, end, .. }) = &mut self.feed else { return };
+        if next_fetch.take_if(|at| *at <= env.now).is_none() {
+            return;
+        }
+        let to = Addr::from(observer.target().1);
+        let mut asked = Asked::send(env, to, |id| match observer.next_request() {
+            NextRequest::Log => Message::FetchLog { id, request: Box::new(observer.fetch(*end, 18)) },
+            NextRequest::Snapshot { id: snapshot, position } => {
+                let request = Box::new(observer.fetch_snapshot(snapshot, position, 1));
+                Message::FetchSnapshot { id, request }
+            }
+        });
+        asked.deadline = asked.deadline.plus(MAX_WAIT_MS.into());
+        self.requests.push((asked, Purpose::Feed));
+    }
+
+    /// Handles a controller's response, and takes the image if it has changed.
+    pub(super) fn feed_answered(&mut self, env: &mut Env<'_>, response: Message) {
+        let Some(feed) = &mut self.feed else { return };
+        let before = feed.end;
+        feed.next_fetch = Some(env.now.plus(RETRY_MS));
+        let action = match response {
+            Message::LogFetched { response, .. } => feed.observer.fetched(*response, before),
+            Message::SnapshotFetched { response, .. } => feed.observer.fetched_snapshot(*response),
+            _ => return feed.observer.failed(),
+        };
+        match action {
+            Action::Append { records, high_watermark } => {
+                feed.replay(records, None);
+                assert!(feed.end.offset <= high_watermark, "controllers serve committed records only");
+            }
+            Action::BeginSnapshot(_) => feed.unfinished.clear(),
+            Action::AppendToSnapshot { id, bytes, last } => {
+                feed.unfinished.extend_from_slice(&bytes);
+                if last {
+                    feed.load_snapshot(env, id);
+                }
+            }
+            Action::AskLeader => {}
+            Action::Wait(None) => return,
+            // Controllers serve committed records only, so no observer has to truncate its log.
+            Action::Truncate { .. } | Action::Foreign(_) | Action::Wait(Some(_)) => {
+                panic!("the metadata feed of node {} got {action:?} at {before:?}", env.node)
+            }
+        }
+        feed.next_fetch = Some(env.now);
+        if feed.end != before {
+            let image = Arc::new(feed.image.clone());
+            self.on_metadata(env, image);
         }
     }
 }

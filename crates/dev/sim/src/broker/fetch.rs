@@ -11,7 +11,7 @@ use ottla_replica_core::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
-use super::{Asked, Broker, REQUEST_TIMEOUT_MS};
+use super::{Asked, Broker, Purpose};
 use crate::{
     PlantedFault,
     disk::Disk,
@@ -31,7 +31,7 @@ const LIMITS: Limits = Limits { response_bytes: 1 << 20, appenders: 2, ..Limits:
 /// The fetches to one leader.
 #[derive(Debug)]
 pub(super) struct Fetcher {
-    core: Core,
+    pub(super) core: Core,
     activity: Activity,
     /// The time at which the fetcher must run again.
     wake: Option<Millis>,
@@ -50,16 +50,6 @@ enum Activity {
 }
 
 impl Fetcher {
-    pub(super) fn last_response(&self) -> Option<Millis> {
-        self.core.last_response()
-    }
-
-    pub(super) fn disconnected(&mut self, now: Millis) {
-        if let Activity::Fetching(asked) | Activity::Locating(asked) = &mut self.activity {
-            asked.deadline = now;
-        }
-    }
-
     pub(super) fn deadline(&self) -> Option<Millis> {
         self.appends.iter().map(|(due, ..)| *due).chain(self.wake).min()
     }
@@ -74,9 +64,6 @@ impl Fetcher {
                     disk.logs.get_mut(tp).into_iter().for_each(|log| log.sync_to(*end));
                 }
             }
-            Activity::Fetching(asked) | Activity::Locating(asked) if asked.deadline <= now => {
-                self.core.unanswered(now);
-            }
             Activity::Locating(asked) => return Some(asked.deadline),
             Activity::Fetching(asked) => {
                 let at = self.core.interrupt_at(now).map_or(asked.deadline, |at| at.min(asked.deadline));
@@ -88,33 +75,6 @@ impl Fetcher {
         }
         self.activity = Activity::Idle;
         None
-    }
-
-    /// Starts the next steps of the core, until one must wait.
-    fn run(&mut self, env: &mut Env<'_>, disk: &mut Disk, leader: NodeId, broker_epoch: i64) {
-        loop {
-            self.wake = self.busy_until(disk, env.now);
-            if self.wake.is_some() {
-                return;
-            }
-            let id = env.id();
-            let deadline = env.now.plus(REQUEST_TIMEOUT_MS);
-            self.activity = match self.core.next(env.now) {
-                Step::Wait(until) => return self.wake = until,
-                Step::Locate(partitions) => {
-                    env.send(leader, Message::Locate { id, partitions });
-                    Activity::Locating(Asked { id, deadline })
-                }
-                Step::Sync(partitions) => {
-                    let ends = partitions.into_iter().filter_map(|tp| Some((tp, disk.logs.get(&tp)?.end())));
-                    Activity::Syncing(env.now.plus(env.rng.between(1, SYNC_MS)), ends.collect())
-                }
-                Step::Fetch(request) => {
-                    env.send(leader, Message::Replicate { id, broker_epoch, request });
-                    Activity::Fetching(Asked { id, deadline })
-                }
-            };
-        }
     }
 }
 
@@ -160,75 +120,81 @@ impl Broker {
     }
 
     /// Runs all fetchers. They send nothing before the broker is registered.
-    pub(super) fn run_fetchers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        self.run_appends(env, disk);
-        if self.epoch >= 0 {
-            for (leader, fetcher) in &mut self.fetchers {
-                fetcher.run(env, disk, *leader, self.epoch);
-            }
-        }
-    }
-
-    /// Appends the partitions that were handed over, if their time has come.
-    fn run_appends(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let now = env.now;
-        let is_due = |fetcher: &Fetcher| fetcher.appends.iter().any(|(due, ..)| *due <= now);
-        let due: Vec<_> = self.fetchers.extract_if(.., |_, fetcher| is_due(fetcher)).collect();
-        for (leader, mut fetcher) in due {
-            for (_, sent, found) in fetcher.appends.extract_if(.., |(due, ..)| *due <= now) {
-                let Some(replica) = self.replicas.get(&found.tp) else { continue };
-                let position = replica.partition.position();
-                if replica.partition.follows() == Some((leader, sent.leader_epoch))
-                    && position.log_end == sent.offset
-                {
-                    self.append(env, disk, &mut fetcher.core, sent, found);
-                } else {
-                    fetcher.core.stuck(&found.tp, sent.leader_epoch, position, now);
-                }
+    pub(super) fn run_fetchers(&mut self, env: &mut Env<'_>) {
+        for (leader, mut fetcher) in std::mem::take(&mut self.fetchers) {
+            self.run_appends(env, leader, &mut fetcher);
+            if self.epoch >= 0 {
+                fetcher.wake = self.run_steps(env, leader, &mut fetcher);
             }
             self.fetchers.insert(leader, fetcher);
         }
     }
 
-    /// Handles the response to a fetcher's request.
-    pub(super) fn leader_answered(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        leader: NodeId,
-        message: Message,
-    ) {
-        let Some(mut fetcher) = self.fetchers.remove(&leader) else { return };
-        let core = &mut fetcher.core;
-        match (&fetcher.activity, message) {
-            (Activity::Fetching(asked), Message::Replicated { id, session, partitions })
-                if asked.id == id =>
-            {
-                fetcher.activity = Activity::Idle;
-                if core.answered(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
-                    self.take_over(env, disk, &mut fetcher, partitions);
-                }
+    /// Starts the next steps of the core, until one must wait. Returns when to look again.
+    fn run_steps(&mut self, env: &mut Env<'_>, leader: NodeId, fetcher: &mut Fetcher) -> Option<Millis> {
+        let broker_epoch = self.epoch;
+        loop {
+            if let Some(until) = fetcher.busy_until(&mut self.disk, env.now) {
+                return Some(until);
             }
-            (Activity::Locating(asked), Message::Located { id, ranges, local_starts }) if asked.id == id => {
-                fetcher.activity = Activity::Idle;
-                for range in ranges {
-                    let local_start = local_starts.iter().find(|start| start.tp == range.0).cloned();
-                    self.locate(env, disk, core, range, local_start);
+            fetcher.activity = match fetcher.core.next(env.now) {
+                Step::Wait(until) => return until,
+                Step::Locate(partitions) => {
+                    Activity::Locating(Asked::send(env, leader, |id| Message::Locate { id, partitions }))
                 }
+                Step::Sync(tps) => {
+                    let ends = tps.into_iter().filter_map(|tp| Some((tp, self.disk.logs.get(&tp)?.end())));
+                    Activity::Syncing(env.now.plus(env.rng.between(1, SYNC_MS)), ends.collect())
+                }
+                Step::Fetch(request) => {
+                    let request = |id| Message::Replicate { id, broker_epoch, request };
+                    Activity::Fetching(Asked::send(env, leader, request))
+                }
+            };
+            if let Activity::Fetching(asked) | Activity::Locating(asked) = fetcher.activity {
+                self.requests.push((asked, Purpose::Fetcher));
             }
-            _ => {}
         }
-        self.fetchers.insert(leader, fetcher);
+    }
+
+    /// Appends the partitions that were handed over, if their time has come.
+    fn run_appends(&mut self, env: &mut Env<'_>, leader: NodeId, fetcher: &mut Fetcher) {
+        let now = env.now;
+        for (_, sent, found) in fetcher.appends.extract_if(.., |(due, ..)| *due <= now) {
+            let Some(own) = self.replicas.get(&found.tp).map(|it| &it.partition) else { continue };
+            if own.follows() == Some((leader, sent.leader_epoch)) && own.position().log_end == sent.offset {
+                self.append(env, &mut fetcher.core, sent, found);
+            } else {
+                fetcher.core.stuck(&found.tp, sent.leader_epoch, own.position(), now);
+            }
+        }
+    }
+
+    /// Handles the response to a fetcher's request.
+    pub(super) fn leader_answered(&mut self, env: &mut Env<'_>, asked: Asked, response: Message) {
+        let activity = self.fetchers.get(&asked.to).map(|fetcher| &fetcher.activity);
+        if !matches!(activity, Some(Activity::Fetching(it) | Activity::Locating(it)) if it.id == asked.id) {
+            return;
+        }
+        let Some(mut fetcher) = self.fetchers.remove(&asked.to) else { return };
+        fetcher.activity = Activity::Idle;
+        let core = &mut fetcher.core;
+        match response {
+            Message::Replicated { session, partitions, .. } => {
+                if core.answered(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
+                    self.take_over(env, &mut fetcher, partitions);
+                }
+            }
+            Message::Located { ranges, local_starts, .. } => {
+                ranges.into_iter().for_each(|range| self.locate(env, core, range, &local_starts));
+            }
+            _ => core.unanswered(env.now),
+        }
+        self.fetchers.insert(asked.to, fetcher);
     }
 
     /// Passes the partitions of a response to their replicas, now or later.
-    fn take_over(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        fetcher: &mut Fetcher,
-        partitions: Vec<FetchedPartition>,
-    ) {
+    fn take_over(&mut self, env: &mut Env<'_>, fetcher: &mut Fetcher, partitions: Vec<FetchedPartition>) {
         let Fetcher { core, appends, .. } = fetcher;
         let hands_over = env.variant.appends_later && {
             let with_records = partitions.iter().filter(|found| !found.batches.is_empty());
@@ -242,20 +208,13 @@ impl Broker {
                 core.hand_over(&found.tp, sent.leader_epoch);
                 appends.push((env.now.plus(env.rng.between(1, APPEND_MS)), sent, found));
             } else {
-                self.append(env, disk, core, sent, found);
+                self.append(env, core, sent, found);
             }
         }
     }
 
     /// Passes one partition of a response to its replica.
-    fn append(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        core: &mut Core,
-        sent: PartitionFetch,
-        found: FetchedPartition,
-    ) {
+    fn append(&mut self, env: &mut Env<'_>, core: &mut Core, sent: PartitionFetch, found: FetchedPartition) {
         let FetchedPartition { tp, diverging, holes, high_watermark, log_start, batches, .. } = found;
         if env.hangs || (env.is_full && !batches.is_empty()) {
             return core.pause(&tp, false, env.now);
@@ -266,31 +225,26 @@ impl Broker {
         let correction = diverging.map(Event::Diverged).or(holes.map(|holes| Event::HolesDiffer {
             holes,
             log_start,
-            keeps_log: is_eligible,
+            is_eligible,
         }));
-        let is_corrected = correction.is_some();
-        self.with_replica(env, disk, tp, |replica, env, log| {
-            if let Some(event) = correction {
-                return replica.on(env, log, event);
-            }
+        let epoch = sent.leader_epoch;
+        let Some((replica, log)) = self.replica(tp) else { return };
+        if let Some(event) = correction {
+            replica.on(env, log, event);
+            core.corrected(&tp, &sent, replica.partition.position(), env.now);
+        } else {
             replica.on(env, log, Event::LeaderAnswered { log_start });
             // A cut among remote records makes the log start over, so the response no longer fits.
-            if replica.partition.log_end() != sent.offset {
-                return None;
+            if replica.partition.log_end() == sent.offset {
+                replica.append_as_follower(env, log, (batches, log_start));
+                if is_newcomer && log.end() >= high_watermark {
+                    log.sync_to(log.end());
+                }
+                replica.on(env, log, Event::LeaderProgress { high_watermark, log_start });
             }
-            replica.append_as_follower(env, log, (batches, log_start));
-            if is_newcomer && log.end() >= high_watermark {
-                log.sync_to(log.end());
-            }
-            replica.on(env, log, Event::LeaderProgress { high_watermark, log_start })
-        });
-        let epoch = sent.leader_epoch;
-        let position = self.replicas[&tp].partition.position();
-        if is_corrected && position.log_end == sent.offset {
-            core.stuck(&tp, epoch, position, env.now);
-        } else {
-            core.progressed(&tp, epoch, position);
+            core.progressed(&tp, epoch, replica.partition.position());
         }
+        let position = replica.partition.position();
         if position.log_start > sent.log_start {
             core.log_start_synced(&tp, epoch, position.log_start);
         }
@@ -300,10 +254,9 @@ impl Broker {
     fn locate(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
         core: &mut Core,
         (tp, epoch, range): (TopicPartitionId, LeaderEpoch, Option<Range<Offset>>),
-        local_start: Option<LocalStart>,
+        local_starts: &[LocalStart],
     ) {
         let Some(Range { start, end }) = range else { return core.pause(&tp, true, env.now) };
         let followed = self.replicas.get(&tp).and_then(|replica| replica.partition.follows());
@@ -311,15 +264,15 @@ impl Broker {
             return core.pause(&tp, false, env.now);
         }
         let log_end = self.replicas[&tp].partition.position().log_end;
-        match local_start.filter(|local| local.offset > log_end) {
+        match local_starts.iter().find(|local| local.tp == tp && local.offset > log_end).cloned() {
             Some(local) if !env.has(PlantedFault::ForgetRemoteStart) => {
-                if self.start_from_bucket(env, disk, start, local).is_none() {
+                if self.start_from_bucket(env, start, local).is_none() {
                     return core.pause(&tp, true, env.now);
                 }
             }
             local => {
                 let leader_start = local.map_or(start, |local| local.offset);
-                self.tell(env, disk, tp, Event::OutOfRange { leader_start, leader_end: end });
+                self.tell(env, tp, Event::OutOfRange { leader_start, leader_end: end });
             }
         }
         core.located(&tp, epoch, self.replicas[&tp].partition.position(), env.now);

@@ -6,10 +6,9 @@ use std::{
 };
 
 use ottla_groups::{
-    Answer, Bounded, Command, Computation, ConsumerConfig, Groups, GroupsConfig, MetadataChange,
-    ModernConfig, ShareConfig, StreamsConfig, Work, consumer::ConsumerCommand,
+    Answer, Bounded, Command, Computation, ConsumerConfig, Groups, GroupsConfig, ModernConfig, ShareConfig,
+    StreamsConfig, Work, consumer::ConsumerCommand,
 };
-use ottla_metadata::Image;
 use ottla_state_machine::DecisionOf;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
 
@@ -17,7 +16,7 @@ use super::{
     Broker,
     coordinator::{Led, ShardId, Simulated},
 };
-use crate::{PlantedFault, disk::Disk, env::Env, holding::TIMEOUT_MS, message::Message};
+use crate::{PlantedFault, env::Env, holding::TIMEOUT_MS, message::Message};
 
 /// Work of a shard on another thread.
 pub(super) struct Running {
@@ -68,7 +67,7 @@ impl Simulated for Groups {
         Message::GroupAnswer { id, answer }
     }
 
-    fn start_work(broker: &mut Broker, env: &mut Env<'_>, _: &mut Disk, shard: ShardId, work: Work) {
+    fn start_work(broker: &mut Broker, env: &mut Env<'_>, shard: ShardId, work: Work) {
         let work = match work {
             Work::Compute(work) => work,
             Work::State(work) => return broker.state_store.start_job(env, shard, work),
@@ -101,23 +100,12 @@ impl Simulated for Groups {
 }
 
 impl Broker {
-    /// Tells the group coordinators of the changes between `before` and this broker's metadata.
-    pub(super) fn tell_groups(&mut self, env: &mut Env<'_>, disk: &mut Disk, before: &Image) {
-        if let Some(change) = MetadataChange::between(before, &self.image)
-            && !env.has(PlantedFault::LoseMetadataChange)
-        {
-            self.notify_all::<Groups>(env, disk, &Command::Metadata(Arc::new(change)));
-        }
-    }
-
     /// Submits the results of finished work to the shards that started it.
-    pub(super) fn finish_group_work(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+    pub(super) fn finish_group_work(&mut self, env: &mut Env<'_>) {
         let done: Vec<Running> =
             self.group_work.extract_if(.., |running| running.done_at <= env.now).collect();
         for Running { shard, work, .. } in done {
-            if self.groups.get(&shard.0).is_some_and(|led| led.id() == shard) {
-                self.notify::<Groups>(env, disk, shard.0, work.run());
-            }
+            self.notify::<Groups>(env, shard, work.run());
         }
     }
 }

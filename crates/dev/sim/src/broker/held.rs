@@ -15,7 +15,6 @@ use ottla_types::TopicPartitionId;
 
 use super::{Broker, coordinator::marker_batch, hosting::run_rules};
 use crate::{
-    disk::Disk,
     env::{Env, Note},
     log::{Batch, Log},
     replica::{Replica, place},
@@ -23,17 +22,10 @@ use crate::{
 };
 
 impl Broker {
-    /// Releases the held replicas whose downloads succeed. The catalog must be current.
-    pub(super) fn release_held(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let held = self.replicas.values().filter(|replica| replica.partition.held_in().is_some());
-        for tp in held.map(|replica| replica.tp).collect::<Vec<_>>() {
-            self.release(env, disk, tp);
-        }
-    }
-
-    fn release(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) -> Option<()> {
+    /// Releases a replica if it is held, and its downloads succeed. The catalog must be current.
+    pub(super) fn release(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) -> Option<()> {
         let replica = self.replicas.get_mut(&tp)?;
-        let log = disk.logs.get_mut(&tp)?;
+        let log = self.disk.logs.get_mut(&tp)?;
         let epoch = replica.partition.held_in()?;
         let topic = self.image.topic_by_id(tp.topic)?;
         let assigned = topic.partition(tp.partition).filter(|it| it.leader_epoch == epoch)?;
@@ -68,7 +60,7 @@ impl Broker {
             }
         }
         let rules = run_rules(env.variant, &self.image, &topic.name);
-        self.tell(env, disk, tp, Event::Lead(LeaderTerm::of(assigned, Brokers::of(&self.image), rules)));
+        self.tell(env, tp, Event::Lead(LeaderTerm::of(assigned, Brokers::of(&self.image), rules)));
         Some(())
     }
 }
@@ -77,7 +69,8 @@ impl Broker {
 fn resume(env: &mut Env<'_>, replica: &mut Replica, log: &mut Log, head: RemoteHead, remote: &[Batch]) {
     let producers = head.producers.iter().map(|(id, _)| id).collect();
     let open: Vec<_> = head.producers.to_abort().collect();
-    replica.continue_after(env, log, head, remote.to_vec());
+    replica.continue_after(env, log, head);
+    log.stand_for(remote.to_vec());
     for producer in open {
         let marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
         let (_, mut batch) = marker_batch(env, replica.tp, producer, marker);

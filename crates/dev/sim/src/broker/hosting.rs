@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use ottla_groups::Groups;
+use ottla_groups::{self as groups, Groups, MetadataChange};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, feature};
-use ottla_replica_core::{Brokers, Event, LeaderTerm, Rules};
+use ottla_replica_core::{Brokers, EpochEnd, Event, LeaderTerm, Rules, hosting::Removal};
 use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::{TopicPartition, TopicPartitionId, is_internal_topic};
 
 use super::Broker;
-use crate::{PlantedFault, disk::Disk, env::Env, replica::Replica, variant::Variant};
+use crate::{PlantedFault, env::Env, replica::Replica, variant::Variant};
 
 /// `replica.lag.time.max.ms`.
 pub(crate) const LAG_MS: i64 = 800;
@@ -24,7 +24,7 @@ pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
 
 impl Broker {
     /// Takes new metadata from the feed, or from the controller of this process.
-    pub(super) fn on_metadata(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: Arc<Image>) {
+    pub(super) fn on_metadata(&mut self, env: &mut Env<'_>, image: Arc<Image>) {
         // Delayed images can overtake each other.
         if image.position.offset <= self.image.position.offset {
             return;
@@ -36,162 +36,132 @@ impl Broker {
         if registered && env.hangs {
             // The replicas get the changes when the disk answers again.
             self.image = image;
-            self.assignments.queued.extend(self.replicas.keys());
+            self.unreported.extend(self.replicas.keys());
         } else if registered || env.has(PlantedFault::LeadBeforeRegistration) {
-            self.apply_image(env, disk, &image);
+            self.apply_image(env, &image);
         }
     }
 
     /// Simulates `ReplicaManager::apply_image`, followed by `Coordinators::apply_image`.
-    fn apply_image(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Arc<Image>) {
+    fn apply_image(&mut self, env: &mut Env<'_>, image: &Arc<Image>) {
         let before = std::mem::replace(&mut self.image, Arc::clone(image));
         let first = before.position.offset < 0;
         let delta = TopicsDelta::between(&before, image);
-        let stay = env.has(PlantedFault::ServeDeletedTopics);
-        if !stay {
-            for topic in &delta.deleted {
-                for (number, _) in topic.iter() {
-                    self.drop_replica(env, disk, TopicPartitionId { topic: topic.id, partition: number });
-                }
-            }
+        if !first {
+            self.remove_replicas(env, &before);
         }
         let mut topics: Vec<&Arc<Topic>> =
             delta.created.iter().chain(delta.changed.iter().map(|it| &it.1)).collect();
         topics.sort_by_key(|topic| topic.id);
         for topic in topics {
-            self.host_topic(env, disk, image, topic);
+            self.host_topic(env, image, topic);
         }
         if !Arc::ptr_eq(&before.brokers, &image.brokers) {
             self.reconnect_fetchers(&before);
             let brokers = Brokers::of(image);
-            let leading: Vec<_> =
-                self.replicas.values().filter(|it| it.partition.leads().is_some()).map(|it| it.tp).collect();
-            for tp in leading {
-                self.tell(env, disk, tp, Event::Brokers(brokers.clone()));
+            for (replica, log) in self.each_replica().filter(|(it, _)| it.partition.leads().is_some()) {
+                replica.on(env, log, Event::Brokers(brokers.clone()));
             }
         }
         if !Arc::ptr_eq(&before.configs, &image.configs) {
-            self.apply_settings(env, disk, image);
-        }
-        if first {
-            let strays: Vec<_> = disk
-                .logs
-                .keys()
-                .filter(|tp| !self.replicas.contains_key(tp) && !disk.is_offline(**tp))
-                .copied()
-                .collect();
-            for tp in strays {
-                disk.remove_log(tp);
+            for (replica, log) in self.each_replica() {
+                let Some(topic) = image.topic_by_id(replica.tp.topic) else { continue };
+                replica.on(env, log, Event::RulesChanged(run_rules(env.variant, image, &topic.name)));
             }
         }
-        self.follow_leadership::<Groups>(env, disk, image);
-        self.follow_leadership::<Transactions>(env, disk, image);
-        self.follow_leadership::<ShareStates>(env, disk, image);
-        if let Some(command) = state::Command::on_change(&before, image) {
-            self.notify_all::<ShareStates>(env, disk, &command);
+        if first {
+            self.remove_replicas(env, &before);
         }
-        self.tell_groups(env, disk, &before);
+        self.follow_leadership::<Groups>(env, image);
+        self.follow_leadership::<Transactions>(env, image);
+        self.follow_leadership::<ShareStates>(env, image);
+        if let Some(command) = state::Command::on_change(&before, image) {
+            self.notify_all::<ShareStates>(env, &command);
+        }
+        if let Some(change) = MetadataChange::between(&before, image)
+            && !env.has(PlantedFault::LoseMetadataChange)
+        {
+            self.notify_all::<Groups>(env, &groups::Command::Metadata(Arc::new(change)));
+        }
         let version = |image: &Image| image.features.level(feature::TRANSACTION_VERSION);
         if version(&before) != version(image) {
             let command = transactions::Command::SetVersion(version(image));
-            self.notify_all::<Transactions>(env, disk, &command);
+            self.notify_all::<Transactions>(env, &command);
         }
     }
 
-    fn drop_replica(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) {
-        self.stop_replica(env, disk, tp);
-        disk.remove_log(tp);
+    /// Removes the logs that the image does not place here. No run uses a stray again, so none is kept.
+    fn remove_replicas(&mut self, env: &mut Env<'_>, before: &Image) {
+        for tp in self.disk.dirs.keys().copied().collect::<Vec<_>>() {
+            let stays = match Removal::of(self.id, tp, before.topic_by_id(tp.topic), &self.image) {
+                None => true,
+                Some(Removal::Deleted) => env.has(PlantedFault::ServeDeletedTopics),
+                Some(Removal::Reassigned | Removal::Absent) => self.disk.is_offline(tp),
+            };
+            if !stays {
+                self.stop_replica(env, tp);
+                self.disk.remove_log(tp);
+            }
+        }
     }
 
-    pub(super) fn stop_replica(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId) {
-        if let (Some(mut replica), Some(log)) = (self.replicas.remove(&tp), disk.logs.get_mut(&tp)) {
+    pub(super) fn stop_replica(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) {
+        if let (Some(mut replica), Some(log)) = (self.replicas.remove(&tp), self.disk.logs.get_mut(&tp)) {
             replica.retire(env, log);
-            self.done.extend(replica.done);
+            replica.done.into_iter().for_each(|done| self.acknowledge(env, done));
         }
-        self.proposals.remove(&tp);
         self.repairs.remove(&tp);
         self.follow(env, tp);
     }
 
-    fn host_topic(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Image, topic: &Topic) {
-        for (number, assigned) in topic.iter() {
+    fn host_topic(&mut self, env: &mut Env<'_>, image: &Image, topic: &Topic) {
+        let node = self.id;
+        let rules = run_rules(env.variant, image, &topic.name);
+        for (number, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {
             let tp = TopicPartitionId { topic: topic.id, partition: number };
-            if !assigned.is_replica(self.id) {
-                if self.replicas.contains_key(&tp) {
-                    self.drop_replica(env, disk, tp);
-                }
-                continue;
-            }
-            let dir = self.place(env, disk, &TopicPartition::new(topic.name.clone(), number), tp);
+            let dir = self.place(env, &TopicPartition::new(topic.name.clone(), number), tp);
             if assigned.directory_of(self.id) != Some(dir) || self.repairs.contains_key(&tp) {
-                self.assignments.queued.insert(tp);
+                self.unreported.insert(tp);
             }
-            if disk.is_offline(tp) {
+            if self.disk.is_offline(tp) {
                 continue;
             }
             if !self.replicas.contains_key(&tp) {
-                let unclean = self.has_crashed && disk.logs.contains_key(&tp);
-                let log = disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
-                let replica =
-                    Replica::open(self.id, tp, log, run_rules(env.variant, image, &topic.name), unclean);
-                self.replicas.insert(tp, replica);
+                let unclean = self.has_crashed && self.disk.logs.contains_key(&tp);
+                let log = self.disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
+                self.replicas.insert(tp, Replica::open(node, tp, log, rules, unclean));
             }
-            let rules = run_rules(env.variant, image, &topic.name);
-            self.assign(env, disk, (image, rules), tp, assigned);
+            let term = LeaderTerm::of(assigned, Brokers::of(image), rules);
+            self.assign(env, tp, assigned, term);
         }
     }
 
-    fn assign(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        (image, rules): (&Image, Rules),
-        tp: TopicPartitionId,
-        assigned: &Assigned,
-    ) {
+    fn assign(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, assigned: &Assigned, term: LeaderTerm) {
+        let Assigned { leader, leader_epoch, .. } = *assigned;
         let usurps = env.has(PlantedFault::TwoLeaders)
             && assigned.preferred_replica() == self.id
             && assigned.has_leader()
             && assigned.is_in_sync(self.id);
-        let event = if assigned.leader == self.id || usurps {
-            Event::Lead(LeaderTerm::of(assigned, Brokers::of(image), rules))
+        let is_tiered = env.variant.tiers
+            && self.image.topic_by_id(tp.topic).is_some_and(|it| !is_internal_topic(&it.name));
+        let Some((replica, log)) = self.replica(tp) else { return };
+        let followed = replica.partition.follows();
+        let known_epoch = replica.partition.leader_epoch();
+        if assigned.has_elected(env.node, known_epoch) {
+            replica.on(env, log, Event::PrepareToLead { leader_epoch });
+        }
+        if leader == env.node || usurps {
+            let doubt = replica.partition.hold_for(&term, is_tiered, false);
+            replica.on(env, log, doubt.map_or(Event::Lead(term), |_| Event::Hold { leader_epoch }));
         } else {
-            Event::Follow { leader: assigned.leader, leader_epoch: assigned.leader_epoch }
-        };
-        let is_tiered =
-            env.variant.tiers && image.topic_by_id(tp.topic).is_some_and(|it| !is_internal_topic(&it.name));
-        let followed = self.replicas[&tp].partition.follows();
-        self.with_replica(env, disk, tp, |replica, env, log| {
-            let follows_anew = replica.partition.leader_epoch() != assigned.leader_epoch
-                && assigned.leader != replica.partition.node();
-            let leader_epoch = assigned.leader_epoch;
-            if assigned.has_elected(replica.partition.node(), replica.partition.leader_epoch()) {
-                replica.on(env, log, Event::PrepareToLead { leader_epoch });
-            }
-            let event = match event {
-                Event::Lead(term) if is_tiered && replica.partition.doubt(&term).is_some() => {
-                    Event::Hold { leader_epoch }
-                }
-                other => other,
-            };
-            let proposal = replica.on(env, log, event);
-            if follows_anew && env.has(PlantedFault::TruncateToHighWatermark) {
-                let to = replica.partition.high_watermark();
-                let end = ottla_replica_core::EpochEnd { epoch: i32::MAX, end_offset: to };
+            replica.on(env, log, Event::Follow { leader, leader_epoch });
+            if known_epoch != leader_epoch && env.has(PlantedFault::TruncateToHighWatermark) {
+                let end = EpochEnd { epoch: i32::MAX, end_offset: replica.partition.high_watermark() };
                 replica.on(env, log, Event::Diverged(end));
             }
-            proposal
-        });
-        if self.replicas[&tp].partition.follows() != followed {
-            self.follow(env, tp);
         }
-    }
-
-    fn apply_settings(&mut self, env: &mut Env<'_>, disk: &mut Disk, image: &Image) {
-        let tps: Vec<TopicPartitionId> = self.replicas.keys().copied().collect();
-        for tp in tps {
-            let Some(topic) = image.topic_by_id(tp.topic) else { continue };
-            self.tell(env, disk, tp, Event::RulesChanged(run_rules(env.variant, image, &topic.name)));
+        if replica.partition.follows() != followed {
+            self.follow(env, tp);
         }
     }
 }

@@ -16,6 +16,7 @@ mod lifecycle;
 mod queues;
 mod remote_reads;
 mod repair;
+mod requests;
 mod serve;
 mod sessions;
 mod share_states;
@@ -25,13 +26,16 @@ mod transactions;
 mod withdrawal;
 mod writes;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
-use ottla_replica_core::{Event, IsrProposal, refused::Refused, standing::Standing};
+use ottla_replica_core::{Event, refused::Refused};
 use ottla_share_core::state::ShareStates;
-use ottla_transactions::Transactions;
+use ottla_transactions::{MarkerQueue, ProducerIds, Transactions};
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
@@ -39,6 +43,7 @@ use crate::{
     balancer::Described,
     disk::Disk,
     env::{Addr, Env, Note},
+    log::Log,
     message::Message,
     replica::{Done, Replica, Ticket},
 };
@@ -46,25 +51,24 @@ use crate::{
 pub(crate) use coordinator::ShardId;
 pub(crate) use deletion::RETENTION_BYTES;
 pub(crate) use hosting::{CORDONED_DIRS, UNCLEAN_ELECTION, rules};
-pub(crate) use lifecycle::{CLUSTER, Lifecycle};
+pub(crate) use lifecycle::CLUSTER;
+pub(crate) use requests::REQUEST_TIMEOUT_MS;
+use requests::{Asked, Purpose};
 pub(crate) use serve::no_records;
 pub(crate) use transactions::MarkerResult;
 pub(crate) use writes::Write;
 
-/// Longest time to wait for a response.
-pub(crate) const REQUEST_TIMEOUT_MS: i64 = 500;
+/// The sender of a request, and the id of that request.
+pub(crate) type Client = (Addr, u64);
 
-/// An outstanding request to a controller.
-#[derive(Debug)]
-pub(crate) struct Asked {
-    id: u64,
-    deadline: Millis,
-}
-
+#[derive(Default)]
 pub(crate) struct Broker {
     pub(crate) id: NodeId,
+    /// The node's disk during an event. Between events the node has it, because it outlasts the process.
+    disk: Disk,
     pub(crate) incarnation: Uuid,
-    pub(crate) lifecycle: Lifecycle,
+    /// True while this broker waits for the controller's permission to exit.
+    is_leaving: bool,
     /// The broker epoch that the controller assigned. -1 before that.
     pub(crate) epoch: i64,
     previous_epoch: i64,
@@ -74,9 +78,10 @@ pub(crate) struct Broker {
     controllers: Vec<NodeId>,
     /// The node that is believed to be the active controller.
     pub(crate) hint: NodeId,
-    asked: Option<Asked>,
-    next_heartbeat: Millis,
-    standing: Standing,
+    requests: Vec<(Asked, Purpose)>,
+    /// Time of the next registration or heartbeat. `None` while one is outstanding.
+    next_heartbeat: Option<Millis>,
+    standing: standing::OwnStanding,
     /// Time of the next tick of the standing. `None` in runs without its rules.
     next_tick: Option<Millis>,
     /// `None` if this process is also a controller, which passes on its metadata.
@@ -87,9 +92,8 @@ pub(crate) struct Broker {
     pub(crate) image: Arc<Image>,
     pub(crate) replicas: BTreeMap<TopicPartitionId, Replica>,
     fetchers: BTreeMap<NodeId, fetch::Fetcher>,
-    proposals: BTreeMap<TopicPartitionId, IsrProposal>,
-    altering: Option<isr::Altering>,
-    alter_retry: Millis,
+    /// Earliest time of the next AlterPartition. `None` while one is outstanding.
+    next_proposals: Option<Millis>,
     parked: Vec<serve::Parked>,
     refused: Refused,
     /// The fetch session of each follower.
@@ -100,125 +104,106 @@ pub(crate) struct Broker {
     group_work: Vec<groups::Running>,
     /// By partition of `__transaction_state`.
     transactions: BTreeMap<i32, coordinator::Led<Transactions>>,
-    transaction_parts: transactions::TransactionParts,
+    producer_ids: Arc<ProducerIds>,
+    markers: MarkerQueue<ShardId>,
+    writing: Vec<writes::Writing>,
     /// By partition of `__share_group_state`.
     share_states: BTreeMap<i32, coordinator::Led<ShareStates>>,
     state_store: share_states::StateStore,
     queues: BTreeMap<TopicPartitionId, queues::Queue>,
     hang: Option<withdrawal::Hang>,
-    failed_dir: Option<Uuid>,
     /// The requested log dirs of replicas that do not exist yet.
     wanted_dirs: BTreeMap<TopicPartition, usize>,
-    assignments: withdrawal::Assignments,
+    /// Replicas whose dirs the controller may not know.
+    unreported: BTreeSet<TopicPartitionId>,
+    /// Earliest time of the next AssignReplicasToDirs. `None` while one is outstanding.
+    next_dirs: Option<Millis>,
     repairs: BTreeMap<TopicPartitionId, repair::Case>,
     tiers: tiers::Tiers,
     next_checkpoint: Millis,
-    /// The tickets of stopped replicas.
-    done: Vec<Done>,
 }
 
 impl Broker {
     /// Starts a process on its disk.
     pub(crate) fn start(env: &mut Env<'_>, disk: &mut Disk, controllers: &[NodeId]) -> Self {
-        let id = env.node;
         let random = env.with_ctx(|ctx| ctx.random_u128());
-        let incarnation = uuid::Builder::from_custom_bytes(random.to_be_bytes()).into_uuid();
         let has_crashed = disk.clean.is_none();
-        let previous_epoch = disk.recover(env).unwrap_or(-1);
-        let combined = controllers.contains(&id);
-        let hint = if combined { id } else { controllers[env.rng.index(controllers.len())] };
+        let combined = controllers.contains(&env.node);
         Self {
-            id,
-            incarnation,
-            lifecycle: Lifecycle::Registering,
+            id: env.node,
+            incarnation: uuid::Builder::from_custom_bytes(random.to_be_bytes()).into_uuid(),
             epoch: -1,
-            previous_epoch,
+            previous_epoch: disk.recover(env).unwrap_or(-1),
             has_crashed,
             controllers: controllers.to_vec(),
-            hint,
-            asked: None,
-            next_heartbeat: env.now,
-            standing: standing::new(env.now),
+            hint: if combined { env.node } else { controllers[env.rng.index(controllers.len())] },
+            next_heartbeat: Some(env.now),
+            next_proposals: Some(env.now),
+            next_dirs: Some(env.now),
             next_tick: env.variant.cuts.then_some(env.now),
             feed: (!combined).then(|| feed::Feed::new(env, controllers)),
             last_epoch: -1,
-            image: Arc::new(Image::new()),
-            replicas: BTreeMap::new(),
-            fetchers: BTreeMap::new(),
-            proposals: BTreeMap::new(),
-            altering: None,
-            alter_retry: env.now,
-            parked: Vec::new(),
-            refused: Refused::default(),
-            sessions: BTreeMap::new(),
-            deletions: Vec::new(),
-            groups: BTreeMap::new(),
-            group_work: Vec::new(),
-            transactions: BTreeMap::new(),
-            transaction_parts: transactions::TransactionParts::new(env),
-            share_states: BTreeMap::new(),
-            state_store: share_states::StateStore::default(),
-            queues: BTreeMap::new(),
-            hang: None,
-            failed_dir: None,
-            wanted_dirs: BTreeMap::new(),
-            assignments: withdrawal::Assignments::default(),
-            repairs: BTreeMap::new(),
-            tiers: tiers::Tiers::default(),
+            producer_ids: transactions::producer_ids(env),
             next_checkpoint: env.now.plus(500),
-            done: Vec::new(),
+            ..Self::default()
         }
     }
 
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, disk: &mut Disk, from: Addr, message: Message) {
-        self.watch_disk(env, disk);
+        self.on_event(env, disk, |broker, env| broker.receive(env, from, message));
+    }
+
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+        self.on_event(env, disk, Self::run_due);
+    }
+
+    fn on_event(&mut self, env: &mut Env<'_>, disk: &mut Disk, work: impl FnOnce(&mut Self, &mut Env<'_>)) {
+        std::mem::swap(&mut self.disk, disk);
+        self.watch_disk(env);
+        work(self, env);
+        self.follow_up(env);
+        std::mem::swap(&mut self.disk, disk);
+    }
+
+    fn receive(&mut self, env: &mut Env<'_>, from: Addr, message: Message) {
         match message {
-            Message::Answer { id, answer } => {
-                self.answered(env, id, answer);
-                self.take_answers(env, disk);
-            }
-            Message::Committed(image) => self.on_metadata(env, disk, image),
-            Message::LogFetched { .. } | Message::SnapshotFetched { .. } => {
-                if let Some(image) = self.feed.as_mut().and_then(|feed| feed.answered(env, message)) {
-                    self.on_metadata(env, disk, image);
-                }
-            }
+            Message::Answer { id, .. }
+            | Message::Replicated { id, .. }
+            | Message::Located { id, .. }
+            | Message::LogFetched { id, .. }
+            | Message::SnapshotFetched { id, .. }
+            | Message::TransactionAnswer { id, .. }
+            | Message::MarkersWritten { id, .. } => self.end_request(env, id, message),
+            Message::Committed(image) => self.on_metadata(env, image),
             Message::Fetch { id, reader, partitions } => {
-                self.serve_fetch(env, disk, (from, id), (reader, None), partitions)
+                self.serve_fetch(env, (from, id), reader, partitions)
             }
             Message::Fetched { id, partitions } => {
                 self.repairs.values_mut().for_each(|case| case.fetched(id, &partitions))
             }
             Message::Replicate { id, broker_epoch, request } => {
-                self.serve_follower(env, disk, (from, id), broker_epoch, request)
+                self.serve_follower(env, (from, id), broker_epoch, request)
             }
-            Message::Locate { id, partitions } => self.serve_ranges(env, disk, (from, id), partitions),
-            Message::Replicated { .. } | Message::Located { .. } => {
-                self.leader_answered(env, disk, from, message)
-            }
+            Message::Locate { id, partitions } => self.serve_ranges(env, (from, id), partitions),
             Message::Produce { turn, id, tp, batch } => {
-                self.produce(env, disk, (from, id), (turn.connection, tp), &batch)
+                self.produce(env, (from, id), (turn.connection, tp), &batch)
             }
-            Message::DeleteRecords { id, tp, before } => {
-                self.delete_records(env, disk, (from, id), tp, before)
-            }
+            Message::DeleteRecords { id, tp, before } => self.delete_records(env, (from, id), tp, before),
             Message::Group { id, partition, command } => {
-                self.submit::<Groups>(env, disk, (from, id), partition, *command)
+                self.submit::<Groups>(env, (from, id), partition, *command)
             }
             Message::Transaction { id, partition, command } => {
-                self.transaction(env, disk, (from, id), partition, *command)
+                self.transaction(env, (from, id), partition, *command)
             }
             Message::Write { id, producer, adds, write } => {
-                self.write(env, disk, (from, id), (producer, adds), *write)
+                self.write(env, (from, id), producer, adds, *write)
             }
-            Message::TransactionAnswer { id, answer } => self.joined(env, disk, id, answer),
-            Message::WriteMarkers { id, markers } => self.write_markers(env, disk, (from, id), markers),
-            Message::MarkersWritten { id, results } => self.markers_written(env, disk, id, results),
-            Message::Share { id, request } => self.serve_share(env, disk, (from, id), request),
+            Message::WriteMarkers { id, markers } => self.write_markers(env, (from, id), markers),
+            Message::Share { id, request } => self.serve_share(env, (from, id), request),
             Message::ShareState { id, partition, command } => {
-                self.submit::<ShareStates>(env, disk, (from, id), partition, *command)
+                self.submit::<ShareStates>(env, (from, id), partition, *command)
             }
-            Message::ShareStateAnswer { id, answer } => self.state_answered(env, id, answer),
+            Message::ShareStateAnswer { id, answer } => self.state_answered(env, id, answer.map(|it| *it)),
             // This broker writes markers as a client of itself, and dead letters as a client of any broker.
             Message::Produced { id, result } => {
                 if result.is_ok() {
@@ -233,73 +218,46 @@ impl Broker {
                 }
                 Ok(_) => {}
             },
-            Message::Metadata { id } => {
-                let image = Arc::clone(&self.image);
-                env.send(from, Message::MetadataIs { id, image });
-            }
+            Message::Metadata { id } => env.send(from, Message::MetadataIs { id, image: self.image.clone() }),
             Message::MetadataIs { image, .. } => self.probe_answered(from, &image),
             // A broker listens only when it has its metadata.
             Message::Describe { id } if self.image.position.offset >= 0 => {
-                let described = Described::new(env, disk, self.image.configs.broker(self.id));
+                let described = Described::new(env, &self.disk, self.image.configs.broker(self.id));
                 env.send(from, Message::Described { id, described });
             }
-            Message::MoveToDir { name, dir } => self.move_to_dir(env, disk, name, dir),
-            Message::Disconnected => self.disconnected(env, from),
+            Message::MoveToDir { name, dir } => self.move_to_dir(env, name, dir),
+            Message::Disconnected => self.disconnected(env.now, from),
             _ => {}
-        }
-        self.follow_up(env, disk);
-    }
-
-    /// Ends the wait for responses over a broken connection.
-    fn disconnected(&mut self, env: &mut Env<'_>, from: Addr) {
-        self.transaction_parts.disconnected(env, from);
-        if self.hint == from {
-            if let Some(asked) = &mut self.asked {
-                asked.deadline = env.now;
-            }
-            if let Some(altering) = &mut self.altering {
-                altering.deadline = env.now;
-            }
-        }
-        if let Some(feed) = &mut self.feed {
-            feed.disconnected(env.now, from);
-        }
-        if let Some(fetcher) = self.fetchers.get_mut(&from) {
-            fetcher.disconnected(env.now);
         }
     }
 
     /// Runs everything that is due.
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        self.watch_disk(env, disk);
+    fn run_due(&mut self, env: &mut Env<'_>) {
         self.tick_standing(env);
-        let tps: Vec<TopicPartitionId> =
-            if env.hangs { Vec::new() } else { self.replicas.keys().copied().collect() };
-        for tp in tps {
-            self.with_replica(env, disk, tp, |replica, env, log| replica.on_time(env, log));
+        if !env.hangs {
+            self.each_replica().for_each(|(replica, log)| replica.on_time(env, log));
         }
         if self.next_checkpoint <= env.now {
             self.next_checkpoint = env.now.plus(500);
             if !env.hangs {
-                self.checkpoint(env, disk);
-                self.delete_old_batches(env, disk);
+                self.checkpoint(env);
+                self.delete_old_batches(env);
             }
         }
-        self.shards_on_time::<Groups>(env, disk);
-        self.finish_group_work(env, disk);
-        self.shards_on_time::<Transactions>(env, disk);
-        self.transactions_on_time(env, disk);
-        self.shards_on_time::<ShareStates>(env, disk);
-        self.follow_up(env, disk);
+        self.shards_on_time::<Groups>(env);
+        self.finish_group_work(env);
+        self.shards_on_time::<Transactions>(env);
+        let due = self.markers.due(env.now);
+        self.send_markers(env, due);
+        self.shards_on_time::<ShareStates>(env);
     }
 
     /// Stores the high watermarks, and scrubs. Less often, syncs rolled segments and stores the recovery
     /// points.
-    fn checkpoint(&self, env: &mut Env<'_>, disk: &mut Disk) {
+    fn checkpoint(&mut self, env: &mut Env<'_>) {
         let flushes = env.rng.permille(200);
         let stores = env.rng.permille(300);
-        for (tp, replica) in &self.replicas {
-            let Some(log) = disk.logs.get_mut(tp) else { continue };
+        for (replica, log) in self.each_replica() {
             log.checkpoint_high_watermark(replica.partition.high_watermark());
             log.scrub(env);
             if flushes {
@@ -312,105 +270,86 @@ impl Broker {
     }
 
     /// Sends acknowledgements, answers waiting fetches and sends new requests, after every event.
-    fn follow_up(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+    fn follow_up(&mut self, env: &mut Env<'_>) {
+        while let Some((asked, _)) = self.requests.iter().find(|(asked, _)| asked.deadline <= env.now) {
+            self.end_request(env, asked.id, Message::Disconnected);
+        }
         if env.variant.tiers {
-            self.run_tiers(env, disk);
+            self.run_tiers(env);
         }
         self.run_queues(env);
-        self.ask_share_coordinators(env, disk);
-        loop {
-            let mut done = std::mem::take(&mut self.done);
-            self.replicas.values_mut().for_each(|replica| done.append(&mut replica.done));
-            if done.is_empty() {
-                break;
-            }
-            for (tp, ticket, code) in done {
-                self.acknowledge(env, disk, tp, ticket, code);
-            }
+        self.ask_share_coordinators(env);
+        while let Some(done) = self.replicas.values_mut().find_map(|replica| replica.done.pop_front()) {
+            self.acknowledge(env, done);
         }
-        self.serve_parked(env, disk);
+        self.serve_parked(env);
         self.answer_deletions(env);
-        self.ask_controller(env, disk);
-        if let Some(feed) = &mut self.feed {
-            feed.ask(env);
-        }
-        self.send_proposals(env, disk);
+        self.send_heartbeat(env);
+        self.fetch_metadata(env);
+        self.send_proposals(env);
         if !env.hangs {
-            self.run_scrubs(env, disk);
-            self.run_repairs(env, disk);
-            self.run_fetchers(env, disk);
+            self.run_scrubs(env);
+            self.run_repairs(env);
+            self.run_fetchers(env);
         }
-        self.report_dirs(env, disk);
+        self.report_dirs(env);
     }
 
-    fn acknowledge(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        tp: TopicPartitionId,
-        ticket: Ticket,
-        code: ErrorCode,
-    ) {
+    fn acknowledge(&mut self, env: &mut Env<'_>, (tp, ticket, code): Done) {
         match ticket {
-            Ticket::Produce { to, id, base_offset } => {
+            Ticket::Produce((to, id), base_offset) => {
                 let result = if code == ErrorCode::NONE { Ok(base_offset) } else { Err(code) };
                 if result.is_ok() {
                     env.note(Note::Served { topic: tp.topic, position: self.image.position.offset });
                 }
                 env.send(to, Message::Produced { id, result });
             }
-            Ticket::Records { shard, position } if code == ErrorCode::NONE => {
-                self.records_durable::<Groups>(env, disk, shard, position);
-                self.records_durable::<Transactions>(env, disk, shard, position);
-                self.records_durable::<ShareStates>(env, disk, shard, position);
+            Ticket::Records(shard, position) if code == ErrorCode::NONE => {
+                self.records_durable::<Groups>(env, shard, position);
+                self.records_durable::<Transactions>(env, shard, position);
+                self.records_durable::<ShareStates>(env, shard, position);
             }
             // Leadership is lost, and the shard was dropped with it.
-            Ticket::Records { .. } => {}
+            Ticket::Records(..) => {}
         }
     }
 
-    fn tell(&mut self, env: &mut Env<'_>, disk: &mut Disk, tp: TopicPartitionId, event: Event) {
-        self.with_replica(env, disk, tp, |replica, env, log| replica.on(env, log, event));
+    fn tell(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, event: Event) {
+        if let Some((replica, log)) = self.replica(tp) {
+            replica.on(env, log, event);
+        }
     }
 
-    /// Runs `work` on a replica. Keeps the proposed in-sync set.
-    fn with_replica(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        tp: TopicPartitionId,
-        work: impl FnOnce(&mut Replica, &mut Env<'_>, &mut crate::log::Log) -> Option<IsrProposal>,
-    ) {
-        let (Some(replica), Some(log)) = (self.replicas.get_mut(&tp), disk.logs.get_mut(&tp)) else { return };
-        if let Some(proposal) = work(replica, env, log) {
-            self.proposals.insert(tp, proposal);
-        }
+    fn replica(&mut self, tp: TopicPartitionId) -> Option<(&mut Replica, &mut Log)> {
+        self.replicas.get_mut(&tp).zip(self.disk.logs.get_mut(&tp))
+    }
+
+    fn each_replica(&mut self) -> impl Iterator<Item = (&mut Replica, &mut Log)> {
+        // Both maps have the same order.
+        let mut logs = self.disk.logs.iter_mut().peekable();
+        self.replicas.iter_mut().filter_map(move |(tp, replica)| {
+            while logs.next_if(|it| it.0 < tp).is_some() {}
+            Some((replica, logs.next_if(|it| it.0 == tp)?.1))
+        })
     }
 
     /// Returns when [`on_time`](Self::on_time) must be called next.
     pub(crate) fn deadline(&self) -> Millis {
-        let asked = self.asked.iter().map(|asked| asked.deadline);
-        let heartbeat = self.asked.is_none().then_some(self.next_heartbeat);
-        let feed = self.feed.as_ref().map(feed::Feed::deadline);
-        let alter = match &self.altering {
-            Some(altering) => Some(altering.deadline),
-            None => (!self.proposals.is_empty()).then_some(self.alter_retry),
-        };
+        let asked = self.requests.iter().map(|(asked, _)| asked.deadline);
+        let feed = self.feed.as_ref().and_then(|feed| feed.next_fetch);
+        let alter = if self.replicas.values().any(|it| it.proposes) { self.next_proposals } else { None };
         let fetchers = self.fetchers.values().filter_map(fetch::Fetcher::deadline);
         let parked = self.parked.iter().map(|parked| parked.deadline);
         let replicas = self.replicas.values().filter_map(Replica::deadline);
         let shards = self.groups.values().filter_map(coordinator::Led::deadline);
         let shards = shards.chain(self.transactions.values().filter_map(coordinator::Led::deadline));
-        let shards = shards.chain(self.transaction_parts.deadline());
+        let shards = shards.chain(self.markers.deadline());
         let shards = shards.chain(self.group_work.iter().map(|running| running.done_at));
         let shards = shards.chain(self.share_states.values().filter_map(coordinator::Led::deadline));
         let shards = shards.chain(self.queues.values().filter_map(queues::Queue::deadline));
-        let own =
-            [heartbeat, self.next_tick, feed, alter, self.state_store.deadline(), Some(self.next_checkpoint)]
-                .into_iter()
-                .flatten();
+        let own = [self.next_heartbeat, self.next_tick, feed, alter, self.state_store.deadline()];
         let on_disk = if self.hang.is_none() { fetchers.chain(replicas).min() } else { None };
-        let all = asked.chain(own).chain(on_disk).chain(parked).chain(shards);
-        all.min().expect("the next checkpoint is always planned")
+        let all = asked.chain(own.into_iter().flatten()).chain(on_disk).chain(parked).chain(shards);
+        all.fold(self.next_checkpoint, Millis::min)
     }
 }

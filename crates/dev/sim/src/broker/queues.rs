@@ -4,32 +4,30 @@ mod writes;
 
 use std::sync::Arc;
 
-use ottla_replica_core::Partition;
+use ottla_replica_core::{AbortedBatches, Partition};
 use ottla_share_core::{
     DeadLetterSettings, DeliverySettings, LogHistory, RecordState, ReleaseDelay, ShareKey, StateBatch,
     StoredState,
-    delivery::{Acknowledgement, AcquireMode, Acquisition, BatchKeys, OfferedBatch, SharePartition},
+    delivery::{Acknowledgement, AcquireMode, Acquisition, SharePartition},
     errors::is_missing,
     state::{Command, Read},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use super::{Broker, share_states::StateResult};
+use super::{Broker, Client, share_states::StateResult};
 use crate::{
     PlantedFault,
-    disk::Disk,
-    env::{Addr, Env, Note},
-    log::Log,
-    message::Message,
-    sharing::{Action, DEAD_LETTERS, GROUP, LOCK_MS, Outcome, ShareEvent, ShareRequest, keys},
+    env::{Env, Note},
+    message::{FetchPartition, Message, Reader},
+    sharing::{Action, DEAD_LETTERS, GROUP, LOCK_MS, Outcome, ShareEvent, ShareRequest, offered},
 };
 
-/// Maximum number of batches in the response to a fetch.
-const BATCHES: usize = 6;
+/// Maximum number of reads for one fetch. The next fetch continues.
+const READS: usize = 4;
 
 /// A request whose acknowledgements are not stored yet.
 struct Unconfirmed {
-    client: (Addr, u64),
+    client: Client,
     outcomes: Vec<(Offset, Outcome)>,
 }
 
@@ -60,6 +58,7 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
             ReleaseDelay::Off
         },
         orders_keys: env.variant.orders_keys,
+        reads_committed: env.variant.shares_committed && !env.has(PlantedFault::ShareUncommitted),
         ..DeliverySettings::default()
     }
 }
@@ -70,20 +69,10 @@ fn history(env: &Env<'_>, partition: &Partition) -> LogHistory {
 
 impl Broker {
     /// Serves ShareFetch and ShareAcknowledge. The first request begins to load the share partition.
-    pub(super) fn serve_share(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        client: (Addr, u64),
-        request: ShareRequest,
-    ) {
+    pub(super) fn serve_share(&mut self, env: &mut Env<'_>, client: Client, request: ShareRequest) {
         let ShareRequest { member, tp, action } = request;
-        let leader = if env.hangs {
-            None
-        } else {
-            self.replicas.get(&tp).and_then(|it| Some((it, it.partition.leads()?)))
-        };
-        let (Some((replica, epoch)), Some(log)) = (leader, disk.logs.get_mut(&tp)) else {
+        let leader = self.replicas.get(&tp).and_then(|it| Some((it, it.partition.leads()?)));
+        let (Some((replica, epoch)), false) = (leader, env.hangs) else {
             return answer(env, client, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         };
         let queue = self.queues.entry(tp).or_insert_with(|| {
@@ -100,11 +89,11 @@ impl Broker {
             Action::Fetch { max_records, is_exact } => {
                 let mode =
                     if is_exact { AcquireMode::Records } else { AcquireMode::Batches { range_size: 10 } };
-                let fetch = Acquisition::new(member.clone(), max_records.into(), mode, env.now);
-                let offsets = acquire(env, core, fetch, log, replica.partition.high_watermark());
+                let mut fetch = Acquisition::new(member.clone(), max_records.into(), mode, env.now);
+                (0..READS).try_for_each(|_| self.offer_batches(env, tp, &mut fetch));
+                let offsets: Vec<_> = fetch.finish().into_iter().flat_map(|it| it.offsets).collect();
                 answer(env, client, Ok(offsets.clone()));
-                let event = ShareEvent::Delivers { member, at: env.now, offsets };
-                queue.note(env, event);
+                self.queues[&tp].note(env, ShareEvent::Delivers { member, at: env.now, offsets });
             }
             Action::Acknowledge(outcomes) => queue.acknowledge(env, member, Unconfirmed { client, outcomes }),
             Action::Close => {
@@ -112,6 +101,28 @@ impl Broker {
                 queue.note(env, ShareEvent::Closes { member });
             }
         }
+    }
+
+    /// Offers the batches of one read to a fetch. `None` if the fetch wants no more.
+    fn offer_batches(
+        &mut self,
+        env: &mut Env<'_>,
+        tp: TopicPartitionId,
+        fetch: &mut Acquisition,
+    ) -> Option<()> {
+        let core = self.queues[&tp].core.as_ref()?;
+        let from = core.wanted(fetch)?.from.max(self.replicas[&tp].partition.log_start());
+        let reader = if core.settings().reads_committed { Reader::Committed } else { Reader::Consumer };
+        let found = self.read(env, reader, &FetchPartition::of_consumer(tp, from));
+        let aborted = AbortedBatches::new(found.aborted);
+        let core = self.queues.get_mut(&tp)?.core.as_mut()?;
+        for batch in &found.batches {
+            let wanted = core.wanted(fetch)?;
+            if wanted.from <= batch.facts.last_offset {
+                core.offer(fetch, wanted, &offered(env, batch, wanted, &aborted));
+            }
+        }
+        Some(())
     }
 
     /// Drops the queues of lost partitions, and starts the work of the others.
@@ -132,14 +143,8 @@ impl Broker {
     }
 
     /// Handles the end of a read or write of the queue with this id.
-    pub(super) fn queue_answered(
-        &mut self,
-        env: &mut Env<'_>,
-        tp: TopicPartitionId,
-        id: u64,
-        result: StateResult,
-    ) {
-        let Some(queue) = self.queues.get_mut(&tp).filter(|queue| queue.id == id) else { return };
+    pub(super) fn queue_answered(&mut self, env: &mut Env<'_>, id: u64, result: StateResult) {
+        let Some((&tp, queue)) = self.queues.iter_mut().find(|(_, queue)| queue.id == id) else { return };
         let stays = match (result, self.replicas.get(&tp)) {
             (result, _) if queue.core.is_some() => queue.written(env, result.map(|_| ())),
             (Ok(Some(stored)), Some(replica)) => {
@@ -234,36 +239,6 @@ impl Queue {
     }
 }
 
-fn answer(env: &mut Env<'_>, (to, id): (Addr, u64), result: Result<Vec<Offset>, ErrorCode>) {
+fn answer(env: &mut Env<'_>, (to, id): Client, result: Result<Vec<Offset>, ErrorCode>) {
     env.send(to, Message::Shared { id, result });
-}
-
-/// Offers the batches before `end` to a fetch. Returns the acquired offsets.
-fn acquire(
-    env: &Env<'_>,
-    core: &mut SharePartition,
-    mut fetch: Acquisition,
-    log: &mut Log,
-    end: Offset,
-) -> Vec<Offset> {
-    let mut sent = 0;
-    while sent < BATCHES
-        && let Some(wanted) = core.wanted(&fetch)
-        && let Some(batch) = log.read(wanted.from, end, 1).pop()
-        && log.is_sound(batch.facts.base_offset..batch.facts.last_offset + 1)
-    {
-        let offsets = batch.facts.base_offset..batch.facts.last_offset + 1;
-        let keys = wanted.keys_of(&offsets).map(|offsets| {
-            let found = keys(&batch)
-                .into_iter()
-                .filter(|(at, _)| offsets.contains(at) && !env.has(PlantedFault::DropKeys));
-            BatchKeys { hashes: found.filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
-        });
-        sent += usize::from(core.offer(
-            &mut fetch,
-            wanted,
-            &OfferedBatch { offsets, is_hidden: batch.is_empty(), keys },
-        ));
-    }
-    fetch.finish().into_iter().flat_map(|acquired| acquired.offsets).collect()
 }

@@ -11,7 +11,6 @@ use ottla_types::{ErrorCode, Offset};
 use super::Broker;
 use crate::{
     PlantedFault,
-    disk::Disk,
     env::{Env, Note},
     message::{FetchedPartition, Reader},
     tiering::{LocalStart, TierEvent},
@@ -23,7 +22,6 @@ impl Broker {
     pub(super) fn read_remote(
         &self,
         env: &mut Env<'_>,
-        disk: &Disk,
         (reader, mut from): (Reader, Offset),
         response: &mut FetchedPartition,
     ) -> Result<(), ErrorCode> {
@@ -35,9 +33,8 @@ impl Broker {
             return Ok(());
         }
         let lineage = partition.lineage();
-        let mut bound = partition.high_watermark();
+        let bound = self.replicas[&tp].bound(env, reader);
         if reader == Reader::Committed {
-            bound = partition.last_stable_offset();
             response.aborted = aborted(env, segments, partition, from..bound)?;
         }
         // The log of an unclean leader can have gaps, and so can its copies.
@@ -60,7 +57,7 @@ impl Broker {
             }
             from = end;
         }
-        response.batches = disk.logs[&tp].read(from, bound, 4);
+        response.batches = self.disk.logs[&tp].read(from, bound, 4);
         Ok(())
     }
 
@@ -68,7 +65,6 @@ impl Broker {
     pub(super) fn start_from_bucket(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
         log_start: Offset,
         LocalStart { tp, offset, epoch, earlier }: LocalStart,
     ) -> Option<()> {
@@ -76,14 +72,12 @@ impl Broker {
         let object = env.remote.get(env.rng, segment.id).ok()?;
         let producers = object.producers.at_local_start(offset, &object.aborted);
         let head = RemoteHead { log_start, local_start: offset, epochs: object.epochs.clone(), producers };
-        self.with_replica(env, disk, tp, |replica, env, log| {
-            let proposal = replica.on(env, log, Event::MovedToRemote(Box::new(head)));
-            if log.local_start() == offset {
-                log.stand_for(earlier);
-                env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) });
-            }
-            proposal
-        });
+        let (replica, log) = self.replica(tp)?;
+        replica.on(env, log, Event::MovedToRemote(Box::new(head)));
+        if log.local_start() == offset {
+            log.stand_for(earlier);
+            env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) });
+        }
         Some(())
     }
 }

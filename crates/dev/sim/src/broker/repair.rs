@@ -4,17 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::Partition;
 use ottla_replica_core::{
     Event,
-    repair::{Copied, Facts, Repair, Served, SourceRead, Step, is_candidate},
+    repair::{Copied, Facts, Repair, Served, SourceRead, Step, is_candidate, sources},
 };
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
-use super::{Asked, Broker, REQUEST_TIMEOUT_MS, hosting::rules};
+use super::{Asked, Broker, hosting::rules};
 use crate::{
     PlantedFault,
-    disk::Disk,
     env::{Env, Note},
     log::Log,
     message::{FetchPartition, FetchedPartition, Message, Reader, short},
@@ -103,61 +101,49 @@ impl Case {
                 (*source, read.offset(own.log_start()..own.local_start(), own.high_watermark()))
             }
         };
-        let id = env.id();
         let mut asked = FetchPartition::of_consumer(replica.tp, from);
         asked.position.leader_only = false;
         asked.repairs = true;
-        env.send(to, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });
-        self.job = Some((job, Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }));
+        let request = |id| Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] };
+        self.job = Some((job, Asked::send(env, to, request)));
     }
 }
 
 impl Broker {
     /// Ends some of the scrubs that reassignments wait for, like `scrub/awaited.rs` of
     /// `ottla-replica-manager`.
-    pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let awaited = self.replicas.values().filter_map(|it| Some((it.tp, it.partition.awaited_scrub()?)));
-        for (tp, leader_epoch) in awaited.collect::<Vec<_>>() {
-            if !env.rng.permille(100) {
-                continue;
-            }
-            self.with_replica(env, disk, tp, |replica, env, log| {
+    pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>) {
+        for (replica, log) in self.each_replica() {
+            let Some(leader_epoch) = replica.partition.awaited_scrub() else { continue };
+            if env.rng.permille(100) {
                 log.damage.values_mut().for_each(|damage| damage.is_found = true);
-                log.is_scrubbed |= log.damage.is_empty();
                 if log.damage.is_empty() {
-                    replica.on(env, log, Event::Scrubbed { leader_epoch })
-                } else {
-                    None
+                    log.is_scrubbed = true;
+                    replica.on(env, log, Event::Scrubbed { leader_epoch });
                 }
-            });
+            }
         }
     }
 
     /// Opens a case for each replica with known damage, and advances all cases.
-    pub(super) fn run_repairs(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        for (tp, _) in disk.logs.iter().filter(|(_, log)| log.found_damage().next().is_some()) {
+    pub(super) fn run_repairs(&mut self, env: &mut Env<'_>) {
+        for (tp, _) in self.disk.logs.iter().filter(|(_, log)| log.found_damage().next().is_some()) {
             self.repairs.entry(*tp).or_default();
         }
         for (tp, mut case) in std::mem::take(&mut self.repairs) {
             let withdrew = case.repair.withdraws();
-            let goes_on = self.advance(env, disk, tp, &mut case).is_some();
+            let goes_on = self.advance(env, tp, &mut case).is_some();
             if case.repair.withdraws() != withdrew {
-                self.assignments.queued.insert(tp);
+                self.unreported.insert(tp);
             }
             self.repairs.extend(goes_on.then_some((tp, case)));
         }
     }
 
     /// Carries out the next step of a repair. Returns `None` if the repair is over.
-    fn advance(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        tp: TopicPartitionId,
-        case: &mut Case,
-    ) -> Option<()> {
+    fn advance(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, case: &mut Case) -> Option<()> {
         let topic = self.image.topic_by_id(tp.topic)?;
-        let log = disk.logs.get_mut(&tp)?;
+        let log = self.disk.logs.get_mut(&tp)?;
         let partition = topic.partition(tp.partition)?;
         let replica = self.replicas.get(&tp)?;
         case.resume(env, replica, log);
@@ -176,25 +162,23 @@ impl Broker {
         }
         match step {
             Step::Wait(_) => {}
-            Step::Copy => case.run(env, replica, self.copy_job(partition, log)),
+            Step::Copy => case.run(env, replica, copy_job(&sources(self.id, partition, &self.image), log)),
             Step::ReadSource(source) => {
                 case.run(env, replica, Job::Read { source, read: SourceRead::default() })
             }
             Step::StartOver => {
-                self.tell(env, disk, tp, Event::StartOver);
+                self.tell(env, tp, Event::StartOver);
                 self.log_moved(env, tp);
             }
             Step::Done => return None,
         }
         Some(())
     }
+}
 
-    /// Returns the job that asks each other replica in turn for each damaged batch.
-    fn copy_job(&self, partition: &Partition, log: &Log) -> Job {
-        let is_other =
-            |node: &&NodeId| **node != self.id && self.image.broker(**node).is_some_and(|it| !it.fenced);
-        let others = |last| partition.replicas.iter().rev().filter(is_other).map(move |node| (*node, last));
-        let results = log.found_damage().map(|last| (last, Copied::NoCopy)).collect();
-        Job::Copy { results, untried: log.found_damage().flat_map(others).collect() }
-    }
+/// Returns the job that asks each source in turn for each damaged batch.
+fn copy_job(sources: &[NodeId], log: &Log) -> Job {
+    let others = |last| sources.iter().rev().map(move |node| (*node, last));
+    let results = log.found_damage().map(|last| (last, Copied::NoCopy)).collect();
+    Job::Copy { results, untried: log.found_damage().flat_map(others).collect() }
 }

@@ -1,12 +1,11 @@
 //! Requests that brokers serve: Produce, and Fetch with long polls.
 
 use ottla_replica_core::{Origin, View, refused::Stream};
-use ottla_types::{ErrorCode, Millis, Offset, TopicId, TopicPartitionId};
+use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
 
-use super::Broker;
+use super::{Broker, Client};
 use crate::{
     PlantedFault,
-    disk::Disk,
     env::{Addr, Env, Note},
     log::Batch,
     message::{FetchPartition, FetchedPartition, Message, Reader},
@@ -19,8 +18,6 @@ pub(super) struct Parked {
     to: Addr,
     id: u64,
     reader: Reader,
-    /// The id of a follower's session.
-    session: Option<i32>,
     partitions: Vec<FetchPartition>,
     pub(super) deadline: Millis,
 }
@@ -32,115 +29,95 @@ impl Broker {
     pub(super) fn produce(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
-        (to, id): (Addr, u64),
-        stream: (u64, TopicPartitionId),
+        client: Client,
+        (connection, tp): (u64, TopicPartitionId),
         batch: &Batch,
     ) {
-        let mut result = self.append_batch(env, disk, (to, id), stream, (batch, Origin::ClientFromZero));
-        if result == Err(ErrorCode::UNKNOWN_PRODUCER_ID) {
-            result = self.append_batch(env, disk, (to, id), stream, (batch, Origin::Client));
+        let stream = || Stream { connection, topic: (tp.topic, "".into()), partition: tp.partition };
+        for origin in [Origin::ClientFromZero, Origin::Client] {
+            let ticket = |base_offset| Ticket::Produce(client, base_offset);
+            let result = match self.replica(tp) {
+                Some((replica, log)) => replica.append(env, log, batch.clone(), (origin, ticket)),
+                None => Err(self.why_absent(env, tp.topic)),
+            };
+            let Err(mut code) = result else { return };
+            if !env.has(PlantedFault::ForgetRefusals) {
+                let replica = self.replicas.get(&tp);
+                let epoch = replica.and_then(|it| it.partition.epoch_if_no_appends(batch.facts.producer_id));
+                // The error may be that of an earlier batch.
+                code = self.refused.answer(env.now, stream, &batch.facts, code, epoch);
+            }
+            if code != ErrorCode::UNKNOWN_PRODUCER_ID || origin == Origin::Client {
+                return env.send(client.0, Message::Produced { id: client.1, result: Err(code) });
+            }
         }
-        if result.is_err() {
-            env.send(to, Message::Produced { id, result });
-        }
-    }
-
-    /// Appends a client's batch. The error may be that of an earlier batch.
-    fn append_batch(
-        &mut self,
-        env: &mut Env<'_>,
-        disk: &mut Disk,
-        (to, id): (Addr, u64),
-        (connection, tp): (u64, TopicPartitionId),
-        (batch, origin): (&Batch, Origin),
-    ) -> Result<Offset, ErrorCode> {
-        let ticket = |base_offset| Ticket::Produce { to, id, base_offset };
-        let result = match self.replicas.get_mut(&tp).zip(disk.logs.get_mut(&tp)) {
-            Some((replica, log)) => replica.append(env, log, batch.clone(), (origin, ticket)),
-            None => Err(self.why_absent(env, tp.topic)),
-        };
-        if env.has(PlantedFault::ForgetRefusals) {
-            return result;
-        }
-        result.map_err(|code| {
-            let stream = || Stream { connection, topic: (tp.topic, "".into()), partition: tp.partition };
-            let replica = self.replicas.get(&tp);
-            let epoch = replica.and_then(|it| it.partition.epoch_if_no_appends(batch.facts.producer_id));
-            self.refused.answer(env.now, stream, &batch.facts, code, epoch)
-        })
     }
 
     pub(super) fn serve_fetch(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
-        (to, id): (Addr, u64),
-        (reader, session): (Reader, Option<i32>),
+        (to, id): Client,
+        reader: Reader,
         partitions: Vec<FetchPartition>,
     ) {
         self.parked.retain(|parked| parked.to != to || parked.reader != reader);
-        self.parked.push(Parked { to, id, reader, session, partitions, deadline: env.now.plus(MAX_WAIT_MS) });
-        let parked = self.parked.len() - 1;
-        self.try_parked(env, disk, parked, true);
+        self.try_fetch(env, Parked { to, id, reader, partitions, deadline: env.now.plus(MAX_WAIT_MS) });
     }
 
-    pub(super) fn serve_parked(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        for at in (0..self.parked.len()).rev() {
-            self.try_parked(env, disk, at, false);
+    pub(super) fn serve_parked(&mut self, env: &mut Env<'_>) {
+        for parked in std::mem::take(&mut self.parked) {
+            if parked.deadline <= env.now || self.has_news(env, &parked) {
+                self.try_fetch(env, parked);
+            } else {
+                self.parked.push(parked);
+            }
         }
     }
 
-    /// Answers a fetch if there are new records, or if it has waited long enough. The `first` attempt always
+    /// Answers a fetch if there are new records, or if it has waited long enough. The first attempt always
     /// reads, because the read reports the follower's position.
-    fn try_parked(&mut self, env: &mut Env<'_>, disk: &mut Disk, at: usize, first: bool) {
-        let parked = &self.parked[at];
-        let reader = parked.reader;
-        let late = parked.deadline <= env.now;
-        if !first && !late && !self.has_news(disk, parked) {
-            return;
-        }
-        let mut found = Vec::with_capacity(parked.partitions.len());
-        for asked in self.parked[at].partitions.clone() {
-            let mut one = None;
-            self.with_replica(env, disk, asked.tp, |replica, env, log| {
-                let (mut read, proposal) = replica.read(env, log, reader, &asked);
-                let is_unconfirmed = asked.repairs
-                    && !env.hangs
-                    && View::of(&replica.partition).may_have_unconfirmed(asked.position.from);
-                if is_unconfirmed && let Some(batch) = log.unconfirmed(asked.position.from) {
-                    read.error = ErrorCode::NONE;
-                    read.batches = vec![batch.clone()];
-                }
-                one = Some(read);
-                proposal
-            });
-            let mut read = one.unwrap_or_else(|| no_records(asked.tp, self.why_absent(env, asked.tp.topic)));
-            if read.error == ErrorCode::NONE
-                && read.diverging.is_none()
-                && let Err(error) = self.read_remote(env, disk, (reader, asked.position.from), &mut read)
-            {
-                read.error = error;
-            }
-            if !matches!(reader, Reader::Follower { .. }) && read.error == ErrorCode::NONE {
-                env.note(Note::Served { topic: asked.tp.topic, position: self.image.position.offset });
-            }
-            found.push(read);
-        }
+    fn try_fetch(&mut self, env: &mut Env<'_>, fetch: Parked) {
+        let Parked { to, id, reader, deadline, .. } = fetch;
+        let partitions: Vec<_> = fetch.partitions.iter().map(|asked| self.read(env, reader, asked)).collect();
         let news = |it: &FetchedPartition| {
-            it.error != ErrorCode::NONE
-                || it.diverging.is_some()
-                || it.holes.is_some()
-                || !it.batches.is_empty()
+            !it.error.is_ok() || it.diverging.is_some() || it.holes.is_some() || !it.batches.is_empty()
         };
-        if late || found.iter().any(news) {
-            let Parked { to, id, session, .. } = self.parked.remove(at);
-            let response = match session {
-                Some(session) => Message::Replicated { id, session: Ok(session), partitions: found },
-                None => Message::Fetched { id, partitions: found },
-            };
-            env.send(to, response);
+        if deadline > env.now && !partitions.iter().any(news) {
+            self.parked.push(fetch);
+        } else if let Reader::Follower { .. } = reader {
+            env.send(to, Message::Replicated { id, session: Ok(self.sessions[&to].id), partitions });
+        } else {
+            env.send(to, Message::Fetched { id, partitions });
         }
+    }
+
+    pub(super) fn read(
+        &mut self,
+        env: &mut Env<'_>,
+        reader: Reader,
+        asked: &FetchPartition,
+    ) -> FetchedPartition {
+        let Some((replica, log)) = self.replica(asked.tp) else {
+            return no_records(asked.tp, self.why_absent(env, asked.tp.topic));
+        };
+        let mut read = replica.read(env, log, reader, asked);
+        let is_unconfirmed = asked.repairs
+            && !env.hangs
+            && View::of(&replica.partition).may_have_unconfirmed(asked.position.from);
+        if is_unconfirmed && let Some(batch) = log.unconfirmed(asked.position.from) {
+            read.error = ErrorCode::NONE;
+            read.batches = vec![batch.clone()];
+        }
+        if read.error == ErrorCode::NONE
+            && read.diverging.is_none()
+            && let Err(error) = self.read_remote(env, (reader, asked.position.from), &mut read)
+        {
+            read.error = error;
+        }
+        if !matches!(reader, Reader::Follower { .. }) && read.error == ErrorCode::NONE {
+            env.note(Note::Served { topic: asked.tp.topic, position: self.image.position.offset });
+        }
+        read
     }
 
     /// Returns the error for a partition without a local replica, like `absent` in the router's
@@ -153,16 +130,10 @@ impl Broker {
         ErrorCode::UNKNOWN_TOPIC_ID
     }
 
-    fn has_news(&self, disk: &Disk, parked: &Parked) -> bool {
+    fn has_news(&self, env: &Env<'_>, parked: &Parked) -> bool {
         parked.partitions.iter().any(|asked| {
-            let (Some(replica), Some(log)) = (self.replicas.get(&asked.tp), disk.logs.get(&asked.tp)) else {
-                return true;
-            };
-            let end = match parked.reader {
-                Reader::Consumer => replica.partition.high_watermark(),
-                Reader::Committed => replica.partition.last_stable_offset(),
-                Reader::Follower { .. } => log.end(),
-            };
+            let Some(replica) = self.replicas.get(&asked.tp) else { return true };
+            let end = replica.bound(env, parked.reader);
             let moved = asked.position.current_leader_epoch >= 0
                 && asked.position.current_leader_epoch != replica.partition.leader_epoch();
             replica.partition.leads().is_none() || moved || end > asked.position.from

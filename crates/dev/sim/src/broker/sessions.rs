@@ -10,11 +10,10 @@ use ottla_replica_core::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, TopicPartitionId};
 
-use super::Broker;
+use super::{Broker, Client};
 use crate::{
     PlantedFault,
-    disk::Disk,
-    env::{Addr, Env},
+    env::Env,
     message::{FetchPartition, Message, Reader},
     tiering::LocalStart,
 };
@@ -22,7 +21,7 @@ use crate::{
 /// The partitions that a leader remembers for one follower.
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    id: i32,
+    pub(super) id: i32,
     /// Epoch of the next request.
     epoch: i32,
     partitions: BTreeMap<TopicPartitionId, PartitionFetch>,
@@ -48,8 +47,7 @@ impl Broker {
     pub(super) fn serve_follower(
         &mut self,
         env: &mut Env<'_>,
-        disk: &mut Disk,
-        (broker, id): (Addr, u64),
+        (broker, id): Client,
         broker_epoch: i64,
         request: SessionRequest,
     ) {
@@ -69,20 +67,18 @@ impl Broker {
             FetchPartition { tp: *tp, position, log_start: fetch.log_start, hole_epoch, repairs: false }
         });
         let reader = Reader::Follower { broker, broker_epoch };
-        let session = Some(session.id);
         let partitions = partitions.collect();
-        self.serve_fetch(env, disk, (broker, id), (reader, session), partitions);
+        self.serve_fetch(env, (broker, id), reader, partitions);
     }
 
     /// Answers with the start and end of the logs that this broker leads.
     pub(super) fn serve_ranges(
         &self,
         env: &mut Env<'_>,
-        disk: &Disk,
-        (to, id): (Addr, u64),
+        (to, id): Client,
         partitions: Vec<(TopicPartitionId, LeaderEpoch)>,
     ) {
-        let local_starts = partitions.iter().filter_map(|(tp, _)| self.local_start(disk, *tp)).collect();
+        let local_starts = partitions.iter().filter_map(|(tp, _)| self.local_start(*tp)).collect();
         let ranges = partitions.into_iter().map(|(tp, epoch)| {
             let leader = self.replicas.get(&tp).filter(|replica| replica.partition.leads() == Some(epoch));
             (tp, epoch, leader.map(|it| it.partition.log_start()..it.partition.log_end()))
@@ -91,10 +87,10 @@ impl Broker {
     }
 
     /// Returns the local start of a log that has remote records.
-    fn local_start(&self, disk: &Disk, tp: TopicPartitionId) -> Option<LocalStart> {
+    fn local_start(&self, tp: TopicPartitionId) -> Option<LocalStart> {
         let partition = &self.replicas.get(&tp)?.partition;
         let offset = Some(partition.local_start()).filter(|offset| *offset > partition.log_start())?;
         let epoch = partition.epochs().epoch_of(offset - 1).unwrap_or(-1);
-        Some(LocalStart { tp, offset, epoch, earlier: disk.logs.get(&tp)?.read(0, offset, usize::MAX) })
+        Some(LocalStart { tp, offset, epoch, earlier: self.disk.logs.get(&tp)?.read(0, offset, usize::MAX) })
     }
 }

@@ -18,10 +18,10 @@ use ottla_state_machine::Ask as _;
 use ottla_types::{ApiError, ErrorCode, Millis, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TopicPartitionId};
 
 use super::{
-    Broker,
+    Asked, Broker,
     coordinator::{Led, ShardId, Simulated},
 };
-use crate::{disk::Disk, env::Env, message::Message};
+use crate::{env::Env, message::Message};
 
 /// Longest wait for a share coordinator's response, in milliseconds. The request may still arrive later.
 const PATIENCE_MS: i64 = 150;
@@ -47,7 +47,6 @@ struct Request {
 struct Job {
     shard: ShardId,
     work: StateWork,
-    missing: usize,
     errors: BTreeMap<TopicPartitionId, ApiError>,
 }
 
@@ -73,10 +72,9 @@ impl StateStore {
     /// Asks the group whether a member has a partition that has no state.
     pub(super) fn ask_group(&mut self, env: &mut Env<'_>, image: &Image, key: ShareKey) {
         let Some((tp, to)) = image.coordinator_of(OFFSETS_TOPIC, &key.group) else { return };
-        let id = env.id();
         let command = Box::new(DescribeShareGroup(key.group.clone()).command());
-        env.send(to, Message::Group { id, partition: tp.partition, command });
-        self.missing.insert(id, key);
+        let asked = Asked::send(env, to, |id| Message::Group { id, partition: tp.partition, command });
+        self.missing.insert(asked.id, key);
     }
 
     pub(super) fn group_answered(&mut self, env: &mut Env<'_>, id: u64, group: &DescribedShareGroup) {
@@ -97,7 +95,7 @@ impl StateStore {
             };
             self.ask(env, id, key, command);
         }
-        self.jobs.insert(id, Job { shard, missing: work.changes.len(), work, errors: BTreeMap::new() });
+        self.jobs.insert(id, Job { shard, work, errors: BTreeMap::new() });
     }
 }
 
@@ -117,12 +115,12 @@ impl Simulated for ShareStates {
         Message::ShareStateAnswer { id, answer }
     }
 
-    fn start_work(_: &mut Broker, _: &mut Env<'_>, _: &mut Disk, _: ShardId, _: Prune) {}
+    fn start_work(_: &mut Broker, _: &mut Env<'_>, _: ShardId, _: Prune) {}
 }
 
 impl Broker {
     /// Sends new requests, repeats those without an answer, and reports finished jobs to their groups.
-    pub(super) fn ask_share_coordinators(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+    pub(super) fn ask_share_coordinators(&mut self, env: &mut Env<'_>) {
         let now = env.now;
         let due: Vec<_> = self.state_store.requests.extract_if(.., |_, it| it.deadline <= now).collect();
         for (_, request) in due {
@@ -139,22 +137,16 @@ impl Broker {
             let deadline = now.plus(PATIENCE_MS);
             self.state_store.requests.insert(id, Request { attempts, deadline, ..request });
         }
-        let done: Vec<_> = self.state_store.jobs.extract_if(.., |_, job| job.missing == 0).collect();
-        for (_, Job { shard, work, errors, .. }) in done {
-            if self.groups.get(&shard.0).is_some_and(|led| led.id() == shard) {
-                self.notify::<Groups>(env, disk, shard.0, work.done(errors));
-            }
+        let StateStore { jobs, requests, .. } = &mut self.state_store;
+        let done: Vec<_> = jobs.extract_if(.., |id, _| requests.values().all(|it| it.owner != *id)).collect();
+        for (_, Job { shard, work, errors }) in done {
+            self.notify::<Groups>(env, shard, work.done(errors));
         }
     }
 
-    pub(super) fn state_answered(
-        &mut self,
-        env: &mut Env<'_>,
-        id: u64,
-        answer: Result<Box<Answer>, ErrorCode>,
-    ) {
+    pub(super) fn state_answered(&mut self, env: &mut Env<'_>, id: u64, answer: Result<Answer, ErrorCode>) {
         let Some(request) = self.state_store.requests.remove(&id) else { return };
-        let result = answer.and_then(|answer| match *answer {
+        let result = answer.and_then(|answer| match answer {
             Answer::Done(result) => result.map(|()| None).map_err(|error| error.code),
             Answer::State(result) => result.map(Some).map_err(|error| error.code),
             Answer::Summary(_) => unreachable!("the simulation asks for no summary"),
@@ -168,9 +160,8 @@ impl Broker {
 
     fn end_state_request(&mut self, env: &mut Env<'_>, request: &Request, result: StateResult) {
         let Some(job) = self.state_store.jobs.get_mut(&request.owner) else {
-            return self.queue_answered(env, request.key.partition, request.owner, result);
+            return self.queue_answered(env, request.owner, result);
         };
-        job.missing -= 1;
         job.errors.extend(result.err().map(|code| (request.key.partition, ApiError::from(code))));
     }
 }

@@ -21,10 +21,9 @@ use ottla_tiered_core::{
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, is_internal_topic};
 use uuid::Uuid;
 
-use super::{Broker, deletion::retention_bytes};
+use super::{Broker, deletion::retention};
 use crate::{
     PlantedFault,
-    disk::Disk,
     env::{Env, Note},
     log::Log,
     replica::Replica,
@@ -100,10 +99,12 @@ impl Tiers {
 
 impl Broker {
     /// Advances the catalog and the jobs. Less often, decides about the segments of each tiered replica.
-    pub(super) fn run_tiers(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
+    pub(super) fn run_tiers(&mut self, env: &mut Env<'_>) {
         self.tiers.follow_records(env);
         if !env.hangs && self.tiers.read == Some(env.remote.records.len()) {
-            self.release_held(env, disk);
+            for tp in self.replicas.keys().copied().collect::<Vec<_>>() {
+                self.release(env, tp);
+            }
         }
         let tiers = &mut self.tiers;
         let Some(read) = tiers.read else { return };
@@ -116,7 +117,7 @@ impl Broker {
         tiers.sweep_topics(env, &self.image);
         for (&tp, replica) in &mut self.replicas {
             let topic = self.image.topic_by_id(tp.topic).filter(|topic| !is_internal_topic(&topic.name));
-            let (Some(topic), Some(log)) = (topic, disk.logs.get_mut(&tp)) else { continue };
+            let (Some(topic), Some(log)) = (topic, self.disk.logs.get_mut(&tp)) else { continue };
             let segments = tiers.catalog.of(tp);
             offload(env, segments, replica, log);
             if replica.partition.leads().is_none() {
@@ -133,8 +134,7 @@ impl Broker {
                     tiers.copies.entry(tp).or_insert_with(copy);
                 }
             }
-            let limits =
-                RetentionLimits { ms: -1, bytes: retention_bytes(&self.image, tp.topic).unwrap_or(-1) };
+            let limits = retention(&self.image, tp.topic).unwrap_or(RetentionLimits::NONE);
             let (start, requests) = expire(env, segments, &local, replica.partition.leader_epoch(), limits);
             if start > lineage.log_start {
                 replica.delete_before(env, log, start);
@@ -156,7 +156,7 @@ fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &
         let finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
         finished.map(|(segment, _)| segment.offsets.end).fold(lineage.local_start, Offset::max)
     } else {
-        segments.copied_end(&lineage)
+        segments.verified_end(&lineage, segments.copied_end(&lineage), &|_| true, 1).0
     };
     let files = log.stored_files();
     let stored = StoredLog::of(&replica.partition, &files);

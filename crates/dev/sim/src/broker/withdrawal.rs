@@ -7,10 +7,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::{Image, directory};
 use ottla_replica_core::requests::{self, ReplicaDirs};
-use ottla_types::{Millis, NodeId, TopicPartitionId};
+use ottla_types::{Millis, TopicPartitionId};
 
-use super::{Asked, Broker, REQUEST_TIMEOUT_MS, dirs::log_dir};
-use crate::{disk::Disk, env::Env, message::Message};
+use super::{Broker, Purpose, dirs::log_dir, requests::RETRY_MS};
+use crate::{env::Env, message::Message};
 
 /// `ottla.log.dir.hang.timeout.ms`.
 const HANG_MS: i64 = 400;
@@ -24,17 +24,12 @@ pub(super) struct Hang {
     withdrawn: BTreeSet<TopicPartitionId>,
 }
 
-/// Replicas whose dirs the controller may not know.
-#[derive(Default)]
-pub(super) struct Assignments {
-    pub(super) queued: BTreeSet<TopicPartitionId>,
-    pub(super) sent: Option<(Asked, ReplicaDirs)>,
-}
-
 impl Broker {
-    /// Notices that the disk hangs, or that it answers again.
-    pub(super) fn watch_disk(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        self.watch_dirs(env, disk);
+    /// Stops the replicas of a failed log dir. Notices that the disk hangs, or that it answers again.
+    pub(super) fn watch_disk(&mut self, env: &mut Env<'_>) {
+        while let Some(&tp) = self.replicas.keys().find(|tp| self.disk.is_offline(**tp)) {
+            self.stop_replica(env, tp);
+        }
         if env.hangs {
             let timeout = Some(env.now.plus(HANG_MS));
             let applied = Arc::clone(&self.image);
@@ -44,26 +39,23 @@ impl Broker {
                     let partition = self.image.partition_by_id(tp.topic, tp.partition);
                     partition.is_some_and(|it| it.can_do_without(self.id))
                 }));
-                self.assignments.queued.extend(&hang.withdrawn);
+                self.unreported.extend(&hang.withdrawn);
             }
         } else if let Some(hang) = self.hang.take() {
             let missed = std::mem::replace(&mut self.image, hang.applied);
-            self.on_metadata(env, disk, missed);
-            self.assignments.queued.extend(hang.withdrawn);
+            self.on_metadata(env, missed);
+            self.unreported.extend(hang.withdrawn);
         }
     }
 
     /// Reports the dirs that differ from the metadata, one request at a time.
-    pub(super) fn report_dirs(&mut self, env: &mut Env<'_>, disk: &Disk) {
-        if let Some((_, dirs)) = self.assignments.sent.take_if(|(asked, _)| asked.deadline <= env.now) {
-            self.assignments.queued.extend(dirs.into_keys());
-        }
-        if self.assignments.sent.is_some() {
+    pub(super) fn report_dirs(&mut self, env: &mut Env<'_>) {
+        if self.next_dirs.is_none_or(|at| at > env.now) {
             return;
         }
         let mut dirs = ReplicaDirs::new();
-        for tp in std::mem::take(&mut self.assignments.queued) {
-            let Some(place) = disk.dirs.get(&tp) else { continue };
+        for tp in std::mem::take(&mut self.unreported) {
+            let Some(place) = self.disk.dirs.get(&tp) else { continue };
             let withdraws = self.hang.as_ref().is_some_and(|hang| hang.withdrawn.contains(&tp))
                 || self.repairs.get(&tp).is_some_and(|case| case.withdraws(env));
             let dir = if withdraws { directory::WITHDRAWN } else { log_dir(self.id, *place) };
@@ -72,22 +64,20 @@ impl Broker {
                 dirs.insert(tp, dir);
             }
         }
-        if dirs.is_empty() {
-            return;
+        if !dirs.is_empty() {
+            let request = requests::assign_dirs(self.id, self.epoch, &dirs);
+            self.next_dirs = None;
+            self.ask_controller(env, Command::AssignReplicasToDirs(request), Purpose::Dirs(dirs));
         }
-        let id = env.id();
-        let command =
-            Box::new(Command::AssignReplicasToDirs(requests::assign_dirs(self.id, self.epoch, &dirs)));
-        env.send(self.hint, Message::Command { id, command });
-        self.assignments.sent = Some((Asked { id, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }, dirs));
     }
 
     /// Ends the request, or lets it be sent again soon.
-    pub(super) fn dirs_answered(&mut self, now: Millis, answer: Result<Box<Answer>, Option<NodeId>>) {
-        if matches!(answer.as_deref(), Ok(Answer::AssignReplicasToDirs(it)) if it.error_code == 0) {
-            self.assignments.sent = None;
-        } else if let Some((asked, _)) = &mut self.assignments.sent {
-            asked.deadline = now.plus(50);
+    pub(super) fn dirs_answered(&mut self, env: &mut Env<'_>, dirs: ReplicaDirs, response: Message) {
+        self.next_dirs = Some(env.now);
+        let answer = self.answer_in(env, response);
+        if !matches!(answer, Some(Answer::AssignReplicasToDirs(it)) if it.error_code == 0) {
+            self.next_dirs = Some(env.now.plus(RETRY_MS));
+            self.unreported.extend(dirs.into_keys());
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Writes of a share partition's leader: its state, and dead letters.
 
-use std::sync::Arc;
-
 use ottla_metadata::Image;
 use ottla_replica_core::Partition;
 use ottla_share_core::{
@@ -16,9 +14,10 @@ use crate::{
     PlantedFault,
     broker::share_states::StateStore,
     env::Env,
-    log::{Batch, Payload, unplaced},
+    log::Payload,
     message::Message,
     network::Turn,
+    replica::own_batch,
     sharing::{DEAD_LETTERS, ShareEvent},
 };
 
@@ -35,7 +34,7 @@ pub(super) struct Letters {
 impl Queue {
     pub(super) fn write_state(&mut self, env: &mut Env<'_>, store: &mut StateStore, partition: &Partition) {
         let Some(mut write) = self.core.as_mut().and_then(SharePartition::take_write) else { return };
-        write.history = history(env, partition);
+        write.history = history(env, partition).recent();
         self.writing = std::mem::take(&mut self.unwritten);
         self.note(env, ShareEvent::Writes { start: write.start });
         store.ask(env, self.id, self.key(), Command::Write(Write { key: self.key(), write }));
@@ -76,10 +75,8 @@ impl Queue {
             && let Some(leader) = topic.partition(0).map(|it| it.leader).filter(|it| *it != NO_LEADER)
         {
             let offsets = letters.iter().flat_map(|letter| letter.offsets.clone()).collect();
-            let payload = Arc::new(Payload::DeadLetters { source: self.tp, offsets });
             let tp = TopicPartitionId { topic: topic.id, partition: 0 };
-            let facts = unplaced((-1, -1, -1), 1, env.wall);
-            let batch = Batch { facts, tp, leader_epoch: -1, content: id, payload };
+            let batch = own_batch(env, tp, 1, Payload::DeadLetters { source: self.tp, offsets });
             env.send(leader, Message::Produce { turn: Turn::first(id), id, tp, batch });
         }
         self.letters = Some(Letters { id, letters, deadline: env.now.plus(LETTERS_MS) });

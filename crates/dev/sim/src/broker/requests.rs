@@ -1,0 +1,92 @@
+//! Outstanding requests. Each ends once: with its response, at its timeout, or with its connection.
+
+use ottla_controller_core::{Answer, Command};
+use ottla_replica_core::requests::{Proposals, ReplicaDirs};
+use ottla_transactions::Unwritten;
+use ottla_types::Millis;
+
+use super::{Broker, ShardId, writes::Joining};
+use crate::{
+    env::{Addr, Env},
+    message::Message,
+};
+
+/// Longest time to wait for a response.
+pub(crate) const REQUEST_TIMEOUT_MS: i64 = 500;
+/// Pause before a failed request to a controller is repeated, in milliseconds.
+pub(super) const RETRY_MS: i64 = 50;
+
+/// An outstanding request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asked {
+    pub(super) id: u64,
+    pub(super) to: Addr,
+    pub(super) deadline: Millis,
+}
+
+impl Asked {
+    pub(super) fn send(env: &mut Env<'_>, to: Addr, request: impl FnOnce(u64) -> Message) -> Self {
+        let id = env.id();
+        env.send(to, request(id));
+        Self { id, to, deadline: env.now.plus(REQUEST_TIMEOUT_MS) }
+    }
+}
+
+/// The work that waits for a response.
+pub(super) enum Purpose {
+    /// A registration or heartbeat, with the time at which it was sent.
+    Lifecycle(Millis),
+    Feed,
+    Fetcher,
+    Proposals(Proposals),
+    Dirs(ReplicaDirs),
+    Markers(Vec<Unwritten<ShardId>>),
+    Write(Box<Joining>),
+}
+
+impl Broker {
+    pub(super) fn ask_controller(&mut self, env: &mut Env<'_>, command: Command, purpose: Purpose) {
+        let asked = Asked::send(env, self.hint, |id| Message::Command { id, command: Box::new(command) });
+        self.requests.push((asked, purpose));
+    }
+
+    /// Ends the wait for responses over a broken connection.
+    ///
+    /// Markers below `transaction.version` 2 are the exception. A leader would take a late marker for the
+    /// marker of the next transaction. So the broker repeats a marker only when the first one can no longer
+    /// arrive (KIP-1228).
+    pub(super) fn disconnected(&mut self, now: Millis, from: Addr) {
+        for (asked, purpose) in self.requests.iter_mut().filter(|(asked, _)| asked.to == from) {
+            if !matches!(purpose, Purpose::Markers(all) if all.iter().any(|it| it.markers.client_version < 2))
+            {
+                asked.deadline = now;
+            }
+        }
+    }
+
+    /// Ends a request. [`Message::Disconnected`] stands for a missing response.
+    pub(super) fn end_request(&mut self, env: &mut Env<'_>, id: u64, response: Message) {
+        let Some(at) = self.requests.iter().position(|(asked, _)| asked.id == id) else { return };
+        let (asked, purpose) = self.requests.remove(at);
+        match purpose {
+            Purpose::Lifecycle(sent) => self.lifecycle_answered(env, sent, response),
+            Purpose::Fetcher => self.leader_answered(env, asked, response),
+            Purpose::Feed => self.feed_answered(env, response),
+            Purpose::Proposals(proposals) => self.proposals_answered(env, proposals, response),
+            Purpose::Dirs(dirs) => self.dirs_answered(env, dirs, response),
+            Purpose::Markers(markers) => self.markers_written(env, asked.to, markers, response),
+            Purpose::Write(joining) => self.joined(env, *joining, response),
+        }
+    }
+
+    /// Returns a controller's answer. Without one, chooses the next controller to ask: the leader if it is
+    /// known, else a random one.
+    pub(super) fn answer_in(&mut self, env: &mut Env<'_>, response: Message) -> Option<Answer> {
+        self.hint = match response {
+            Message::Answer { answer: Ok(answer), .. } => return Some(*answer),
+            Message::Answer { answer: Err(Some(leader)), .. } => leader,
+            _ => env.rng.pick(&self.controllers)?,
+        };
+        None
+    }
+}
