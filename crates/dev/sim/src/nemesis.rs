@@ -3,6 +3,7 @@
 
 mod brokers;
 mod gray;
+mod majority;
 mod rot;
 
 use ottla_types::NodeId;
@@ -16,6 +17,8 @@ use crate::{
     world::{End, World},
 };
 
+pub(crate) use majority::admit_change;
+use majority::is_dispensable;
 pub(crate) use rot::has_damage;
 
 /// Relative probability of each kind of fault.
@@ -30,6 +33,8 @@ pub(crate) struct Nemesis {
     /// Typical time between two faults, in milliseconds.
     every_ms: i64,
     replacement: Replacement,
+    /// Controllers that may be among fewer than three voters. They keep their disks.
+    needed: Vec<NodeId>,
     /// Brokers whose cordon was requested.
     cordoned: Vec<NodeId>,
     /// A broker that joins gets the id after this one.
@@ -64,6 +69,7 @@ impl Nemesis {
             shutdown,
             every_ms,
             replacement: Replacement::Due,
+            needed: Vec::new(),
             cordoned: Vec::new(),
             last_joined: 30,
             is_over: false,
@@ -87,17 +93,6 @@ pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// True if the quorum keeps a majority without this node's disk.
-fn is_dispensable(world: &World, node: NodeId) -> bool {
-    let controllers = &world.known.controllers;
-    let is_whole = |id: &NodeId| {
-        world.nodes.get(id).is_some_and(|it| {
-            it.disk.quorum.replacements == 0 || it.controller.as_ref().is_some_and(|it| it.has_returned(*id))
-        })
-    };
-    !controllers.contains(&node) || (world.variant.keeps_founders() && controllers.iter().all(is_whole))
-}
-
 /// Causes one fault, or ends the network cuts.
 pub(crate) fn cause_fault(world: &mut World) {
     if world.nemesis.is_over {
@@ -106,6 +101,7 @@ pub(crate) fn cause_fault(world: &mut World) {
     let every = world.nemesis.every_ms / if world.variant.stormy { 3 } else { 1 };
     let pause = world.rng.between(every / 4, every * 2).unsigned_abs() * 1000;
     world.nemesis_after(pause);
+    majority::review(world);
     if world.variant.balances && world.rng.permille(400) {
         brokers::change(world);
     }
@@ -217,9 +213,6 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     let mut voters = world.known.controllers.clone();
     let replaced = match world.nemesis.replacement {
         Replacement::Due if !is_dispensable(world, node) => return,
-        Replacement::Lagging(lagging) if !is_dispensable(world, lagging) => {
-            return world.nemesis.replacement = Replacement::Due;
-        }
         Replacement::Due if voters.contains(&node) && world.rng.permille(700) => {
             world.nemesis.replacement = Replacement::Lagging(node);
             return isolate(world, node, nodes);
@@ -228,15 +221,19 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
         Replacement::Lagging(lagging) => {
             voters.retain(|voter| *voter != lagging);
             let away = voters.swap_remove(world.rng.index(voters.len()));
+            let Some(victim) = voters.into_iter().find(|voter| is_dispensable(world, *voter)) else {
+                return world.nemesis.replacement = Replacement::Due;
+            };
             world.network.mend();
             isolate(world, away, nodes);
-            voters[0]
+            victim
         }
     };
     world.nemesis.replacement = Replacement::Due;
     crash(world, replaced, End::Killed);
     let hit = world.nodes.get_mut(&replaced).expect("the node exists").disk.replace();
     world.oracle.hit(replaced, hit, Cause::LostFiles);
+    *world.known.replacements.entry(replaced).or_default() += 1;
     world.trace_line(replaced, "gets an empty disk");
 }
 

@@ -208,6 +208,11 @@ fn directory(node: NodeId) -> Uuid {
     Uuid::from_u128(u128::from(node.unsigned_abs()))
 }
 
+/// Returns the directory id of a controller that has lost this number of disks.
+pub(crate) fn directory_after(env: &Env<'_>, node: NodeId, replacements: i32) -> Uuid {
+    directory(if env.variant.changes_directory { node + 100 * replacements } else { node })
+}
+
 /// Returns a voter of a dynamic quorum.
 pub(crate) fn voter(id: NodeId) -> Voter {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "simulated".into(), port: 9093 };
@@ -231,11 +236,7 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
         (true, false) if env.has(PlantedFault::JoinerFounds) => InitialVoters::Dynamic(vec![voter(node)]),
         (true, false) => InitialVoters::Join,
     };
-    let mut options = Options::new(
-        node,
-        directory(if is_new { node + 100 * disk.replacements } else { node }),
-        initial_voters,
-    );
+    let mut options = Options::new(node, directory_after(env, node, disk.replacements), initial_voters);
     options.endpoints = if dynamic { voter(node).endpoints } else { Vec::new() };
     options.max_bytes_between_snapshots = 5_000;
     options.max_entries = 60;
@@ -312,12 +313,26 @@ impl Controller {
         self.core.quorum(Millis(0)).voters.iter().map(|voter| voter.id).collect()
     }
 
-    /// True if this controller has caught up, and has replaced the voter of its old disk. The manual
+    /// True if this controller has caught up, and has replaced any voter of its old disk. The manual
     /// tells operators to wait for both.
     pub(crate) fn has_returned(&self, node: NodeId) -> bool {
-        let voters = self.core.quorum(Millis(0)).voters;
+        let view = self.core.quorum(Millis(0));
+        let is_observer = view.observers.iter().any(|it| it.id == node);
         let is_own = |id: Uuid| id.is_nil() || id == self.directory;
-        !self.core.is_rejoining() && voters.iter().any(|voter| voter.id == node && is_own(voter.directory_id))
+        let voter = view.voters.iter().find(|voter| voter.id == node);
+        !self.core.is_rejoining() && voter.map_or(is_observer, |it| is_own(it.directory_id) && !is_observer)
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.core.status().is_active
+    }
+
+    pub(crate) fn term(&self) -> LeaderEpoch {
+        self.core.status().epoch
+    }
+
+    pub(crate) fn has_answered_all(&self) -> bool {
+        self.asked.is_empty()
     }
 
     fn leader(&self) -> Option<NodeId> {

@@ -99,6 +99,10 @@ options! {
     steps_clock: 250,
     /// Most internal topics have `unclean.leader.election.enable`.
     unclean_internal: 150,
+    /// The share group has `share.isolation.level=read_committed`.
+    shares_committed: 700,
+    /// Damage also hits batches whose healthy copies are all stopped or out of sync.
+    rots_beside_absent: 250,
 }
 
 impl Variant {
@@ -122,11 +126,6 @@ impl Variant {
     /// True if the voters of the quorum have directory ids (KIP-853).
     pub(crate) fn is_dynamic(&self) -> bool {
         self.dynamic || self.joiners
-    }
-
-    /// True if the first three voters stay. A smaller quorum cannot do without any disk.
-    pub(crate) fn keeps_founders(&self) -> bool {
-        !self.joiners || self.replaces_disks
     }
 
     pub(crate) fn has_classic_group(&self) -> bool {

@@ -12,7 +12,7 @@ mod rereader;
 mod watcher;
 mod worker;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{Command, FetchTopic, OffsetFetch};
 use ottla_metadata::Image;
@@ -43,6 +43,8 @@ pub(crate) const CLIENT_TIMEOUT_MS: i64 = 700;
 pub(crate) struct Known {
     pub(crate) brokers: Vec<NodeId>,
     pub(crate) controllers: Vec<NodeId>,
+    /// Number of disks that each node has lost.
+    pub(crate) replacements: BTreeMap<NodeId, i32>,
     /// False until the staged fault is over, which must be the only one at its time.
     pub(crate) has_random_faults: bool,
     /// True while the operator changes nothing. Its random moves would do the balancer's work.

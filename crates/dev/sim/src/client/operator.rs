@@ -28,7 +28,7 @@ use crate::{
     broker::{RETENTION_BYTES, UNCLEAN_ELECTION},
     env::{Env, Note, Risk},
     message::Message,
-    quorum::{FOUNDERS, voter},
+    quorum::{FOUNDERS, directory_after, voter},
     variant::Variant,
 };
 
@@ -264,9 +264,13 @@ impl Operator {
         if self.voters.is_empty() {
             self.voters.extend(&known.controllers[..FOUNDERS]);
         }
-        let kept = if self.variant.keeps_founders() { FOUNDERS } else { 0 };
-        let Some(node) = env.rng.pick(&known.controllers[kept..]) else { return };
-        let voter = voter(node);
+        let Some(node) = env.rng.pick(&known.controllers) else { return };
+        let mut voter = voter(node);
+        if let Some(count) = known.replacements.get(&node) {
+            // Kafka's manual removes the voter of the lost disk.
+            let count = count - i32::from(env.rng.permille(300));
+            voter.directory_id = directory_after(env, node, count);
+        }
         let change = if !self.voters.contains(&node) {
             VoterChange::Add { voter, wait: env.rng.permille(500), timeout_ms: 2_000 }
         } else if self.voters.len() > 2 || env.rng.permille(200) {

@@ -34,7 +34,7 @@ impl Log {
         if rng.permille(500) {
             self.high_watermark = 0;
         }
-        before.into_iter().find(|base| self.batch_at(*base).is_none())
+        before.into_iter().find(|base| self.lacks(*base))
     }
 
     /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. Returns
@@ -60,6 +60,7 @@ impl Log {
             return None;
         }
         let before = self.bases();
+        self.keep_outcomes();
         let at = rng.index(self.files.len());
         let base = self.files[at].base;
         let end = self.files[at].end;
@@ -80,11 +81,22 @@ impl Log {
         // A start may also end the log at a torn file or at a new gap, although no batch is missing there.
         let mut pairs = self.files.windows(2);
         let cut = pairs.find(|it| it[0].is_torn || it[0].end < it[1].base).map(|it| it[0].end);
-        before.into_iter().find(|base| self.batch_at(*base).is_none()).or(cut)
+        before.into_iter().find(|base| self.lacks(*base)).or(cut)
+    }
+
+    /// True if no fault has left a gap or a torn file before this offset.
+    pub(crate) fn is_whole_to(&self, offset: Offset) -> bool {
+        let mut pairs = self.files.windows(2).filter(|it| it[1].base <= offset);
+        self.files.first().is_some_and(|first| first.base <= self.start)
+            && pairs.all(|it| !it[0].is_torn && it[0].end == it[1].base)
     }
 
     fn bases(&self) -> Vec<Offset> {
         self.batches.iter().map(|batch| batch.facts.base_offset).collect()
+    }
+
+    fn lacks(&self, base: Offset) -> bool {
+        self.batches.binary_search_by_key(&base, |batch| batch.facts.base_offset).is_err()
     }
 
     /// Removes the batches of a file from `end` on.

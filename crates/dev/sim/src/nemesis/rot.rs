@@ -27,7 +27,7 @@ pub(crate) fn has_damage(world: &World) -> bool {
     world.nodes.values().flat_map(|node| node.disk.logs.values()).any(|log| !log.damage.is_empty())
 }
 
-/// Damages a committed batch, if another in-sync replica has a healthy and synced copy.
+/// Damages a committed batch, if another replica has a healthy and synced copy.
 fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &Partition) -> Option<()> {
     let log = world.nodes.get(&victim)?.disk.logs.get(&tp)?;
     let committed = log.read(log.local_start(), log.high_watermark(), usize::MAX);
@@ -35,12 +35,14 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     if log.damage.contains_key(&last) {
         return None;
     }
-    let entry = log.entry(last);
+    let entry = log.entry(last)?;
     // Only old records rot. A start takes damage behind the recovery point for a torn end.
     for log in world.nodes.values_mut().filter_map(|node| node.disk.logs.get_mut(&tp)) {
         log.sync_to(last + 1);
     }
-    let mut others = partition.isr.iter().filter(|node| **node != victim && world.nodes.contains_key(node));
+    let counts_absent = world.variant.rots_beside_absent;
+    let holders = if counts_absent { &partition.replicas } else { &partition.isr };
+    let mut others = holders.iter().filter(|node| **node != victim && world.nodes.contains_key(node));
     others.find(|node| {
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
             // A replica that is about to start over does not count. Neither does a log that a start may cut:
@@ -48,7 +50,8 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
             let stays =
                 log.damage.iter().all(|(at, damage)| *at != last && (damage.is_copyable || !damage.is_found));
             let is_open = world.nodes[*node].broker.as_ref().is_some_and(|it| it.replicas.contains_key(&tp));
-            stays && is_open && log.entry(last) == entry && log.durable_end() > last
+            let is_kept = if counts_absent { log.is_whole_to(last) } else { is_open };
+            stays && is_kept && log.entry(last) == Some(entry) && log.durable_end() > last
         })
     })?;
     let replica = world.nodes[&victim].broker.as_ref().and_then(|it| it.replicas.get(&tp));

@@ -66,6 +66,11 @@ impl World {
         {
             return Ok(());
         }
+        if let Message::ChangeVoters { change, .. } = &*message
+            && !crate::nemesis::admit_change(self, to, change)
+        {
+            return Ok(());
+        }
         if self.trace.is_on() {
             let text = format!("<- {from} {}", message.name());
             self.trace_line(to, &text);
