@@ -146,6 +146,8 @@ faults! {
     EndWaitEarly = "end-wait-early", by "most-complete-leads", with [blackouts, ends_recovery_wait];
     /// A start treats the loss of synced records like a torn end.
     HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
+    /// A start writes no substitutes for the markers in a hole.
+    SkipSubstitutes = "skip-substitutes", by "holes-keep-outcomes", with [single, transactions, loses_files];
     /// A voter with a new disk votes before it has caught up.
     WipedVoterVotes = "wiped-voter-votes", by "one-controller-per-term", with [replaces_disks];
     /// Reads do not verify the stored batches.
@@ -178,6 +180,12 @@ faults! {
         with [share_groups];
     /// A leader does not read the keys of records, although the group wants their order.
     DropKeys = "drop-keys", by "share-keys-in-order", with [share_groups, orders_keys];
+    /// A leader delivers open and aborted records, although the group has `read_committed`.
+    ShareUncommitted = "share-uncommitted", by "share-reads-committed",
+        with [share_groups, transactions, shares_committed];
+    /// A leader takes the records of committed transactions for aborted ones.
+    SkipCommitted = "skip-committed", by "share-start-passes-finished",
+        with [share_groups, transactions, shares_committed];
     /// A leader releases records before their locks end.
     EndLocksEarly = "end-locks-early", by "share-one-holder", with [share_groups, loses_files];
     /// Brokers take a started copy for a finished one, and delete their local segments.

@@ -11,6 +11,7 @@
 //!   of old transactions arrive late, and clients fence each other.
 //! - Consumer groups and a Streams group rebalance (`client/modern.rs`). One group changes its protocol.
 //! - Share consumers work on a queue with dead letters (`client/worker.rs`), without share sessions.
+//!   They also read the copies of transactions.
 //! - Topics are tiered (`broker/tiers.rs`). The bucket and the log of remote segments are stand-ins.
 //! - The continuous balancer runs (`balancer.rs`). Brokers join, get cordoned and die for good.
 //! - Brokers have racks, or two log dirs (`broker/dirs.rs`).

@@ -2,15 +2,24 @@
 
 use std::sync::Arc;
 
+use ottla_replica_core::AbortedBatches;
 pub(crate) use ottla_share_core::delivery::Outcome;
+use ottla_share_core::delivery::{BatchKeys, OfferedBatch, Wanted};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
-use crate::log::{Batch, Payload};
+use crate::{
+    PlantedFault,
+    client::OUTPUT,
+    env::Env,
+    log::{Batch, Payload},
+};
 
 /// The id of the share group.
 pub(crate) const GROUP: &str = "workers";
-/// The topic that the group reads.
+/// The group's topic without transactions.
 pub(crate) const JOBS: &str = "jobs";
+/// The topics that the group reads. The second one exists in runs with transactions.
+pub(crate) const QUEUES: [&str; 2] = [JOBS, OUTPUT];
 /// The topic of the group's dead letters. All go to its first partition.
 pub(crate) const DEAD_LETTERS: &str = "dlq.jobs";
 /// `share.record.lock.duration.ms`.
@@ -66,11 +75,40 @@ pub struct ShareCounts {
     pub taken_over: usize,
     /// Deliveries that had to keep the order of their key.
     pub ordered: usize,
+    /// Deliveries of transactional records with `read_committed`.
+    pub isolated: usize,
+    /// Aborted records that a stored start offset has passed with `read_committed`.
+    pub aborted: usize,
 }
 
 /// Returns the offset and key of each record of a producer. There are five keys, and records without one.
 pub(crate) fn keys(batch: &Batch) -> Vec<(Offset, Option<u64>)> {
-    let Payload::Values(values) = &*batch.payload else { return Vec::new() };
+    let values = match &*batch.payload {
+        Payload::Values(values) => values.clone(),
+        // A partition gets every third original at first.
+        Payload::Copies { from, .. } => from.iter().map(|(_, offset)| offset.unsigned_abs() / 3).collect(),
+        _ => Vec::new(),
+    };
     let keys = values.iter().map(|value| Some(value % 6).filter(|key| *key > 0));
     (batch.facts.base_offset..).zip(keys).collect()
+}
+
+/// Returns a batch as the core of a share partition sees it.
+pub(crate) fn offered(
+    env: &Env<'_>,
+    batch: &Batch,
+    wanted: Wanted,
+    aborted: &AbortedBatches,
+) -> OfferedBatch {
+    let facts = &batch.facts;
+    let offsets = facts.base_offset..facts.last_offset + 1;
+    let is_aborted = facts.transactional
+        && (aborted.contains(facts.producer_id, &offsets) || env.has(PlantedFault::SkipCommitted));
+    let is_hidden = batch.is_empty() || is_aborted || (facts.control && wanted.hides_marker);
+    let keys = wanted.keys_of(&offsets).map(|offsets| {
+        let mut found = keys(batch);
+        found.retain(|(at, _)| offsets.contains(at) && !env.has(PlantedFault::DropKeys));
+        BatchKeys { hashes: found.into_iter().filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
+    });
+    OfferedBatch { offsets, is_hidden, keys }
 }

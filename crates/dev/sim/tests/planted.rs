@@ -25,6 +25,7 @@ const QUICK: &[PlantedFault] = &[
     PlantedFault::HideAborted,
     PlantedFault::ConfirmRevocation,
     PlantedFault::FinishBeforeDeadLetter,
+    PlantedFault::ShareUncommitted,
     PlantedFault::TrustStartedCopy,
     PlantedFault::MoveToOneReplica,
     PlantedFault::TakeSilentForDead,

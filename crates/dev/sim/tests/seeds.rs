@@ -26,6 +26,8 @@ fn rare_events(reports: &[Report]) -> Vec<(&'static str, usize, usize)> {
         ("shares.expired", sum(|it| it.shares.expired), 30),
         ("shares.taken_over", sum(|it| it.shares.taken_over), 10),
         ("shares.ordered", sum(|it| it.shares.ordered), 400),
+        ("shares.isolated", sum(|it| it.shares.isolated), 30),
+        ("shares.aborted", sum(|it| it.shares.aborted), 10),
         ("tiers.copies", sum(|it| it.tiers.copies), 100),
         ("tiers.offloads", sum(|it| it.tiers.offloads), 100),
         ("tiers.reads", sum(|it| it.tiers.reads), 200),

@@ -1,7 +1,7 @@
 //! A share consumer (KIP-932). It fetches from its assigned partitions, and acknowledges each record.
 //!
 //! Workers accept, release, reject, renew and forget records. They are slow, repeat acknowledgements, leave
-//! and crash. After the last fault, they accept everything.
+//! and crash. After the last fault, they accept everything. They treat markers like records.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,7 +17,7 @@ use super::{Cluster, Known};
 use crate::{
     env::Env,
     message::Message,
-    sharing::{Action, GROUP, JOBS, LOCK_MS, Outcome, ShareRequest},
+    sharing::{Action, GROUP, LOCK_MS, Outcome, QUEUES, ShareRequest},
 };
 
 /// Longest wait for a response, in milliseconds. The worker then refreshes its metadata.
@@ -45,6 +45,8 @@ pub(crate) struct Worker {
     /// The id and partition of the outstanding request to a leader.
     asked: Option<(u64, TopicPartitionId)>,
     decided: Option<Decided>,
+    /// After the last fault, the partition whose last fetch had records. Empty ones would slow its end.
+    behind: Option<TopicPartitionId>,
     /// The time of the next request to a leader, or the deadline of the outstanding one.
     next: Millis,
 }
@@ -60,6 +62,7 @@ impl Worker {
             next_heartbeat: Millis(0),
             asked: None,
             decided: None,
+            behind: None,
             next: Millis(0),
         }
     }
@@ -101,7 +104,7 @@ impl Worker {
             let tp = *tp;
             let action = Action::Acknowledge(outcomes.clone());
             self.ask(env, tp, action);
-        } else if let Some(tp) = env.rng.pick(&self.assigned) {
+        } else if let Some(tp) = self.behind.take().or_else(|| env.rng.pick(&self.assigned)) {
             let max_records = env.rng.pick(&[1, 4, 20, 20]).expect("some");
             let is_exact = env.rng.permille(500);
             self.ask(env, tp, Action::Fetch { max_records, is_exact });
@@ -111,6 +114,7 @@ impl Worker {
     /// Decides on the fetched records, or on those whose locks were renewed.
     fn work_on(&mut self, env: &mut Env<'_>, known: &Known, tp: TopicPartitionId, mut offsets: Vec<Offset>) {
         let sent = self.decided.take();
+        self.behind = (known.draining && sent.is_some()).then_some(tp);
         let pause_ms = if sent.is_none() && offsets.is_empty() { RETRY_MS } else { env.rng.between(0, 10) };
         let renewed = sent.iter().flat_map(|sent| &sent.outcomes).filter(|it| it.1 == Outcome::Renew);
         offsets.extend(renewed.map(|(offset, _)| *offset));
@@ -180,7 +184,7 @@ impl Worker {
             client_host: "/simulated".into(),
             ..MemberHeartbeat::default()
         };
-        let topics = (self.epoch == JOIN_EPOCH).then(|| Arc::new(BTreeSet::from([Arc::from(JOBS)])));
+        let topics = (self.epoch == JOIN_EPOCH).then(|| Arc::new(BTreeSet::from(QUEUES.map(Arc::from))));
         let id = env.id();
         let command = Box::new(ShareHeartbeat { member, topics }.command());
         env.send(to, Message::Group { id, partition: tp.partition, command });

@@ -6,7 +6,7 @@ use ottla_replica_core::BatchInfo;
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
 use super::Oracle;
-use crate::{env::Risk, log::Batch, sharing::JOBS};
+use crate::{env::Risk, log::Batch, sharing::QUEUES};
 
 /// Time in ms for which an unanswered request may still take effect. After that, it excuses nothing.
 const UNANSWERED_MS: i64 = 10_000;
@@ -76,7 +76,7 @@ impl Oracle {
             }
             TRANSACTIONS_TOPIC => batches.iter().for_each(|batch| self.transactions.lost_state(batch)),
             SHARE_STATE_TOPIC => {
-                if let Some(jobs) = self.image.topic(JOBS) {
+                for jobs in QUEUES.iter().filter_map(|name| self.image.topic(name)) {
                     self.shares.lost_state(tp.partition, topic.partition_count(), jobs);
                 }
             }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
     use crate::{
         log::{Payload, unplaced},
-        sharing::ShareEvent,
+        sharing::{JOBS, ShareEvent},
     };
 
     const TP: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };

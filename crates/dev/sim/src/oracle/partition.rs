@@ -36,6 +36,8 @@ pub(super) struct History {
     pub(super) resumed: Vec<(Offset, Vec<i64>)>,
     /// A replica has relied on the bucket for the records before this offset.
     pub(super) remote_end: Offset,
+    /// Batches whose marker a leader has lacked or replaced, by base offset and content.
+    pub(super) without_marker: BTreeSet<(Offset, u64)>,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
 }
@@ -152,7 +154,7 @@ impl History {
         batches: &[Batch],
     ) -> Result<(), Violation> {
         let mut next = from;
-        for batch in batches {
+        for batch in batches.iter().filter(|batch| !batch.facts.is_substitute()) {
             let base = batch.facts.base_offset;
             if (next..base).any(|offset| !self.may_skip(offset)) {
                 return wrong(
@@ -316,7 +318,8 @@ impl Oracle {
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
                 self.groups.committed(&batch);
                 self.shares.group_changed(&batch);
-            } else {
+            }
+            if self.variant.share_groups {
                 let elected = history.unclean.epoch.unwrap_or(0);
                 // A leader takes dead letters until it learns that their topic is deleted.
                 self.shares.committed(topic.map_or("", |topic| &topic.name), elected, &batch);

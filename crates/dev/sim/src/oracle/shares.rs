@@ -8,6 +8,8 @@
 //!   record. A deposed leader that still runs may deliver it, but cannot store any outcome.
 //! - With order per key, a leader delivers a record only when all earlier records of its key are finished.
 //!   An accept may be lost with its leader. The record is then open again, from its next delivery on.
+//! - With `read_committed`, a leader delivers no record of an open or aborted transaction. Aborted records
+//!   then count as finished. Markers always do.
 //! - In the end, the stored start offset has passed all committed records.
 //!
 //! An allowed loss of records excuses only those records. New records at their offsets are checked like all
@@ -23,10 +25,10 @@ use ottla_metadata::Topic;
 use ottla_share_core::ShareKey;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, partition_for_key};
 
-use super::{Oracle, Violation, wrong};
+use super::{Oracle, Violation, transactions::Fate, wrong};
 use crate::{
     log::{Batch, Payload},
-    sharing::{GROUP, JOBS, LOCK_MS, Outcome, ShareCounts, ShareEvent, keys},
+    sharing::{GROUP, LOCK_MS, Outcome, QUEUES, ShareCounts, ShareEvent, keys},
 };
 
 #[derive(Default)]
@@ -46,6 +48,8 @@ struct Lock {
 struct Queue {
     /// The key of each committed record.
     keys: BTreeMap<Offset, Option<u64>>,
+    /// Offsets of committed markers. A response may have them behind a record.
+    markers: BTreeSet<Offset>,
     /// The highest end of a committed batch or gap.
     end: Offset,
     /// Records before this offset may be deleted.
@@ -78,22 +82,23 @@ struct Queue {
 struct Leader<'a> {
     epoch: LeaderEpoch,
     orders_keys: bool,
+    /// Returns the outcome of a transactional record, if the group has `read_committed`.
+    fate: &'a dyn Fn(Offset) -> Option<Fate>,
     counts: &'a mut ShareCounts,
 }
 
 impl Shares {
-    /// Notes a committed batch of the group's topic or of its dead letters. `epoch` is that of the last
+    /// Notes a committed batch of the group's topics or of its dead letters. `epoch` is that of the last
     /// unclean election.
     pub(super) fn committed(&mut self, topic: &str, epoch: LeaderEpoch, batch: &Batch) {
         if let Payload::DeadLetters { source, offsets } = &*batch.payload {
             let queue = self.queues.entry(*source).or_default();
             let new = offsets.iter().filter(|offset| queue.dead_letters.insert(**offset));
             self.counts.dead_letters += new.count();
-        } else if topic == JOBS {
+        } else if QUEUES.contains(&topic) {
             let queue = self.queues.entry(batch.tp).or_default();
-            if batch.is_empty() {
-                queue.keys.remove(&batch.facts.base_offset);
-            }
+            queue.keys.remove(&batch.facts.base_offset);
+            queue.markers.extend(batch.facts.control.then_some(batch.facts.base_offset));
             queue.keys.extend(keys(batch));
             queue.end = queue.end.max(batch.facts.last_offset + 1);
             for offset in batch.facts.base_offset..=batch.facts.last_offset {
@@ -106,7 +111,7 @@ impl Shares {
 
     /// Notes the allowed loss of a batch.
     pub(super) fn lost(&mut self, topic: &str, batch: &Batch) {
-        if topic == JOBS {
+        if QUEUES.contains(&topic) {
             let queue = self.queues.entry(batch.tp).or_default();
             for offset in batch.facts.base_offset..=batch.facts.last_offset {
                 queue.lost.insert(offset);
@@ -171,7 +176,10 @@ impl Oracle {
         let queue = self.shares.queues.entry(tp).or_default();
         queue.deleted = deleted;
         queue.end = queue.end.max(self.partitions.get(&tp).map_or(0, |history| history.end()));
-        let leader = Leader { epoch, orders_keys: self.variant.orders_keys, counts: &mut self.shares.counts };
+        let fate =
+            &|offset| if self.variant.shares_committed { self.transactions.fate(tp, offset) } else { None };
+        let leader =
+            Leader { epoch, orders_keys: self.variant.orders_keys, fate, counts: &mut self.shares.counts };
         queue.on(leader, event).map_err(|Violation { check, what }| Violation {
             check,
             what: format!("{tp:?}, leader epoch {epoch}: {what}"),
@@ -183,7 +191,10 @@ impl Oracle {
         self.shares.queues.iter().find_map(|(tp, queue)| {
             self.image.topic_by_id(tp.topic)?;
             let mut open = queue.keys.range(queue.stored_start.max(self.deleted_before(*tp))..);
-            let (offset, _) = open.find(|(offset, _)| !queue.lost.contains(offset))?;
+            let may_hang = |offset| {
+                self.variant.shares_committed && self.transactions.fate(*tp, offset) == Some(Fate::Doubtful)
+            };
+            let (offset, _) = open.find(|(offset, _)| !queue.lost.contains(offset) && !may_hang(**offset))?;
             Some(format!("{tp:?}: the share group has not finished offset {offset}"))
         })
     }
@@ -202,7 +213,7 @@ impl Queue {
             ShareEvent::Takes { member, at, outcomes } => {
                 for (offset, outcome) in outcomes {
                     let lock = Lock { member: member.clone(), until: at.plus(LOCK_MS.into()) };
-                    self.take((leader.epoch, *offset), lock, *outcome)?;
+                    self.take(&leader, *offset, lock, *outcome)?;
                 }
             }
             ShareEvent::Closes { member } => {
@@ -223,7 +234,7 @@ impl Queue {
             }
             ShareEvent::Writes { start } => {
                 if let Some(offset) =
-                    (self.stored_start..*start).find(|offset| !self.is_finished(leader.epoch, *offset))
+                    (self.stored_start..*start).find(|offset| !self.is_finished(&leader, *offset))
                 {
                     let what = format!("the start offset {start} passes the open record {offset}");
                     return wrong("share-start-passes-finished", what);
@@ -241,6 +252,8 @@ impl Queue {
                     .retain(|(epoch, offset), _| *epoch != leader.epoch || !self.forgotten.contains(offset));
             }
             ShareEvent::Stored { start } => {
+                let passed = (self.stored_start..*start).filter_map(leader.fate);
+                leader.counts.aborted += passed.filter(|fate| *fate == Fate::Aborted).count();
                 let unseen = self.reused.range(..*start).find(|(_, since)| leader.epoch < **since);
                 self.stored_start = self.stored_start.max(unseen.map_or(*start, |(offset, _)| *offset));
             }
@@ -266,14 +279,18 @@ impl Queue {
         self.lost.contains(&offset) || self.reused.get(&offset).is_some_and(|since| epoch < *since)
     }
 
-    fn is_finished(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
-        self.is_over(epoch, offset) || self.accepted.contains(&offset)
+    fn is_finished(&self, leader: &Leader<'_>, offset: Offset) -> bool {
+        self.is_over(leader, offset) || self.accepted.contains(&offset)
     }
 
     /// True if no consumer needs to accept a record at this offset.
-    fn is_over(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
+    fn is_over(&self, leader: &Leader<'_>, offset: Offset) -> bool {
         let is_gap = !self.keys.contains_key(&offset) && offset < self.end;
-        offset < self.deleted || is_gap || self.is_lost(epoch, offset) || self.dead_letters.contains(&offset)
+        offset < self.deleted
+            || is_gap
+            || self.is_lost(leader.epoch, offset)
+            || self.dead_letters.contains(&offset)
+            || matches!((leader.fate)(offset), Some(Fate::Aborted | Fate::Doubtful))
     }
 
     fn check_delivery(
@@ -285,9 +302,15 @@ impl Queue {
         if self.is_lost(leader.epoch, offset) {
             return Ok(());
         }
-        let Some(key) = self.keys.get(&offset).copied() else {
+        let Some(key) = self.keys.get(&offset).copied().or(self.markers.contains(&offset).then_some(None))
+        else {
             return wrong("share-delivers-committed", format!("offset {offset} is not committed"));
         };
+        let fate = (leader.fate)(offset);
+        if let Some(fate @ (Fate::Open | Fate::Aborted)) = fate {
+            return wrong("share-reads-committed", format!("the transaction of offset {offset} is {fate:?}"));
+        }
+        leader.counts.isolated += usize::from(fate == Some(Fate::Committed));
         if let Some(Some(Lock { member, until })) = self.open.get(&(leader.epoch, offset)) {
             if at < *until {
                 let what =
@@ -310,7 +333,7 @@ impl Queue {
         leader.counts.ordered += 1;
         let is_open = |earlier: Offset| {
             let is_out = self.open.contains_key(&(leader.epoch, earlier));
-            (is_out || !self.accepted.contains(&earlier)) && !self.is_over(leader.epoch, earlier)
+            (is_out || !self.accepted.contains(&earlier)) && !self.is_over(leader, earlier)
         };
         match self.keys.range(..offset).find(|(earlier, its)| **its == key && is_open(**earlier)) {
             Some((earlier, _)) => {
@@ -321,15 +344,21 @@ impl Queue {
     }
 
     /// Notes an acknowledgement that the leader did not refuse. `renewed` is the lock after a renewal.
-    fn take(&mut self, at: (LeaderEpoch, Offset), renewed: Lock, outcome: Outcome) -> Result<(), Violation> {
-        let (epoch, offset) = at;
-        if self.is_lost(epoch, offset) {
+    fn take(
+        &mut self,
+        leader: &Leader<'_>,
+        offset: Offset,
+        renewed: Lock,
+        outcome: Outcome,
+    ) -> Result<(), Violation> {
+        let at = (leader.epoch, offset);
+        if self.is_lost(leader.epoch, offset) {
             return Ok(());
         }
         let lock = self.open.get(&at).and_then(Option::as_ref);
         if lock.is_none_or(|lock| lock.member != renewed.member) {
             // A repeated acknowledgement below the start offset succeeds, and changes nothing.
-            if self.is_finished(epoch, offset) {
+            if self.is_finished(leader, offset) {
                 return Ok(());
             }
             let what = format!("{} acknowledges offset {offset} without holding it", renewed.member);

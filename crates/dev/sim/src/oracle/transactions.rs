@@ -28,6 +28,16 @@ struct Begun {
     originals: Range<Offset>,
 }
 
+/// The outcome of a transactional record, by the committed markers of its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Open,
+    Committed,
+    Aborted,
+    /// A loss may have changed the record or its outcome.
+    Doubtful,
+}
+
 /// A transaction's records in one partition.
 #[derive(Default)]
 struct Part {
@@ -141,6 +151,21 @@ impl Transactions {
     fn is_doubtful(&self, tp: TopicPartitionId, offset: Offset) -> bool {
         self.lost.contains(&(tp, offset))
             || self.writers.get(&(tp, offset)).is_some_and(|it| self.is_broken(*it))
+    }
+
+    /// Returns the outcome of the record at this offset, if a transaction has written it.
+    pub(super) fn fate(&self, tp: TopicPartitionId, offset: Offset) -> Option<Fate> {
+        let transaction = self.writers.get(&(tp, offset))?;
+        let open = self.open.get(&(tp, self.begun[transaction].producer.0));
+        Some(if self.is_doubtful(tp, offset) {
+            Fate::Doubtful
+        } else if self.visible.get(&tp).is_some_and(|offsets| offsets.contains(&offset)) {
+            Fate::Committed
+        } else if open.is_some_and(|part| part.transaction == *transaction) {
+            Fate::Open
+        } else {
+            Fate::Aborted
+        })
     }
 
     /// True if a broken transaction has tried to copy this original.
