@@ -5,6 +5,7 @@ from itertools import product
 
 import pytest
 
+from harness.checks.chaos import reassign
 from harness.checks.replicas import partition_bytes
 from harness.disks import logs, rot
 from harness.disks.client import GROUP
@@ -163,6 +164,25 @@ def test_heals_compacted_log_when_replicas_differ(tmp_path):
             originals.read_all(None, partition)
             machines.until_logged(nodes[3], f"{rot.name(partition)} has fetched its lost records")
         originals.until_healed(partitions)
+
+
+@pytest.mark.long
+def test_cancellation_ends_when_only_the_added_log_is_healthy(tmp_path):
+    """Only the added replica compacts, so the two others must start over from it."""
+    with rot.Rotting(tmp_path, "1+4", ONLY_READS | {"min.insync.replicas": "2"}) as machines:
+        (added, *remaining, absent), originals = machines.brokers, Originals(machines)
+        [partition] = originals.create(COMPACTED, [[3, 4]], segment_bytes=10_000)
+        machines.terminate(absent)
+        reassign(machines, COMPACTED, {0: [added.number, absent.number]})
+        in_sync = lambda: originals.client.partitions(added, COMPACTED)[partition]["IsrNodes"]
+        machines.until("the added replica to be in sync", lambda: added.number in in_sync())
+        originals.write([partition], 36)
+        originals.until_compacted(added, partition)
+        for node in remaining:
+            spot(node, partition).flip("value")
+        reassign(machines, COMPACTED, {0: None})
+        machines.until("the cancellation", lambda: not added.segments(*partition))
+        originals.read_all(None, partition)
 
 
 def test_starts_over_when_copies_are_shorter_than_damage(tmp_path):

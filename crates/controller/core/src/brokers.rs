@@ -115,7 +115,11 @@ impl DecisionBuilder<'_, '_> {
     /// Removes a broker from leadership and in-sync sets of at most `limit` partitions. Returns true if some
     /// are left.
     fn remove_from_partitions(&mut self, id: NodeId, limit: usize) -> bool {
-        let within = |partition: &Partition| partition.is_in_sync(id) || partition.leader == id;
+        let within = |partition: &Partition| {
+            // A cancellation may wait for the repair of this broker's replica.
+            let may_be_awaited = partition.is_cancelled() && partition.is_replica(id);
+            partition.is_in_sync(id) || partition.leader == id || may_be_awaited
+        };
         self.change_partitions(&Affected { without: Some(id), limit, ..Affected::which(&within) })
     }
 

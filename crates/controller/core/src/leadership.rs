@@ -3,7 +3,10 @@
 //! KIP-858, KIP-966).
 
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
-use ottla_metadata::{LeaderRecoveryState, Partition, directory::MIGRATING};
+use ottla_metadata::{
+    LeaderRecoveryState, Partition,
+    directory::{MIGRATING, WITHDRAWN},
+};
 use ottla_types::{NO_LEADER, NodeId, TopicId};
 use uuid::Uuid;
 
@@ -57,6 +60,8 @@ pub(crate) struct Change<'a> {
     pub(crate) cuts: &'a dyn Fn(NodeId) -> usize,
     /// True if a broker, as leader, reports the sync that a reassignment waits for. Kafka's brokers do not.
     pub(crate) reports_syncs: &'a dyn Fn(NodeId) -> bool,
+    /// True if a broker is active, even if its replica is withdrawn.
+    pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
     /// True if a replica that stays has synced all committed records.
     pub(crate) is_synced: bool,
     /// True if the reassignment is cancelled. It then ends even if some remaining replicas are not in sync.
@@ -102,6 +107,7 @@ impl<'a> Change<'a> {
             new_dir,
             cuts: &|_| 0,
             reports_syncs: &|_| false,
+            is_active: may_lead,
             is_synced: false,
             is_cancelled: old.is_cancelled(),
             election: rules.election(),
@@ -174,13 +180,22 @@ impl<'a> Change<'a> {
         }
         let successor = self.clean_leader(&isr, &[]);
         if !self.removing.is_empty() && !self.is_synced && successor.is_some_and(self.reports_syncs) {
-            return successor;
+            let keeps_leader = successor == Some(self.old.leader);
+            return if keeps_leader || !self.awaits_repair(&replicas) { successor } else { None };
         }
         self.isr = isr;
         self.replicas = replicas;
         self.adding.clear();
         self.removing.clear();
         None
+    }
+
+    /// True if a running cancellation lets added replicas lead, because a `remaining` one has withdrawn. A
+    /// compacted log starts over only from a healthy leader, and all remaining logs may be damaged.
+    fn awaits_repair(&self, remaining: &[NodeId]) -> bool {
+        let repairs =
+            |node: &NodeId| self.old.directory_of(*node) == Some(WITHDRAWN) && (self.is_active)(*node);
+        self.old.is_cancelled() && remaining.iter().any(repairs)
     }
 
     /// Returns the eligible leader replicas for the requested in-sync set; none while that set has `min_isr`

@@ -152,7 +152,9 @@ impl DecisionBuilder<'_, '_> {
         let new_dir = |node| state.new_dir(node);
         let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
+        let is_active = |node| state.is_active(node);
         let mut change = Change::new(&old, rules, &may_lead, &new_dir);
+        change.is_active = &is_active;
         change.cuts = &cuts;
         change.reports_syncs = &reports_syncs;
         change.waits_for_reports = reports.is_awaited(&old);
@@ -193,6 +195,7 @@ impl DecisionBuilder<'_, '_> {
                 let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
+                change.is_active = &up;
                 change.cuts = &cuts;
                 change.reports_syncs = &reports_syncs;
                 change.waits_for_reports = reports.is_awaited(partition);

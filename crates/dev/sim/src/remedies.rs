@@ -82,15 +82,7 @@ fn restore_last_copies(world: &mut World) {
                         it.isr.iter().all(is_stuck)
                             && it.replicas.iter().any(|other| other != id && is_stuck(other))
                     });
-                // Only remaining replicas lead in a cancellation, so none starts over from an added one.
-                let blocks_cancellation = !log.damage[last].is_copyable
-                    && assigned.is_some_and(|it| {
-                        let mut remaining =
-                            it.replicas.iter().filter(|node| !it.removing_replicas.contains(node));
-                        it.is_cancelled() && remaining.clone().count() > 1 && remaining.all(is_stuck)
-                    });
                 *last < world.oracle.deleted_before(*tp)
-                    || blocks_cancellation
                     || ((has_lost_copy || is_mutual) && !has_source(*last))
             };
             restored.extend(log.damage.keys().copied().filter(is_hopeless).map(|last| (*id, *tp, last)));
