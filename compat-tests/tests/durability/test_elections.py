@@ -113,9 +113,9 @@ def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
     with failing_calls(damaged, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
         numbers.elect_uncleanly()
         machines.until("the election", lambda: "leads without its lost records" in damaged.log)
+        assert numbers.read(15) == list(range(15)), "the records after the hole are not committed yet"
+        machines.until("the warning", lambda: "whose election this broker cannot store" in damaged.log)
     numbers.write(1)
-    # The node retries once a second.
-    machines.watch()
     machines.kill(damaged)
     machines.boot()
     assert "has lost records" not in damaged.log

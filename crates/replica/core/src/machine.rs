@@ -46,6 +46,8 @@ pub struct Partition {
     unclean: bool,
     /// True if the replica has caught up or led since it was opened.
     is_proven: bool,
+    /// True while the disk may lack the history, the loss or the holes of this replica.
+    awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
     loss: Option<Box<Loss>>,
@@ -78,6 +80,7 @@ impl Partition {
             verifications: OnDemand::default(),
             unclean: false,
             is_proven: false,
+            awaits_store: false,
             matched_end: 0,
             loss: None,
             holes: Holes::default(),
@@ -240,8 +243,8 @@ impl Partition {
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }
-            Event::HolesDiffer { holes, log_start, keeps_log } => {
-                self.holes_differ(holes, log_start, keeps_log, out)
+            Event::HolesDiffer { holes, log_start, is_eligible } => {
+                self.holes_differ(holes, log_start, is_eligible, out)
             }
             Event::Diverged(end) => self.diverged(end, out),
             Event::OutOfRange { leader_start, leader_end } => {
@@ -418,7 +421,7 @@ impl Partition {
     /// does not move while fewer replicas are in sync than `min.insync.replicas` (KIP-966).
     fn advance(&mut self, now: Millis) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        if leader.isr.len() < self.required(leader) {
+        if leader.isr.len() < self.required(leader) || (self.awaits_store && !leader.remotes.is_empty()) {
             return false;
         }
         let reached = leader.replicated_to(self.log_end, now, self.rules.replica_lag_time_max_ms);

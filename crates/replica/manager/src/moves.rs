@@ -207,7 +207,7 @@ fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
         let old = owned.log.replace(log);
         owned.future = None;
         replica.set_place(Place { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
-        future.dir.unstored.note(owned.unstored_history.is_none());
+        future.dir.unstored.note(!owned.partition.awaits_store());
         if let (Some(old), Some(aside)) = (old, aside) {
             from.fail_on_error(from.storage.remove_aside(old, aside));
         }

@@ -1,13 +1,14 @@
 //! Histories and losses that the store has refused for now, as on a full disk (docs/adr/0024).
 //!
 //! An elected replica leads anyway, because only a leader can delete records. Later elections rely on these
-//! facts, so the upkeep thread stores them as soon as it can.
+//! facts, so that leader commits nothing until the upkeep thread has stored them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_replica_core::Effects;
 use ottla_storage::Fault;
 
-use crate::{dirs::Dir, registry::Registry, replica::Owned};
+use crate::{Replica, dirs::Dir, registry::Registry, replica::Owned};
 
 /// Tells whether the store of a log dir may lack the history or the loss of a replica.
 #[derive(Default)]
@@ -33,11 +34,28 @@ pub(crate) fn retry(dir: &Dir, registry: &Registry) {
     });
     let synced = stored.and_then(|()| dir.storage.sync_store());
     dir.unstored.note(synced.is_ok());
-    // The report of a full disk would wake this thread again at once.
-    if let Err(fault) = synced
-        && !fault.is_temporary()
-    {
-        dir.fail(&fault);
+    match synced {
+        Ok(()) => registry.each_in(dir, |replica| dir.unstored.note(replica.confirm_store())),
+        // The report of a full disk would wake this thread again at once.
+        Err(fault) if fault.is_temporary() => {}
+        Err(fault) => dir.fail(&fault),
+    }
+}
+
+impl Replica {
+    /// Stores and syncs the awaited facts, and lets a leader commit. If the result is false, the caller must
+    /// plan a [`retry`], which handles the fault.
+    pub(crate) fn confirm_store(&self) -> bool {
+        let wakeup = self.with(|owned| {
+            let mut effects = Effects::default();
+            if owned.partition.awaits_store() {
+                let dir = &self.place().dir;
+                dir.activity.run(|| store(owned).and_then(|()| dir.storage.sync_store())).ok()?;
+                owned.partition.stored(self.clock.ticks(), &mut effects);
+            }
+            Some(self.publish(owned, &effects))
+        });
+        wakeup.map(|wakeup| self.wake(wakeup)).is_some()
     }
 }
 

@@ -5,9 +5,12 @@ mod support;
 
 use std::{fs, os::unix::fs::FileExt, process::Command, sync::Arc, thread, time::Duration};
 
-use ottla_codec::persisted::metadata::ConfigRecord;
+use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_records::BatchBuilder;
+use ottla_replica_core::FollowerFetch;
 use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager};
+use ottla_storage::Family;
+use ottla_types::Millis;
 use support::{Node, batch};
 
 const ONE: AppendOptions<'static> =
@@ -73,6 +76,47 @@ fn child_closes_on_a_full_disk() {
     manager.close(1).expect("closes");
     node.kill(manager);
     assert!(node.open_dir().was_clean());
+}
+
+#[test]
+fn commits_only_after_a_stored_election_on_a_small_disk() {
+    on_a_small_disk("child_is_elected_on_a_full_disk");
+}
+
+/// Runs in the child process.
+#[test]
+fn child_is_elected_on_a_full_disk() {
+    if std::env::var_os(CHILD).is_none() {
+        return;
+    }
+    let node = Node::new();
+    let dir = node.open_dir();
+    let manager = node.start_on(dir.clone(), |_| {});
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
+    let fetch = |offset| FollowerFetch { broker: 2, broker_epoch: -1, offset, log_start: 0 };
+    for _ in 0..2 {
+        manager.append(&replica, &batch(1), &ONE).expect("appended");
+    }
+    manager.follower_fetched(&replica, 0, fetch(1));
+    // The upkeep thread would free the reserve.
+    manager.halt();
+    write_other_file(&node, u64::MAX);
+    let fill_store = || {
+        let mut changes = dir.store().changes();
+        changes.put(Family::Raft, b"other", &[7; 50_000]);
+        changes.commit()
+    };
+    while fill_store().is_ok() {}
+
+    for leader in [2, 1] {
+        let change = PartitionChangeRecord::default().with_topic_id(replica.id().topic.0);
+        node.apply(&manager, change.with_partition_id(0).with_leader(leader));
+    }
+    manager.follower_fetched(&replica, 2, fetch(2));
+    assert_eq!((replica.view().is_leader, replica.view().high_watermark), (true, 1));
+    fs::remove_file(node.path().join("other")).expect("removes");
+    manager.upkeep(Millis(10_000));
+    assert_eq!(replica.view().high_watermark, 2);
 }
 
 #[test]

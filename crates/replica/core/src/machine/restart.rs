@@ -1,6 +1,6 @@
 //! A replica after a crash or with damaged files, until it has caught up with a leader (docs/adr/0024).
 
-use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
+use ottla_types::{LeaderEpoch, Millis, NO_LEADER, Offset};
 
 use super::{Effects, Partition, Role};
 use crate::{
@@ -90,6 +90,23 @@ impl Partition {
         }
     }
 
+    /// Notes that the disk may lack the history, the loss or the holes. Later elections rely on them, so a
+    /// leader with other replicas commits nothing until [`stored`](Self::stored).
+    pub fn await_store(&mut self) {
+        self.awaits_store = true;
+    }
+
+    /// True from [`await_store`](Self::await_store) until [`stored`](Self::stored).
+    pub fn awaits_store(&self) -> bool {
+        self.awaits_store
+    }
+
+    /// Notes that the disk has the history, the loss and the holes.
+    pub fn stored(&mut self, now: Millis, out: &mut Effects) {
+        self.awaits_store = false;
+        self.publish_if_advanced(now, out);
+    }
+
     /// Gives up all records. The loss lasts until the replica has caught up.
     pub(super) fn start_over(&mut self, out: &mut Effects) {
         if self.leader().is_none() {
@@ -121,8 +138,6 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::Millis;
-
     use super::*;
     use crate::{EpochEnd, Event, LeaderEpochs, Rules};
 
