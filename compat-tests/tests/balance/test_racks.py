@@ -97,14 +97,17 @@ def test_lower_factor_keeps_in_sync_when_a_broker_is_dead(cluster):
 
 @pytest.mark.long
 def test_lowers_the_factor_when_a_new_replica_has_died(cluster):
-    make_topic_at(cluster, "small", {0: [2, 4]}, min_insync_replicas="1")
+    for topic in ("small", "other"):
+        make_topic_at(cluster, topic, {0: [2, 4]}, min_insync_replicas="1")
     balancing.fill(cluster, "small")
     with Command(cluster, SET, "small", "3", *AGREED, *CRAWL) as command:
         command.until("a throttled move", lambda: balance.moves(cluster) and balance.throttles(cluster))
         command.process.kill()
     cluster.nodes[3].kill()
     # The blocked move keeps no command for another topic from ending.
-    assert run(cluster, SET, TOPIC, "2", *AGREED).status == 0 and balance.moves(cluster)
+    throttles = balance.throttles(cluster)
+    assert run(cluster, SET, TOPIC, "2", *AGREED).status == 0 and balance.throttles(cluster) == throttles
+    assert run(cluster, SET, "other", "1", "--allow-fewer-racks", *AGREED).status == 0 and balance.moves(cluster)
     done = run(cluster, SET, "small", "2", "--json", *AGREED)
     assert done.status == 0 and [move["to"] for move in done.json["plan"]["moves"]] == [[2, 4]]
     assert not balance.moves(cluster)

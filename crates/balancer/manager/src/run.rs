@@ -227,7 +227,10 @@ impl<'a, O: Operator> Run<'a, O> {
             Some(_) if has_one_goal && is_reached => return done,
             Some(End::Done) if is_reached && self.follow_ups == 0 => return done,
             // The remaining moves are those of another command, or of the setting.
-            None if has_one_goal && is_reached && self.mover.is_blocked(cluster) => return done,
+            None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
+            None if self.goals.factor.is_some() && is_reached && self.mover.is_blocked(cluster) => {
+                return done;
+            }
             None if self.mover.ignores_pause(cluster, &self.goals) => self.operator.pause(None),
             _ => self.operator.pause(progress.pause.as_ref().map(ToString::to_string)),
         }

@@ -127,7 +127,10 @@ pub(super) async fn set_factor(
     if options.dry_run {
         return finish("planned", &plan, output);
     }
-    if !is_reached(&cluster, &goals) || cluster.has_own_throttle() {
+    // An earlier run may have left its throttle. While other topics move, the throttle is theirs.
+    let has_unused_throttle =
+        cluster.has_own_throttle() && !cluster.partitions().any(|(_, it)| it.is_moving());
+    if !is_reached(&cluster, &goals) || has_unused_throttle {
         confirm(&format!("Change the replication factor of {topic} to {replicas}?"), &plan, options)?;
         if carry_out(watch, goals, &plan, options, &mut Signals::catch()?).await? == Outcome::Interrupted {
             return interrupted(&plan, output);
