@@ -89,6 +89,8 @@ def test_keeps_the_outcome_when_a_marker_is_in_the_hole(tmp_path, outcomes):
         found = rdkafka.read(consumer, lambda seen: seen.get(0, -1) >= 4)
         consumer.close()
         assert [message.value().strip() for message in found] == [b"commit"] * 2
+        stored = [b"".join(file.read_bytes() for file in node.segments(TOPIC)) for node in (elected, whole)]
+        assert stored[0] == stored[1]
 
 
 def test_fills_the_hole_when_a_whole_log_is_elected_later(tmp_path):

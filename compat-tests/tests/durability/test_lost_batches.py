@@ -106,6 +106,30 @@ def test_stores_retry_when_an_unclean_election_lost_it(new_machines, old_start):
     assert numbers.read(5) == [100]
 
 
+@pytest.mark.long
+def test_stores_retry_when_a_follower_deleted_the_hole(new_machines):
+    """Both logs begin after the hole, and have the same records."""
+    machines = new_machines("1+2")
+    whole, elected = machines.brokers
+    numbers = Numbers(machines, [2, 3], FIVE_PER_SEGMENT | {"min.insync.replicas": "1"})
+    for producer in range(100, 115):
+        numbers.client.produce(PARTITION, batch(producer))
+    machines.terminate(elected)
+    numbers.delete_before(12)
+    machines.terminate(whole)
+    elected.segments(TOPIC)[1].unlink()
+    machines.boot(elected)
+    numbers.elect_uncleanly()
+    assert 107 not in numbers.read(15)
+    numbers.delete_before(12)
+    machines.boot()
+    numbers.until_in_sync()
+    machines.terminate(elected)
+
+    assert numbers.client.produce(PARTITION, batch(107)) == 15
+    assert numbers.read(16) == [112, 113, 114, 107]
+
+
 def test_knows_duplicate_when_it_was_stored_and_deleted(new_machines):
     machines = new_machines("1+2")
     numbers = Numbers(machines, [2, 3])

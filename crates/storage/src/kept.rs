@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_replica_core::Holes;
+use ottla_replica_core::{BatchInfo, Holes};
 use ottla_types::Offset;
 
 use crate::{
@@ -124,7 +124,8 @@ fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), Fault> {
     sync_path(to)
 }
 
-/// True if the log has each batch of a file from `start` on, with the same header.
+/// True if the log has each batch of a file from `start` on, with the same header. Substitutes for lost
+/// markers do not count.
 fn has_all_batches(log: &Arc<LogReader>, path: &Path, base: Offset, start: Offset) -> Result<bool, Fault> {
     let file = File::open(path).map_err(Fault::io("open", path))?;
     let size = file.metadata().map_err(Fault::io("read the size of", path))?.len();
@@ -134,8 +135,8 @@ fn has_all_batches(log: &Arc<LogReader>, path: &Path, base: Offset, start: Offse
         log.batches_from(base.max(log.log_start())).map_while(Result::ok).map(|batch| batch.header);
     let mut position = 0;
     while let At::Batch(kept) = scanner.at(position).map_err(Fault::io("read", path))? {
-        if kept.next_offset() > start && fetched.find(|new| new.base_offset >= kept.base_offset) != Some(kept)
-        {
+        let is_needed = kept.next_offset() > start && !BatchInfo::from(&kept).is_substitute();
+        if is_needed && fetched.find(|new| new.base_offset >= kept.base_offset) != Some(kept) {
             return Ok(false);
         }
         position += kept.size_in_bytes() as u64;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_records::BatchHeader;
+use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::ProducerTable;
 use ottla_types::Offset;
 
@@ -11,6 +11,7 @@ use crate::{
     checkpoint::{self, Checkpoint},
     fault::Fault,
     load::PartitionLoader,
+    log::Log,
     reader::LogReader,
     scan::{HEADERS, Scanner},
     state::Snapshots,
@@ -22,23 +23,45 @@ use crate::{
 const LATEST: u8 = 0;
 const SYNCED: u8 = 1;
 
-/// Passes the snapshot to the owner, then the batches that came after it. Batches from `quiet_from` on
-/// concern no producer, and are not read a second time. `has_damage` is true if the start has seen a damaged
-/// batch. `holes` are the offsets whose loss it has found.
+/// Receives the header of each batch, and the whole of a control batch.
+type Visit<'a> = dyn FnMut(&BatchHeader, Option<&Batch>) + 'a;
+
+/// The results of a start's verification that concern the producers.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// Batches from this offset on concern no producer, and need no second read.
+    pub(crate) quiet_from: Offset,
+    /// True if a damaged batch was kept.
+    pub(crate) has_damage: bool,
+    /// True if lost files are back. The snapshots lack their transactions.
+    pub(crate) has_restored: bool,
+    /// The lost offsets before the log end.
+    pub(crate) holes: Vec<Range<Offset>>,
+}
+
+/// Replaces lost markers. Then passes the snapshot to the owner, and the batches that came after it.
 pub(crate) fn restore(
-    reader: &LogReader,
+    log: &mut Log,
     known: Option<&Checkpoint>,
-    quiet_from: Offset,
-    has_damage: bool,
-    holes: &[Range<Offset>],
+    findings: &Findings,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
+    let Findings { mut quiet_from, has_damage, has_restored, ref holes } = *findings;
+    let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
     let mut snapshots = match known {
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
     };
+    if log.replace_lost_markers(if has_restored { None } else { known }, holes)? || has_restored {
+        quiet_from = log_end;
+        // The log now tells all outcomes, as its copies will. But only a snapshot knows a damaged marker.
+        if has_restored || reader.damage().is_empty() {
+            snapshots = Snapshots::default();
+            reader.state.write().aborted_end = 0;
+        }
+    }
     if !holes.is_empty() {
         forget_lost(&mut snapshots, holes);
     }
@@ -52,10 +75,11 @@ pub(crate) fn restore(
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
     let from = restored.map_or(log_start, |(offset, _)| *offset);
     let whole = restored.is_none();
+    let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
     let seen = match known.is_some() || has_damage {
-        true => replay_verified(reader, from..quiet_from, loader)?,
+        true => replay_verified(reader, from..quiet_from, visit)?,
         // The start has just read these headers, and no index knows better ones.
-        false => replay(reader, from..quiet_from, loader)?,
+        false => replay(reader, from..quiet_from, visit)?,
     };
     if whole {
         snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));
@@ -81,7 +105,7 @@ fn forget_lost(snapshots: &mut Snapshots, holes: &[Range<Offset>]) {
 
 /// Returns the checkpoint's snapshots that cover no batch after `valid_to`. After that offset, the log may
 /// contain other batches than those in the snapshot.
-fn valid_snapshots(
+pub(crate) fn valid_snapshots(
     reader: &LogReader,
     checkpoint: &Checkpoint,
     valid_to: Offset,
@@ -114,17 +138,17 @@ fn valid_snapshots(
 }
 
 /// Same as [`replay`], but skips damaged batches. [`LogReader::damage`] then has them.
-fn replay_verified(
+pub(crate) fn replay_verified(
     reader: &LogReader,
     offsets: Range<Offset>,
-    loader: &mut dyn PartitionLoader,
+    visit: &mut Visit<'_>,
 ) -> Result<bool, Fault> {
     let mut seen = false;
     for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
         let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
         reader.walk(view, (start, SKIP_ALL), |scanner, at, header| {
             if header.base_offset < offsets.end && header.next_offset() > offsets.start {
-                seen |= pass(reader, scanner, view, at, header, loader)?;
+                seen |= pass(reader, scanner, view, at, header, visit)?;
             }
             Ok((header.next_offset() >= offsets.end).then_some(()))
         })?;
@@ -137,27 +161,23 @@ fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {
     view.size > 0 && view.handle.base.max(offsets.start) < view.end.min(offsets.end)
 }
 
-/// Passes a batch to the loader. Returns true if it came from a producer with an id.
+/// Passes a batch to `visit`. Returns true if it came from a producer with an id.
 fn pass(
     reader: &LogReader,
     scanner: &mut Scanner<'_>,
     view: &View,
     at: u64,
     header: BatchHeader,
-    loader: &mut dyn PartitionLoader,
+    visit: &mut Visit<'_>,
 ) -> Result<bool, Fault> {
     let control = header.is_control().then(|| reader.batch(scanner, view, at, header)).transpose()?;
-    loader.batch(&header, control.as_ref());
+    visit(&header, control.as_ref());
     Ok(header.has_producer_id())
 }
 
-/// Passes every batch in `offsets` to the loader. Returns true if one of them came from a producer with an
+/// Passes every batch in `offsets` to `visit`. Returns true if one of them came from a producer with an
 /// id.
-fn replay(
-    reader: &LogReader,
-    offsets: Range<Offset>,
-    loader: &mut dyn PartitionLoader,
-) -> Result<bool, Fault> {
+fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> Result<bool, Fault> {
     let from = offsets.start;
     let mut seen = false;
     for view in reader.views().into_iter().filter(|view| overlaps(view, &offsets)) {
@@ -170,12 +190,10 @@ fn replay(
         {
             let read = |e| Fault::io("read", reader.segment_path(view.handle.base))(e);
             if header.is_control() && !scanner.is_checksum_valid(at, &header).map_err(read)? {
-                return Ok(
-                    replay_verified(reader, header.base_offset.max(from)..offsets.end, loader)? || seen
-                );
+                return Ok(replay_verified(reader, header.base_offset.max(from)..offsets.end, visit)? || seen);
             }
             if header.next_offset() > from {
-                seen |= pass(reader, &mut scanner, &view, at, header, loader)?;
+                seen |= pass(reader, &mut scanner, &view, at, header, visit)?;
             }
             at += header.size_in_bytes() as u64;
         }

@@ -3,7 +3,6 @@
 use std::{
     fs,
     ops::ControlFlow,
-    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -22,7 +21,8 @@ use crate::{
     index::{self, Index},
     leftovers::Listing,
     load::LoadReport,
-    names,
+    markers, names,
+    producers::Findings,
     reader::SharedDir,
     recent::Recent,
     scan::{At, HEADERS, Scanner, WHOLE},
@@ -49,12 +49,7 @@ pub(crate) struct Rebuild<'a> {
     epochs: Vec<(i32, Offset)>,
     /// Base offset of the last verified batch of each epoch.
     pub(crate) last_of: Vec<(i32, Offset)>,
-    /// The verification has read all batches from this offset on, and none of them concerns a producer.
-    pub(crate) quiet_from: Offset,
-    /// True if the verification has kept a damaged batch.
-    pub(crate) has_damage: bool,
-    /// The lost offsets before the log end.
-    pub(crate) holes: Vec<Range<Offset>>,
+    pub(crate) findings: Findings,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
     /// True if the files contradict the checkpoint.
@@ -93,9 +88,7 @@ impl<'a> Rebuild<'a> {
             log_end: 0,
             epochs: Vec::new(),
             last_of: Vec::new(),
-            quiet_from: 0,
-            has_damage: false,
-            holes: Vec::new(),
+            findings: Findings::default(),
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
             window: Vec::new(),
@@ -131,7 +124,7 @@ impl<'a> Rebuild<'a> {
             self.report = LoadReport { recovered: 1, ..report };
             self.stale = true;
         }
-        self.holes = recovery::holes(expected, &found[..keep]);
+        self.findings.holes = recovery::holes(expected, &found[..keep]);
         Ok(loss)
     }
 
@@ -149,6 +142,10 @@ impl<'a> Rebuild<'a> {
                 self.remove(base, "compaction has replaced it")?;
                 // The next checkpoint forgets the replacement, so the file must not come back again.
                 text::sync_path(self.dir)?;
+            } else if base < self.log_end && markers::has_only_substitutes(&self.path(base))? {
+                self.remove(base, "a restored file has the markers that it stood for")?;
+                self.stale = true;
+                self.findings.has_restored = true;
             } else {
                 found.push(self.add_segment(base, size, files.get(place + 1).map(|&(base, _)| base))?);
                 listing.segments.push((base, size));
@@ -165,6 +162,18 @@ impl<'a> Rebuild<'a> {
         base < self.log_end && sealed.is_some_and(|(_, sealed)| sealed.iter().any(is_marked))
     }
 
+    /// True if a file has batches before the recovery point that the checkpoint does not know.
+    fn is_restored(&self, base: Offset, size: u64) -> bool {
+        let Some(checkpoint) = self.checkpoint else { return false };
+        let has_grown = |(place, _): (usize, Offset)| {
+            let known = checkpoint.segments[place];
+            // An emptied file has the same stored size as one in a compaction, but no timestamp.
+            let was_compacted = known.size == UNVERIFIED && known.max_timestamp != NONE;
+            place + 1 < checkpoint.segments.len() && known.size < size && !was_compacted
+        };
+        base < checkpoint.recovery_point && self.known(base).is_none_or(has_grown)
+    }
+
     /// Adds one segment with its valid batches.
     fn add_segment(
         &mut self,
@@ -172,14 +181,15 @@ impl<'a> Rebuild<'a> {
         size: u64,
         next_base: Option<Offset>,
     ) -> Result<recovery::Segment, Fault> {
-        let from = self.start_of_check(base, size, next_base.is_none())?;
+        self.findings.has_restored |= self.is_restored(base, size);
+        let from = self.start_of_check(base, size, next_base)?;
         let mut segment = Segment::new(base, self.created(base));
         segment.size = from.position;
         segment.max_timestamp = from.max_timestamp;
         segment.first_timestamp = from.first_timestamp;
         self.log_end = self.log_end.max(from.expected).max(base);
         if from.position > 0 {
-            self.quiet_from = self.log_end;
+            self.findings.quiet_from = self.log_end;
         }
         if let Some(mut index) = from.index {
             if from.position < size {
@@ -194,7 +204,9 @@ impl<'a> Rebuild<'a> {
         let empty = segment.size == 0;
         let torn = segment.size < size;
         self.segments.push(segment);
-        let known_end = if torn { None } else { self.known_end(base, size) };
+        // A restored file may fill only a part of the known gap. The rest is then a hole again.
+        let is_filled = next_base.zip(self.known(base)).is_some_and(|(next, (_, end))| next < end);
+        let known_end = if torn || is_filled { None } else { self.known_end(base, size) };
         Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
     }
 
@@ -217,7 +229,12 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Returns the position where the verification of a segment begins.
-    fn start_of_check(&mut self, base: Offset, size: u64, last: bool) -> Result<CheckStart, Fault> {
+    fn start_of_check(
+        &mut self,
+        base: Offset,
+        size: u64,
+        next_base: Option<Offset>,
+    ) -> Result<CheckStart, Fault> {
         let whole_segment = CheckStart {
             position: 0,
             expected: base,
@@ -240,7 +257,9 @@ impl<'a> Rebuild<'a> {
         if !active && record.size == UNVERIFIED && size > 0 {
             return Ok(whole_segment);
         }
-        if size < record.size || (!active && size > record.size) {
+        // A lost file may be back. The checkpoint counts its offsets as a gap at the end of this segment.
+        let ends_earlier = next_base.is_some_and(|next| next < end);
+        if size < record.size || (!active && (size > record.size || ends_earlier)) {
             self.trusts_checkpoint = false;
             self.stale = true;
             return Ok(whole_segment);
@@ -254,7 +273,7 @@ impl<'a> Rebuild<'a> {
             first_timestamp: record.first_timestamp,
             index: None,
         };
-        if holds && !active && !last {
+        if holds && !active && next_base.is_some() {
             return Ok(from);
         }
         let Some(mut index) = self.stored_index(checkpoint, &record, active)? else {
@@ -374,7 +393,7 @@ impl<'a> Rebuild<'a> {
                 *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
                 let now = self.shared.clock.wall().0;
                 header.max_timestamp = header.max_timestamp.min(now).max(next.max_timestamp);
-                self.has_damage = true;
+                self.findings.has_damage = true;
             }
             if !segment.note(index, &header, self.config.index_interval_bytes) {
                 break Some("an offset is too high for the segment");
@@ -384,7 +403,7 @@ impl<'a> Rebuild<'a> {
             }
             self.log_end = header.next_offset();
             if header.has_producer_id() || header.is_control() || is_rotten {
-                self.quiet_from = self.log_end;
+                self.findings.quiet_from = self.log_end;
             }
             let epoch = header.partition_leader_epoch;
             let base = header.base_offset;

@@ -206,9 +206,7 @@ pub(crate) fn load_one(
     let loss = rebuild.run(&mut listing, &expected)?;
     let loss = if &*partition.topic == METADATA_TOPIC { None } else { loss };
     let mut report = rebuild.report;
-    let quiet_from = rebuild.quiet_from;
-    let has_damage = rebuild.has_damage;
-    let holes = std::mem::take(&mut rebuild.holes);
+    let findings = std::mem::take(&mut rebuild.findings);
     let changed = report.recovered > 0;
     let last_of = std::mem::take(&mut rebuild.last_of);
     let stale = rebuild.stale || loss.is_some();
@@ -233,7 +231,7 @@ pub(crate) fn load_one(
         entry.write(&log.reader())?;
         shared.sync_store()?;
     }
-    producers::restore(&log.reader(), checkpoint.as_ref(), quiet_from, has_damage, &holes, &mut *loader)?;
+    producers::restore(&mut log, checkpoint.as_ref(), &findings, &mut *loader)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.

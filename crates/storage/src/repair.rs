@@ -137,16 +137,17 @@ impl Log {
     }
 
     /// Replaces ranges of one segment by batches without records. Their records are lost. `ranges` must be
-    /// all known damage of that segment, in order. Sorted `markers` take their offsets in these ranges.
+    /// all known damage of that segment, in order. Their markers get substitutes.
     ///
     /// # Errors
     /// [`ReadError`] if the disk has no room for a copy of the segment, or fails.
-    pub fn cut_out(&mut self, ranges: &[Damage], markers: &[Batch]) -> Result<(), ReadError> {
+    pub fn cut_out(&mut self, ranges: &[Damage]) -> Result<(), ReadError> {
         let Some(base) = ranges.first().map(|damage| damage.segment) else { return Ok(()) };
         self.restore_files()?;
         if base == self.reader.sealed_end() {
             self.roll()?;
         }
+        let markers = self.markers_for(ranges)?;
         let old = self.reader.sealed_segments(base + 1).split_off(self.reader.state.read().segment_of(base));
         let end = old.first().map_or(base, |old| old.end());
         let mut new = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;
@@ -157,14 +158,21 @@ impl Log {
             for marker in markers.iter().filter(|marker| damage.offsets.contains(&marker.header.base_offset))
             {
                 self.add_empty(next..marker.header.base_offset, &mut new)?;
-                add(marker, &mut new)?;
+                add(&Batch { header: marker.header, bytes: marker.to_bytes() }, &mut new)?;
                 next = marker.header.next_offset();
             }
             self.add_empty(next..damage.offsets.end, &mut new)?;
             next = damage.offsets.end;
         }
         copy(&self.reader, next..end, &mut new)?;
-        Ok(new.replace(&Unpaced).map(drop)?)
+        new.replace(&Unpaced)?;
+        // The next start reads the producers from the changed log. Further cuts still need the snapshots.
+        if self.reader.damage().is_empty() {
+            let mut state = self.reader.state.write();
+            state.snapshots.truncate(base);
+            state.aborted_end = state.aborted_end.min(base);
+        }
+        Ok(())
     }
 
     fn add_empty(&self, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), Fault> {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_replica_core::BatchInfo;
 use ottla_types::Offset;
 
 use crate::{
@@ -52,7 +53,8 @@ fn read(path: &Path, offset: Offset, max_bytes: usize) -> io::Result<Option<Byte
     while let At::Batch(header) = scanner.at(position)?
         && header.base_offset <= offset
     {
-        if offset < header.next_offset() && scanner.is_checksum_valid(position, &header)? {
+        let is_wanted = offset < header.next_offset() && !BatchInfo::from(&header).is_substitute();
+        if is_wanted && scanner.is_checksum_valid(position, &header)? {
             return read_range(&file, position, max_bytes.max(header.size_in_bytes())).map(Some);
         }
         position += header.size_in_bytes() as u64;

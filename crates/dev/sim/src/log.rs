@@ -5,6 +5,7 @@
 
 mod damage;
 mod faults;
+mod markers;
 mod recovery;
 mod tiers;
 
@@ -17,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use ottla_replica_core::{
     BatchInfo, Holes, LeaderEpochs, ProducerTable, TransactionEnd,
-    recovery::{Epochs, Loss},
+    recovery::{Epochs, Loss, Outcomes},
     retention::StoredSegment,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
@@ -73,7 +74,8 @@ impl Batch {
         let leader_epoch = self.leader_epoch;
         let content = self.content;
         let index = offset - self.facts.base_offset;
-        (index >= 0 && offset <= self.facts.last_offset).then_some(Entry { leader_epoch, content, index })
+        let has_record = index >= 0 && offset <= self.facts.last_offset && !self.facts.is_substitute();
+        has_record.then_some(Entry { leader_epoch, content, index })
     }
 }
 
@@ -123,6 +125,10 @@ pub(crate) struct Log {
     recovery_point: Offset,
     /// The recovery point that is stored, and that the next start finds.
     checkpoint: Option<Offset>,
+    /// The stored snapshot of the producers, from a loss of files until the next start.
+    outcomes: Option<Outcomes>,
+    /// Producer epochs that a start has aborted without a snapshot. Later snapshots repeat that outcome.
+    guessed: BTreeSet<(i64, i16)>,
     /// The stored loss of synced records.
     pub(crate) loss: Option<Loss>,
     /// The stored history with which the replica last became leader.
@@ -310,13 +316,17 @@ impl Log {
 
     pub(crate) fn batch_at(&self, offset: Offset) -> Option<&Batch> {
         let at = self.batches.partition_point(|batch| batch.facts.last_offset < offset);
-        self.batches.get(at).filter(|batch| batch.facts.base_offset <= offset)
+        self.batches.get(at).filter(|batch| batch.entry(offset).is_some())
     }
 
     /// Rebuilds the producer table, as a start does.
     pub(crate) fn producers(&self) -> ProducerTable {
+        self.producers_before(Offset::MAX)
+    }
+
+    fn producers_before(&self, end: Offset) -> ProducerTable {
         let (from, mut producers) = self.head.clone().unwrap_or_default();
-        for batch in self.batches.iter().filter(|batch| batch.facts.base_offset >= from) {
+        for batch in self.batches.iter().filter(|batch| (from..end).contains(&batch.facts.base_offset)) {
             match batch.end() {
                 Some(end) => drop(producers.record_end(&batch.facts, end, batch.facts.max_timestamp)),
                 None => producers.record(&batch.facts, batch.facts.max_timestamp),

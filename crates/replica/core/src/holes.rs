@@ -46,11 +46,6 @@ impl Holes {
         later.filter(|one| self.0.contains(one) != other.0.contains(one)).map(|(_, hole)| *hole).min()
     }
 
-    /// True if a hole begins at this offset.
-    pub(crate) fn has(&self, offset: Offset) -> bool {
-        self.0.iter().any(|(_, hole)| *hole == offset)
-    }
-
     /// Returns the encoding for the store and for Fetch.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();

@@ -3,12 +3,14 @@
 //! A crash may take records that were never synced. That is normal, and the log then ends earlier. Missing
 //! records that were synced are a [`Loss`]. A replica with a loss must not lead until it has them again.
 
+mod markers;
 mod report;
 
 use std::ops::Range;
 
 use ottla_types::Offset;
 
+pub use markers::{LostMarkers, Outcomes, Substitute, Substitutes};
 pub use report::{
     Epochs, LogReport, REPORTS_TAG, decode_epochs, decode_reports, encode_epochs, encode_reports,
 };

@@ -9,7 +9,9 @@ use ottla_records::{
     BatchHeader, ProduceRules, Validated, check_produce, compression,
     validate::{self, Refusal, TargetCompression},
 };
-use ottla_replica_core::{Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal};
+use ottla_replica_core::{
+    Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal, TransactionEnd,
+};
 use ottla_storage::{Log, Pin};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
@@ -19,7 +21,6 @@ use tracing::debug;
 use crate::{
     DiskState, Replica, Ticket,
     dirs::Dir,
-    load::transaction_end,
     replica::{Locked, Owned},
     ticket::Pending,
 };
@@ -230,7 +231,7 @@ impl Replica {
             self.count_invalid(&refusal);
             ProduceRefusal::of_batch(refusal, self.view().log_start)
         })?;
-        let end = if validated.header().is_control() { transaction_end(&validated.batch) } else { None };
+        let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
         let mut facts = BatchInfo::from(validated.header());
         if self.is_offline() {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));

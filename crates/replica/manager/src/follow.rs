@@ -12,7 +12,6 @@ use smallvec::SmallVec;
 
 use crate::{
     FrameRef, Replica,
-    load::transaction_end,
     replica::{Locked, Owned},
 };
 
@@ -114,7 +113,7 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
             break;
         }
         expected = last + 1;
-        let end = if header.is_control() { transaction_end(&batch) } else { None };
+        let end = if header.is_control() { TransactionEnd::of(&batch) } else { None };
         parsed.push((batch.stamped(), BatchInfo::from(header), end));
     }
     Ok(parsed)

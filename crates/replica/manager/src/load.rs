@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use ottla_config::{Holding, MemoryPart, StateMemory};
 use ottla_records::{Batch, BatchHeader};
-use ottla_replica_core::{BatchInfo, Marker, Partition, ProducerTable, TransactionEnd};
+use ottla_replica_core::{BatchInfo, Partition, ProducerTable, TransactionEnd};
 use ottla_service::Alarm;
 use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
 use ottla_types::{Offset, TopicId, TopicPartition};
@@ -235,7 +235,7 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
     let appended = facts.max_timestamp;
     if !facts.control {
         producers.record(&facts, appended);
-    } else if let Some(end) = control.and_then(transaction_end) {
+    } else if let Some(end) = control.and_then(TransactionEnd::of) {
         producers.record_end(&facts, end, appended);
     }
 }
@@ -272,18 +272,4 @@ pub(crate) fn replay(log: &Log, limit: usize) -> (ProducerTable, Option<Fault>) 
         }
     }
     (producers, error)
-}
-
-/// Reads the end of a transaction from its control batch. `None` for control records of other types.
-///
-/// The value is `i16` version, `i32` coordinator epoch.
-pub(crate) fn transaction_end(batch: &Batch) -> Option<TransactionEnd> {
-    let mut records = batch.records().ok()?;
-    let record = records.try_next().ok()??;
-    let marker = Marker::from_key(record.key?)?;
-    let value: &[u8; 6] = record.value?.first_chunk()?;
-    Some(TransactionEnd {
-        marker,
-        coordinator_epoch: i32::from_be_bytes([value[2], value[3], value[4], value[5]]),
-    })
 }

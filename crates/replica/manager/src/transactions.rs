@@ -1,15 +1,12 @@
 //! The begin and the end of transactions in a partition.
 
-use std::{ops::Range, sync::Arc};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use ottla_codec::persisted::control::{ControlType, EndTxnMarker, encode_marker};
-use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, Producer};
-use ottla_replica_core::{AbortedTransaction, LeaderEpochs, Marker, Origin, TransactionEnd};
-use ottla_storage::{Fault, Log};
-use ottla_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicPartition};
+use ottla_records::BatchBuilder;
+use ottla_replica_core::{Origin, TransactionEnd, marker};
+use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
-use crate::{AppendOptions, Replica, Ticket, load};
+use crate::{AppendOptions, Replica, Ticket};
 
 /// A verification of a transaction by its coordinator (KIP-890). Keep it until the transaction's first batch
 /// is appended.
@@ -79,45 +76,4 @@ impl Replica {
         let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None);
         Ok(appended.map_err(|refusal| refusal.code)?.ticket)
     }
-}
-
-/// Returns the batch that ends a producer's transaction. `time` is its timestamp in milliseconds.
-#[must_use]
-pub fn marker(
-    batch: BatchBuilder,
-    (id, epoch): (ProducerId, ProducerEpoch),
-    end: TransactionEnd,
-    time: i64,
-) -> Bytes {
-    let kind = if end.marker == Marker::Commit { ControlType::Commit } else { ControlType::Abort };
-    let value = encode_marker(&EndTxnMarker { coordinator_epoch: end.coordinator_epoch });
-    let producer = Producer { id, epoch, base_sequence: NO_SEQUENCE };
-    let mut batch = batch.producer(producer).transactional(true).control(true);
-    batch.append(time, Some(&kind.key()), Some(&value), &[]);
-    batch.build()
-}
-
-/// Builds the abort markers at these offsets again, from the stored state of a log's producers. Ordered by
-/// offset.
-///
-/// # Errors
-/// [`Fault`] if the store fails.
-pub fn abort_markers(log: &Log, offsets: Range<Offset>) -> Result<Vec<Batch>, Fault> {
-    let reader = log.reader();
-    let epochs = LeaderEpochs::new(log.epochs());
-    let stored_end = reader.aborted_end();
-    let mut aborted = reader.aborted(offsets.clone(), stored_end)?;
-    aborted.extend(load::replay(log, usize::MAX).0.aborted(offsets.start.max(stored_end), offsets.end));
-    aborted.retain(|one| offsets.contains(&one.last_offset));
-    let build = |one: &AbortedTransaction| {
-        let first =
-            reader.batches_from(one.first_offset).next().and_then(Result::ok).map(|batch| batch.header);
-        let first = first.filter(|header| header.producer_id == one.producer_id);
-        let (epoch, time) = first.map_or((0, -1), |header| (header.producer_epoch, header.max_timestamp));
-        let batch =
-            BatchBuilder::new(one.last_offset).leader_epoch(epochs.epoch_of(one.last_offset).unwrap_or(-1));
-        let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
-        ottla_records::batches(marker(batch, (one.producer_id, epoch), end, time)).next()?.ok()
-    };
-    Ok(aborted.iter().filter_map(build).collect())
 }

@@ -151,11 +151,7 @@ fn offer_to_cut(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bo
     {
         return Ok(false);
     }
-    let markers = ottla_replica_manager::abort_markers(
-        log,
-        ranges[0].offsets.start..ranges[ranges.len() - 1].offsets.end,
-    )?;
-    log.cut_out(ranges, &markers)
+    log.cut_out(ranges)
         .map_err(|fault| anyhow!("Cannot cut the damage out of {}: {fault}", path.display()))?;
     writeln!(io::stdout(), "{name}: cut the damage out of {}", path.display())?;
     Ok(true)

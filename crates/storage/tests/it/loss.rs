@@ -203,6 +203,17 @@ fn keeps_offloaded_segment_when_the_bucket_may_lack_it() {
 }
 
 #[test]
+fn keeps_all_segments_when_a_lost_one_is_restored() {
+    let files = closed();
+    let backup = fs::read(segment(&files, 3)).expect("reads");
+    damage(&files, 3, None);
+    drop(reopen(&files));
+    fs::write(segment(&files, 3), backup).expect("restores");
+    let (_dir, log) = reopen(&files);
+    assert_eq!(log.reader().batches_from(0).map_while(Result::ok).count(), 10);
+}
+
+#[test]
 fn prepends_again_when_a_crash_has_come_before_the_head() {
     let files = closed();
     for base in [0, 3] {

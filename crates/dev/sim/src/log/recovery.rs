@@ -2,7 +2,7 @@
 //!
 //! Simulates `recover.rs` and `rebuild.rs` of `ottla-storage`.
 
-use ottla_replica_core::recovery::{Expected, Gaps, Loss, Segment, judge};
+use ottla_replica_core::recovery::{Expected, Gaps, Loss, Segment, holes, judge};
 use ottla_types::Offset;
 
 use super::{File, Log};
@@ -22,7 +22,8 @@ impl Log {
             None => Gaps::NormalUpTo(0),
         };
         let found: Vec<Segment> = self.files.iter().map(|file| self.verify(file)).collect();
-        let judgement = judge(&Expected { start: self.start, synced, gaps }, &found);
+        let expected = Expected { start: self.start, synced, gaps };
+        let judgement = judge(&expected, &found);
         self.files.truncate(judgement.keep);
         if unclean && env.has(PlantedFault::DropLastSegment) {
             self.files.pop();
@@ -37,6 +38,11 @@ impl Log {
         self.recovery_point = synced.clamp(self.start, end);
         let loss = if env.has(PlantedFault::HideLoss) { None } else { judgement.loss };
         self.loss = Loss::merge(self.loss, loss, end);
+        if !env.has(PlantedFault::SkipSubstitutes) {
+            let mut holes = holes(&expected, &found[..judgement.keep]);
+            holes.retain(|hole| hole.start > self.first_offset());
+            self.replace_lost_markers(holes);
+        }
         if self.checkpoint.is_some() || loss.is_some() {
             self.accept_gaps();
             self.checkpoint_recovery_point();

@@ -68,6 +68,8 @@ impl Log {
         let is_remote = |batch: &Batch| batch.facts.last_offset < head.local_start;
         let local = self.batches.partition_point(is_remote);
         self.batches.splice(..local, remote.iter().filter(|it| is_remote(it)).cloned());
+        let first = self.read(head.local_start, self.end, 1).pop();
+        self.replace_lost_markers(first.map(|first| head.local_start..first.facts.base_offset));
     }
 
     /// Notes the leader's batches before the local log, right after [`start_from`](Self::start_from).

@@ -28,6 +28,7 @@ mod facts;
 mod groups;
 mod holes;
 mod losses;
+mod markers;
 mod ownership;
 mod partition;
 mod reports;
@@ -152,6 +153,7 @@ impl Oracle {
                     self.ownership.led(now, node, *epoch);
                 }
                 self.led(node, *tp, *epoch, disks)?;
+                self.keeps_outcomes(node, *tp, disks)?;
                 self.inherited(node, *tp, *epoch, *high_watermark, disks)
             }
             Note::HighWatermark { tp, epoch, leads, from, to } => {

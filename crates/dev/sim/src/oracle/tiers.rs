@@ -272,7 +272,7 @@ fn check_served(node: NodeId, tp: TopicPartitionId, batch: &Batch, log: &Log) ->
     let offset = batch.facts.last_offset;
     let served = batch.entry(offset);
     let own = log.entry(offset);
-    if own.is_some() && served != own {
+    if own.is_some() && served != own && !batch.facts.is_substitute() {
         let what = format!("{tp:?}: node {node} serves {served:?} at {offset}; its log had {own:?}");
         return wrong("remote-reads-keep-lineage", what);
     }

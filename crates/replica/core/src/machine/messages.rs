@@ -90,9 +90,8 @@ pub enum Event {
         holes: Holes,
         /// Log start of the leader.
         log_start: Offset,
-        /// True if this replica is in sync or eligible to lead, by metadata that has the leader's epoch. Also
-        /// true if it [may lose a marker](super::Partition::may_lose_marker).
-        keeps_log: bool,
+        /// True if this replica is in sync or eligible to lead, by metadata that has the leader's epoch.
+        is_eligible: bool,
     },
     /// The leader's log does not contain the end offset of this log.
     OutOfRange {

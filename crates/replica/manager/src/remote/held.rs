@@ -5,6 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use ottla_records::{Batch, BatchBuilder, Stamped};
 use ottla_replica_core::{
     BatchInfo, Doubt, Effects, Event, HeldLog, Marker, ProducerTable, RemoteHead, TransactionEnd,
+    recovery::{LostMarkers, Outcomes, Substitutes},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -145,11 +146,19 @@ pub fn filler(head: &RemoteHead, end: Offset, time: Millis) -> Option<Vec<Stampe
         return Some(Vec::new());
     }
     let (epoch, _) = head.epochs.latest()?;
-    let mut batches = aborts(&head.producers, head.local_start, epoch, time)?;
-    let next = batches.last().map_or(head.local_start, |last| last.header.next_offset());
-    if next < end {
-        let empty = BatchBuilder::new(0).last_offset(end - next - 1).build();
-        batches.push(Batch::parse(&empty, 0).ok()?.stamp(next, epoch));
+    let lost = LostMarkers::new(&head.producers, Some(head.local_start..end));
+    let Substitutes { by_hole, undecided } = lost.decide(&Outcomes::default());
+    let markers = by_hole.concat();
+    let free = markers.first().map_or(end, |first| first.batch.base_offset) - head.local_start;
+    let mut batches = Vec::new();
+    if free > 0 {
+        let empty = BatchBuilder::new(0).last_offset(free - 1).build();
+        batches.push(Batch::parse(&empty, 0).ok()?.stamp(head.local_start, epoch));
     }
-    (next <= end).then_some(batches)
+    for mut marker in markers {
+        // The snapshot of a copy may lack the producer's batches, and so their time.
+        marker.batch.max_timestamp = time;
+        batches.push(marker.stamped(epoch));
+    }
+    undecided.is_empty().then_some(batches)
 }

@@ -1,4 +1,4 @@
-//! Puts a segment before a log that has lost its first files (docs/adr/0069).
+//! Puts a segment in the place of lost files (docs/adr/0069).
 
 use std::{fs, sync::Arc};
 
@@ -23,6 +23,18 @@ impl Log {
         }
         // A crash may have left the file of an earlier attempt.
         self.delete_below_start()?;
+        self.insert_segment(batches)?;
+        let mut state = self.reader.state.write();
+        state.log_start = base;
+        epochs::truncate_from_start(&mut state.epochs, start);
+        state.epochs_changed = true;
+        Ok(())
+    }
+
+    /// Writes and syncs a segment whose offsets the log lacks. The batches must reach up to the next segment.
+    /// An empty segment with the same base offset is replaced.
+    pub(crate) fn insert_segment(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+        let Some(base) = batches.first().map(|first| first.header.base_offset) else { return Ok(()) };
         let reader = &self.reader;
         let mut segment = Segment::new(base, reader.shared.clock.wall().0);
         let mut index = Index::default();
@@ -30,8 +42,14 @@ impl Log {
             batches.iter().all(|it| segment.note(&mut index, &it.header, self.config.index_interval_bytes));
         let _locks = (reader.shared.checkpointing.lock(), reader.syncing.lock());
         let end = batches.last().map(|last| last.header.next_offset());
-        if !fits || end != Some(reader.state.read().segments[0].base) {
-            return Err(Fault::OutOfOrder { path: reader.path(), given: base, log_end: start });
+        let is_next = |other: &&Segment| other.base > base || (other.base == base && other.size > 0);
+        let next = reader.state.read().segments.iter().find(is_next).map(|next| next.base);
+        if !fits || end != next {
+            return Err(Fault::OutOfOrder {
+                path: reader.path(),
+                given: base,
+                log_end: next.unwrap_or(base),
+            });
         }
         *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index));
 
@@ -45,11 +63,10 @@ impl Log {
         sync_path(&reader.path())?;
 
         let mut state = reader.state.write();
-        state.segments.insert(0, segment);
-        state.log_start = base;
+        state.segments.retain(|other| other.base != base);
+        let place = state.segments.partition_point(|other| other.base < base);
+        state.segments.insert(place, segment);
         state.truncations = state.truncations.wrapping_add(1);
-        epochs::truncate_from_start(&mut state.epochs, start);
-        state.epochs_changed = true;
         Ok(())
     }
 }

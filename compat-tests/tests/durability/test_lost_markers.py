@@ -1,0 +1,129 @@
+"""Transactions keep their outcomes if their markers are lost (docs/adr/0069)."""
+
+import shutil
+
+import pytest
+
+from harness.checks.chaos import reassign
+from harness.clients import rdkafka
+from harness.disks import checks, rot
+from harness.disks.client import Client
+from harness.wire import markers
+from harness.wire.raw import build_batch
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")
+
+SETTINGS = rot.COLD | rot.NO_SCRUB | markers.UNVERIFIED | {"min.insync.replicas": "1"}
+STORE, PARTITION = "__cluster_metadata-2147483647", ("t", 0)
+#: The steps in each segment. A letter is a producer, which writes a sequence, commits (+) or aborts (-).
+SEGMENTS = ("a0 b0 c0 d0 e0", "a- b+ e+ f0 f- g0 g+", "a1 a+ b1 b- c1 c+ d1 d- f1 f+")
+#: The committed records without the second segment, and with it.
+REST, ALL = "b0 c0 e0 a1 c1 f1", "b0 c0 e0 g0 a1 c1 f1"
+
+
+def write(machines, replicas: list[int], segments=SEGMENTS) -> Client:
+    client = Client(machines)
+    client.create("t", [replicas], {"internal.segment.bytes": "3000"})
+    checks.until_in_sync(machines, client, {"t"})
+    for segment in segments:
+        client.produce(PARTITION, build_batch([b" " * 1500]))
+        for name, step in segment.split():
+            if step.isdigit():
+                client.insist(PARTITION, *markers.record("t", ord(name), int(step), b"", (name + step).encode()))
+            else:
+                client.insist(PARTITION, *markers.marker("t", ord(name), step == "+"))
+    client.produce(PARTITION, build_batch([b" "]))
+    return client
+
+
+def committed(node) -> str:
+    found = rdkafka.read_all(node.bootstrap, "t", isolation_level="read_committed")
+    return " ".join(message.value().decode() for message in found if message.value().strip())
+
+
+def test_keeps_outcomes_when_a_segment_is_lost_and_restored(tmp_path):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        write(machines, [1])
+        machines.terminate(node := machines.nodes[1])
+        file = node.segments("t")[1]
+        backup = file.read_bytes()
+        file.unlink()
+        machines.boot()
+        assert committed(node) == REST
+        machines.terminate(node)
+        file.write_bytes(backup)
+        machines.boot()
+        assert committed(node) == ALL
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("restored", "expected"), [(1, "b0 a1 b2"), (2, "c0 a1 b2")], ids=["first", "second"])
+def test_hides_aborted_records_when_half_a_hole_is_restored(tmp_path, restored, expected):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        write(machines, [1], ["a0 b0", "a- b+ b1", "b- c0 c+", "a1 a+ b2 b+"])
+        machines.terminate(node := machines.nodes[1])
+        files = node.segments("t")
+        backup = files[restored].read_bytes()
+        for file in files[1:3]:
+            file.unlink()
+        machines.boot()
+        assert committed(node) == "b0 a1 b2"
+        machines.terminate(node)
+        files[restored].write_bytes(backup)
+        machines.boot()
+        assert committed(node) == expected
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_store", [True, False], ids=["known", "unknown"])
+def test_new_replica_agrees_when_the_leader_has_a_hole(tmp_path, has_store):
+    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+        (old, new), expected = machines.brokers, REST if has_store else "a1 c1 f1"
+        write(machines, [2])
+        machines.terminate(old)
+        old.segments("t")[1].unlink()
+        if not has_store:
+            shutil.rmtree(old.data / STORE)
+        machines.boot()
+        assert committed(old) == expected
+        machines.kill(old)
+        machines.boot()
+        assert committed(old) == expected
+        reassign(machines, "t", {0: [3]})
+        machines.until("the move", lambda: not old.segments("t"))
+        assert committed(new) == expected
+        machines.terminate(new)
+        shutil.rmtree(new.data / STORE)
+        machines.boot()
+        assert committed(new) == expected
+
+
+@pytest.mark.long
+def test_drops_substitutes_when_the_leader_is_complete(tmp_path):
+    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+        (leader, follower), client = machines.brokers, write(machines, [2, 3])
+        machines.terminate(follower)
+        follower.segments("t")[1].unlink()
+        machines.boot()
+        machines.until_logged(follower, "has fetched its lost records")
+        checks.until_in_sync(machines, client, {"t"})
+        machines.until("the end of the kept segments", lambda: not list(follower.data.glob("*-stray")))
+        machines.terminate(leader)
+        assert committed(follower) == ALL
+
+
+@pytest.mark.long
+def test_keeps_outcomes_when_a_commit_marker_is_cut(tmp_path):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        write(machines, [1])
+        machines.terminate(node := machines.nodes[1])
+        # The last byte of the producer id in "b+".
+        spot = rot.spots(node.segments("t")[1])[2]
+        rot.flip(spot.file, spot.position + 50)
+        assert node.storage("check", "--cut", "--yes", str(node.data)).returncode == 0
+        machines.boot()
+        assert committed(node) == ALL
+        machines.terminate(node)
+        shutil.rmtree(node.data / STORE)
+        machines.boot()
+        assert committed(node) == ALL
