@@ -375,6 +375,37 @@ def test_log_names_denied_client(guarded):
     until("the line", lambda: client.ask("DeleteGroups", 2, {"GroupsNames": ["secret"]}) and line in broker.log)
 
 
+@pytest.mark.parametrize("api, version", [("Produce", 9), ("Fetch", 12), ("AddPartitionsToTxn", 3)])
+def test_log_counts_partitions_when_topic_is_denied(guarded, api, version):
+    broker, administrator, _ = guarded
+    batches = [{"Index": index, "Records": build_batch([b"a"])} for index in range(3)]
+    body = {
+        "Produce": {"Acks": 1, "TopicData": [{"Name": "t", "PartitionData": batches}]},
+        "Fetch": {"Topics": [{"Topic": "t", "Partitions": [{"Partition": index} for index in range(3)]}]},
+        "AddPartitionsToTxn": {
+            "V3AndBelowTransactionalId": "x",
+            "V3AndBelowTopics": [{"Name": "t", "Partitions": [0, 1, 2]}],
+        },
+    }[api]
+    line = f"Topic:LITERAL:t for request = {api} with resourceRefCount = 3 "
+    with stranger(broker) as client, granted(administrator, [acl("write", "transactional-id", "x")]) as grant:
+        grant()
+        until("the line", lambda: client.ask(api, version, body) and line in broker.log)
+
+
+@pytest.mark.parametrize("api, version", [("OffsetCommit", 8), ("TxnOffsetCommit", 3)])
+def test_merges_commits_when_denied_topic_is_named_twice(guarded, api, version):
+    broker, administrator, _ = guarded
+    body = {"GroupId": "g", "Topics": [{"Name": "t", "Partitions": [{"PartitionIndex": 0}]}] * 2}
+    body |= {"TransactionalId": "x"} if api == "TxnOffsetCommit" else {}
+    acls = [acl("write", "transactional-id", "x"), acl("read", "group", "g")]
+    codes = lambda topics: [[one["ErrorCode"] for one in topic["Partitions"]] for topic in topics]
+    with stranger(broker) as client, granted(administrator, acls) as grant:
+        for _ in acls:
+            grant()
+        until("one entry", lambda: codes(client.ask(api, version, body)["Topics"]) == [[29, 29]])
+
+
 def test_denied_producer_without_acks_is_disconnected(guarded):
     client = stranger(guarded[0])
     client.send(requests.produce(9, "t", build_batch([b"a"]), Acks=0))

@@ -160,6 +160,13 @@ def test_assigns_topic_when_it_matches_later(group, source):
     settle([member], partitions(source) | partitions(early) | partitions(late))
 
 
+def test_names_the_mistake_when_regex_is_malformed(group):
+    for regex, words in [("*a", "repetition operator"), ("[z-a]", "invalid character class range")]:
+        start, mistake = matching(group, regex).try_join()["ErrorMessage"].split(": ", 1)
+        assert start == f"SubscribedTopicRegex `{regex}` is not a valid regular expression"
+        assert words in mistake
+
+
 @pytest.mark.only("ottla", reason="Kafka does not limit the length")
 def test_refuses_regex_when_it_is_above_4096_bytes(group):
     # A class of characters is cheap, so only the length counts.

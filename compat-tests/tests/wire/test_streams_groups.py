@@ -141,6 +141,20 @@ def test_refuses_heartbeat_when_tasks_are_invalid(group, source):
         assert member.send(**fields)["ErrorCode"] == INVALID_REQUEST, fields
 
 
+def test_names_first_mistake_when_heartbeat_has_several(group, source):
+    member = Streams(group, "a", [source])
+    for fields, text in [
+        ({"MemberId": ""}, "MemberId can't be empty."),
+        ({"RackId": ""}, "RackId can't be empty."),
+        ({"RebalanceTimeoutMs": -1}, "RebalanceTimeoutMs must be provided in first request."),
+        ({"MemberEpoch": -2}, "InstanceId can't be null."),
+        ({"MemberEpoch": -3}, "MemberEpoch is -3, but must be greater than or equal to -2."),
+        ({"MemberEpoch": 1}, "If one task-type is non-null, all must be non-null."),
+        ({"Topology": None}, "StandbyTasks must be empty when (re-)joining."),
+    ]:
+        assert error(member.try_join(StandbyTasks=None, **fields)) == (INVALID_REQUEST, text)
+
+
 # ---- statuses and configs
 
 

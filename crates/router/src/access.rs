@@ -76,7 +76,12 @@ impl RequestContext {
     /// True if the client may do the operation on the resource. Logs a denial.
     #[must_use]
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.decide(operation, resource, true)
+        self.allows_uses(operation, resource, 1)
+    }
+
+    /// Checks like [`allows`](Self::allows), for several uses at once. The log has their number.
+    pub(crate) fn allows_uses(&self, operation: Operation, resource: Resource<'_>, uses: usize) -> bool {
+        self.decide(operation, resource, uses, true)
     }
 
     /// Checks like [`allows`](Self::allows). The error is Kafka's code for the kind of resource.
@@ -94,7 +99,7 @@ impl RequestContext {
     /// that the client did not cause, such as which topics of a list it sees.
     #[must_use]
     pub fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.decide(operation, resource, false)
+        self.decide(operation, resource, 1, false)
     }
 
     /// True if the client was granted ClusterAction. `allow.everyone.if.no.acl.found` does not count.
@@ -106,10 +111,10 @@ impl RequestContext {
         })
     }
 
-    fn decide(&self, operation: Operation, resource: Resource<'_>, is_asked_for: bool) -> bool {
+    fn decide(&self, operation: Operation, resource: Resource<'_>, uses: usize, is_asked_for: bool) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         let verdict = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);
-        let line = Line { ctx: self, allowed: verdict.allowed, operation, resource, rule: &verdict };
+        let line = Line { ctx: self, allowed: verdict.allowed, operation, resource, uses, rule: &verdict };
         match (verdict.allowed, is_asked_for) {
             (false, true) => info!(target: LOGGER, "{line}"),
             (true, true) => debug!(target: LOGGER, "{line}"),
@@ -194,16 +199,17 @@ struct Line<'a> {
     allowed: bool,
     operation: Operation,
     resource: Resource<'a>,
+    uses: usize,
     rule: &'a dyn fmt::Display,
 }
 
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { ctx, allowed, operation, resource, rule } = self;
+        let Self { ctx, allowed, operation, resource, uses, rule } = self;
         write!(
             f,
             "Principal = {} is {} operation = {operation} from host = {} on resource = {}:LITERAL:{} for request = {} with \
-             resourceRefCount = 1 based on rule {rule}",
+             resourceRefCount = {uses} based on rule {rule}",
             ctx.principal,
             if *allowed { "Allowed" } else { "Denied" },
             java_address(&ctx.peer.ip()),
@@ -253,6 +259,7 @@ mod tests {
             allowed: false,
             operation,
             resource: Resource::topic("t"),
+            uses: 1,
             rule: &"DefaultDeny",
         };
         assert_eq!(

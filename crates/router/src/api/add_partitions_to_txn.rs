@@ -27,6 +27,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::pending::all,
     coordinators::transactions::{error_for_client, producer},
+    repeats::merge_repeats,
     text::shared,
 };
 
@@ -138,10 +139,12 @@ fn refuse_topics(
     image: &Image,
     request: &AddPartitionsToTxnRequest,
 ) -> Option<AddPartitionsToTxnResponse> {
-    let may_write =
-        |name: &str| !is_protected_topic(name) && ctx.allows(Operation::Write, Resource::topic(name));
+    let may_write = |topic: &AddPartitionsToTxnTopic| {
+        !is_protected_topic(&topic.name)
+            && ctx.allows_uses(Operation::Write, Resource::topic(&topic.name), topic.partitions.len())
+    };
     let topics = &request.v3_and_below_topics;
-    let denied: Vec<bool> = topics.iter().map(|topic| !may_write(topic.name.as_str())).collect();
+    let denied: Vec<bool> = topics.iter().map(|topic| !may_write(topic)).collect();
     if !denied.contains(&true) {
         return None;
     }
@@ -162,7 +165,7 @@ fn refuse(
     request: &AddPartitionsToTxnRequest,
     errors: Outcome<Vec<ErrorCode>>,
 ) -> AddPartitionsToTxnResponse {
-    let results = results(&request.v3_and_below_topics, ctx.api_version, errors);
+    let results = results(&request.v3_and_below_topics, ctx.api_version, false, errors);
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results)
 }
 
@@ -172,7 +175,7 @@ fn response(
     outcomes: Vec<Outcome<Vec<ErrorCode>>>,
 ) -> AddPartitionsToTxnResponse {
     let results = transactions.into_iter().zip(outcomes).map(|(transaction, outcome)| {
-        let topics = results(&transaction.topics, version, outcome);
+        let topics = results(&transaction.topics, version, transaction.verify_only, outcome);
         (transaction.transactional_id, topics)
     });
     let response = AddPartitionsToTxnResponse::default();
@@ -189,12 +192,17 @@ fn response(
 fn results(
     topics: &[AddPartitionsToTxnTopic],
     version: i16,
+    verifies: bool,
     outcome: Outcome<Vec<ErrorCode>>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let (errors, for_all) = match outcome {
         Ok(errors) => (errors, ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error) => (Vec::new(), error),
     };
+    // Kafka merges repeats only if each partition has its own result.
+    let merges = verifies
+        || errors.contains(&ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        || errors.contains(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     let mut errors = errors.into_iter();
     let mut partition = |index: &i32| {
         let error = error_for_client(errors.next().unwrap_or(for_all), knows_fenced(version));
@@ -207,7 +215,22 @@ fn results(
             .with_name(topic.name.clone())
             .with_results_by_partition(topic.partitions.iter().map(&mut partition).collect())
     };
-    topics.iter().map(topic).collect()
+    let results = topics.iter().map(topic);
+    if merges { merged(results) } else { results.collect() }
+}
+
+/// Returns each topic and each partition once.
+fn merged(topics: impl Iterator<Item = AddPartitionsToTxnTopicResult>) -> Vec<AddPartitionsToTxnTopicResult> {
+    let mut topics = merge_repeats(
+        topics.filter(|topic| !topic.results_by_partition.is_empty()),
+        |topic| topic.name.clone(),
+        |first, repeat| first.results_by_partition.extend(repeat.results_by_partition),
+    );
+    for topic in &mut topics {
+        topic.results_by_partition.sort_by_key(|result| result.partition_index);
+        topic.results_by_partition.dedup_by_key(|result| result.partition_index);
+    }
+    topics
 }
 
 #[cfg(test)]

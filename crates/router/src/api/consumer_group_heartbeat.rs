@@ -16,6 +16,7 @@ use ottla_coordinator_manager::groups::{
 use ottla_net::blocking::Computations;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
+use regex_syntax::ast::parse::Parser;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -61,18 +62,26 @@ fn may_lack_member_id(version: i16) -> bool {
 
 fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
     let regex = request.subscribed_topic_regex.as_ref().map(shared);
-    let is_invalid = |regex: &str| !regex.is_empty() && PATTERNS.run(|| Pattern::new(regex).is_none());
+    let pattern = regex.as_deref().filter(|regex| !regex.is_empty());
     let topics = request.subscribed_topic_names.as_ref();
     ConsumerHeartbeat {
         member: member_heartbeat!(ctx, request),
         may_lack_member_id: may_lack_member_id(ctx.api_version),
         topics: topics.map(|names| Arc::new(names.iter().map(|name| shared(name)).collect())),
-        has_invalid_regex: regex.as_deref().is_some_and(is_invalid),
+        regex_mistake: pattern.and_then(|pattern| PATTERNS.run(|| mistake(pattern))),
         regex,
         assignor: request.server_assignor.as_ref().map(shared),
         owned: owned(request),
         may_describe: topic_filter(ctx),
     }
+}
+
+/// Returns the reason if a pattern is refused.
+fn mistake(pattern: &str) -> Option<Arc<str>> {
+    Pattern::new(pattern).is_none().then(|| match Parser::new().parse(pattern) {
+        Err(error) => error.kind().to_string().into(),
+        Ok(_) => "it is too long or too costly, or has an unsupported class or flag".into(),
+    })
 }
 
 fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
@@ -146,7 +155,7 @@ mod tests {
     fn marks_regex_when_it_does_not_compile() {
         let is_invalid = |regex: &str| {
             let request = Request::default().with_subscribed_topic_regex(Some(wire(regex)));
-            heartbeat(&context(68, 1), &request).has_invalid_regex
+            heartbeat(&context(68, 1), &request).regex_mistake.is_some()
         };
         assert_eq!(["", "orders.*", "("].map(is_invalid), [false, false, true]);
     }

@@ -42,7 +42,7 @@ use self::{
     searches::{Search, Searches},
 };
 use crate::{
-    Authorization, Handler, RawRequest, Reply, RequestContext, Services, topics::topic_key::TopicKey,
+    Authorization, Handler, RawRequest, Reply, RequestContext, Services, repeats::merge_repeats,
     topics::topic_ref::TopicRef,
 };
 
@@ -123,18 +123,21 @@ impl ListOffsets {
             (-2, _) => Isolation::AnyReplica,
             _ => Isolation::Replica,
         };
-        let twice = named_twice(&request);
-        // As in Kafka, topics without partitions are not in the response.
-        let topics = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
+        // As in Kafka, the response has each topic once, and no topic without partitions.
+        let topics = merge_repeats(
+            request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()),
+            |topic| topic.name.clone(),
+            |first, repeat| first.partitions.extend(repeat.partitions),
+        );
         let mut searches = Vec::new();
-        let topics = topics.enumerate().map(|(at, topic)| {
+        let topics = topics.into_iter().enumerate().map(|(at, topic)| {
             let hosted = self.replicas.topic(&topic.name);
-            let key = TopicKey::from(topic.name.clone());
+            let twice = named_twice(&topic.partitions);
             let mut answered = HashSet::new();
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let index = partition.partition_index;
-                let found = if twice.contains(&(key.clone(), index)) {
+                let found = if twice.contains(&index) {
                     if !answered.insert(index) {
                         continue;
                     }
@@ -214,15 +217,10 @@ fn has_leader_epoch(version: i16) -> bool {
 }
 
 /// Returns the partitions that a request names more than once.
-fn named_twice(request: &ListOffsetsRequest) -> HashSet<(TopicKey, i32)> {
+fn named_twice(partitions: &[ListOffsetsPartition]) -> HashSet<i32> {
     let mut seen = HashSet::new();
-    let mut twice = HashSet::new();
-    for topic in &request.topics {
-        let key = TopicKey::from(topic.name.clone());
-        let partitions = topic.partitions.iter().map(|partition| (key.clone(), partition.partition_index));
-        twice.extend(partitions.filter(|partition| !seen.insert(partition.clone())));
-    }
-    twice
+    let indexes = partitions.iter().map(|partition| partition.partition_index);
+    indexes.filter(|index| !seen.insert(*index)).collect()
 }
 
 fn refuse_all(request: ListOffsetsRequest, code: ErrorCode) -> ListOffsetsResponse {

@@ -25,6 +25,7 @@ use ottla_types::{ErrorCode, TopicId};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::groups::committed,
+    repeats::merge_repeats,
     text::shared,
     topics::topic_ref::{TopicRef, take_refused},
 };
@@ -53,6 +54,7 @@ impl Handler for OffsetCommit {
         });
         Authorization::without(denied, |response: &mut OffsetCommitResponse, denied| {
             response.topics.extend(denied.into_iter().flat_map(|(topic, code)| refused(&[topic], code)));
+            merge_topics(response);
         })
     }
 
@@ -60,6 +62,7 @@ impl Handler for OffsetCommit {
         let version = ctx.api_version;
         let (topics, mut response) = sort_out(&self.image.load(), has_topic_ids(version), &request.topics);
         if topics.is_empty() {
+            merge_topics(&mut response);
             return Reply::Now(response);
         }
         let commit = Commit {
@@ -163,11 +166,26 @@ fn commit(partition: &OffsetCommitRequestPartition) -> CommitPartition {
 pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<OffsetCommitAnswer>) {
     let answer =
         outcome.unwrap_or_else(|error| OffsetCommitAnswer { error, topics: Vec::new(), first_of: None });
+    let has_refusals = response.topics.iter().any(|topic| {
+        topic.partitions.is_empty() || topic.partitions.iter().any(|partition| partition.error_code != OPEN)
+    });
     let mut codes = answer.topics.into_iter().flatten();
     let partitions = response.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut());
     for open in partitions.filter(|partition| partition.error_code == OPEN) {
         open.error_code = codes.next().unwrap_or(answer.error).0;
     }
+    if has_refusals {
+        merge_topics(response);
+    }
+}
+
+/// Joins the entries of each topic. Kafka does so only if it refuses a part without asking the coordinator.
+pub(super) fn merge_topics(response: &mut OffsetCommitResponse) {
+    response.topics = merge_repeats(
+        std::mem::take(&mut response.topics),
+        |topic| (topic.topic_id, topic.name.clone()),
+        |first, repeat| first.partitions.extend(repeat.partitions),
+    );
 }
 
 #[cfg(test)]

@@ -144,7 +144,7 @@ impl Handler for Produce {
         let by_id = uses_ids(ctx.api_version);
         let refused = take_refused(&mut request.topic_data, |topic| {
             let named = TopicRef::new(by_id, TopicId(topic.topic_id), &topic.name);
-            named.check(ctx, Operation::Write, &image)
+            named.check_uses(ctx, Operation::Write, &image, topic.partition_data.len())
         });
         let refuse = |(topic, code)| {
             refuse_all(ProduceRequest::default().with_topic_data(vec![topic]), code, None).responses

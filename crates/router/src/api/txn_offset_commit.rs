@@ -26,13 +26,14 @@ use ottla_replica_manager::{ReplicaManager, Verification};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicId};
 
-use super::offset_commit::{fill_in, refused, sort_out};
+use super::offset_commit::{fill_in, merge_topics, refused, sort_out};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::{committed, wait_for_commit},
         transactions::{join, producer},
     },
+    repeats::merge_repeats,
     text::shared,
     topics::topic_ref::{TopicRef, take_refused},
 };
@@ -103,9 +104,12 @@ impl Handler for TxnOffsetCommit {
             named.check(ctx, Operation::Read, &image)
         });
         Authorization::without(denied, move |response: &mut TxnOffsetCommitResponse, denied| {
-            response
-                .topics
-                .extend(denied.into_iter().flat_map(|(topic, code)| refuse(&[topic], code).topics));
+            let denied = denied.into_iter().flat_map(|(topic, code)| refuse(&[topic], code).topics);
+            response.topics = merge_repeats(
+                std::mem::take(&mut response.topics).into_iter().chain(denied),
+                |topic| (topic.topic_id, topic.name.clone()),
+                |first, repeat| first.partitions.extend(repeat.partitions),
+            );
         })
     }
 
@@ -114,6 +118,7 @@ impl Handler for TxnOffsetCommit {
         let topics: Vec<_> = request.topics.iter().map(as_offset_commit).collect();
         let (topics, mut response) = sort_out(&self.replicas.image(), has_topic_ids(version), &topics);
         if topics.is_empty() {
+            merge_topics(&mut response);
             return Reply::Now(to_wire(version, response));
         }
         if request.group_id.is_empty() {

@@ -44,11 +44,25 @@ impl<'a> TopicRef<'a> {
         operation: Operation,
         image: &Image,
     ) -> Result<(), ErrorCode> {
+        self.check_uses(ctx, operation, image, 1)
+    }
+
+    /// Checks like [`check`](Self::check), for several partitions at once. The log has their number.
+    pub(crate) fn check_uses(
+        self,
+        ctx: &RequestContext,
+        operation: Operation,
+        image: &Image,
+        uses: usize,
+    ) -> Result<(), ErrorCode> {
         let name = match self {
             Self::Name(name) => name,
             Self::Id(_) => &self.find(image)?.name,
         };
-        ctx.check(operation, Resource::topic(name))
+        match ctx.allows_uses(operation, Resource::topic(name), uses) {
+            true => Ok(()),
+            false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        }
     }
 
     /// Finds the topic among this broker's replicas.

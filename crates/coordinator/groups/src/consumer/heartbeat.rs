@@ -70,10 +70,10 @@ impl ConsumerGroup {
         }
         self.admit(turn, &beat.member, beat.owned.as_ref())?;
         if let Some(regex) = beat.regex.as_ref()
-            && beat.has_invalid_regex
+            && let Some(mistake) = &beat.regex_mistake
         {
             let message = format!(
-                "SubscribedTopicRegex `{}` is not a valid regular expression: it is malformed or too costly.",
+                "SubscribedTopicRegex `{}` is not a valid regular expression: {mistake}.",
                 &regex[..regex.floor_char_boundary(1024)]
             );
             return Err(ApiError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message));

@@ -9,7 +9,7 @@ use super::{
     StreamsHeartbeat,
 };
 use crate::{
-    modern::{AWAY_EPOCH, MemberAnswer, ModernTimer},
+    modern::{AWAY_EPOCH, MemberAnswer, MemberHeartbeat, ModernTimer},
     turn::Turn,
 };
 
@@ -25,11 +25,23 @@ fn status(code: StatusCode, detail: impl Into<Arc<str>>) -> Status {
 }
 
 impl StreamsHeartbeat {
+    /// Checks the fields that Kafka checks before the lists of tasks.
+    ///
+    /// # Errors
+    /// `INVALID_REQUEST` with the first mistake.
+    pub fn check_member(member: &MemberHeartbeat) -> Result<(), ApiError> {
+        member.check(true)?;
+        let epoch = member.member_epoch;
+        if epoch < AWAY_EPOCH {
+            return Err(invalid(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.")));
+        }
+        Ok(())
+    }
+
     /// Checks the request by itself.
     pub(crate) fn check(&self) -> Result<(), ApiError> {
-        self.member.check(true)?;
+        Self::check_member(&self.member)?;
         let joins = self.member.joins();
-        let epoch = self.member.member_epoch;
         match (self.owned.as_ref().map(BTreeSet::first), &self.topology) {
             (None, _) if joins => Err(invalid("ActiveTasks must be empty when (re-)joining.")),
             (Some(Some(task)), _) if joins => {
@@ -37,9 +49,6 @@ impl StreamsHeartbeat {
             }
             (_, None) if joins => Err(invalid("Topology must be non-null when (re-)joining.")),
             (_, Some(topology)) if joins => topology.check(),
-            _ if epoch < AWAY_EPOCH => {
-                Err(invalid(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.")))
-            }
             (_, Some(_)) => Err(invalid("Topology can only be provided when (re-)joining.")),
             (_, None) => Ok(()),
         }

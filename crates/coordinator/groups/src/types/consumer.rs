@@ -89,8 +89,8 @@ pub struct ConsumerHeartbeat {
     pub topics: Option<Arc<BTreeSet<Arc<str>>>>,
     /// A regular expression for further topics; empty for none.
     pub regex: Option<Arc<str>>,
-    /// True if `ottla_config::Pattern` refuses `regex`. The caller compiles it, without the shard's lock.
-    pub has_invalid_regex: bool,
+    /// The reason if `ottla_config::Pattern` refuses `regex`. The caller compiles it, outside the lock.
+    pub regex_mistake: Option<Arc<str>>,
     /// The name of the assignor that the member prefers.
     pub assignor: Option<Arc<str>>,
     /// The partitions that the member uses.

@@ -100,15 +100,10 @@ pub(super) fn allowed(
         return vec![may_follow.then_some(()).ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED); wanted.len()];
     }
     let mut allowed: Vec<Result<(), ErrorCode>> = Vec::with_capacity(wanted.len());
-    for (at, one) in wanted.iter().enumerate() {
-        // Partitions of one topic usually follow each other, so they share one check.
-        let before = at.checked_sub(1).map(|before| &wanted[before].key);
-        let is_same =
-            before.is_some_and(|before| before.topic_id == one.key.topic_id && before.topic == one.key.topic);
-        allowed.push(match is_same {
-            true => allowed[at - 1],
-            false => terms.topic(&one.key).check(ctx, Operation::Read, image),
-        });
+    // Partitions of one topic usually follow each other, so they share one check.
+    for run in wanted.chunk_by(|a, b| a.key.topic_id == b.key.topic_id && a.key.topic == b.key.topic) {
+        let result = terms.topic(&run[0].key).check_uses(ctx, Operation::Read, image, run.len());
+        allowed.extend(std::iter::repeat_n(result, run.len()));
     }
     allowed
 }

@@ -35,11 +35,17 @@ pub(super) fn heartbeat(ctx: &RequestContext, request: &Request) -> Result<Strea
     if let Some(topology) = &request.topology {
         check_topics(ctx, topology)?;
     }
+    let member = member_heartbeat!(ctx, request);
+    let owned = owned(request);
+    if owned.is_err() {
+        // As in Kafka, a mistake in the member's own fields is named first.
+        StreamsHeartbeat::check_member(&member)?;
+    }
     let endpoint = request.user_endpoint.as_ref();
     Ok(StreamsHeartbeat {
-        member: member_heartbeat!(ctx, request),
+        member,
         endpoints_epoch: request.endpoint_information_epoch,
-        owned: owned(request)?,
+        owned: owned?,
         topology: request.topology.as_ref().map(topology).transpose()?.map(Arc::new),
         process_id: request.process_id.as_ref().map(shared),
         endpoint: endpoint.map(|endpoint| Endpoint { host: shared(&endpoint.host), port: endpoint.port }),
@@ -226,6 +232,7 @@ mod tests {
     fn needs_all_lists_of_tasks_when_one_is_sent() {
         let ids = sent::TaskIds::default().with_subtopology_id(wire("0")).with_partitions(vec![4]);
         let two = Request::default().with_active_tasks(Some(Vec::new())).with_standby_tasks(Some(vec![ids]));
+        let two = two.with_group_id(wire("g").into()).with_member_id(wire("a")).with_rebalance_timeout_ms(1);
         assert_eq!(error(&two), (42, "StandbyTasks must be empty when (re-)joining.".to_owned()));
         let two = two.with_member_epoch(1);
         assert_eq!(error(&two), (42, "If one task-type is non-null, all must be non-null.".to_owned()));

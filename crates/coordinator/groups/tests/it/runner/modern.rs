@@ -110,9 +110,10 @@ impl Conversation {
         Ok(ConsumerHeartbeat {
             may_lack_member_id: number(args, "v", 1)? == 0,
             topics: topics.map(Arc::new),
-            has_invalid_regex: regex
+            regex_mistake: regex
                 .as_deref()
-                .is_some_and(|regex| ottla_config::Pattern::new(regex).is_none()),
+                .filter(|regex| ottla_config::Pattern::new(regex).is_none())
+                .map(|_| "the caller's reason".into()),
             assignor: text(args, "assignor"),
             may_describe: denied.map(|denied| TopicFilter(Arc::new(move |topic| *topic != *denied))),
             regex,
