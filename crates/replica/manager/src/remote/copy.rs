@@ -88,6 +88,8 @@ impl Replica {
             if !leads(owned, epoch)
                 || self.may_lack_aborts.load(Ordering::Acquire)
                 || owned.partition.local_start() >= offsets.end
+                // Readers would take an open transaction for an aborted one.
+                || owned.partition.producers().open_before(offsets.end).next().is_some()
             {
                 return None;
             }

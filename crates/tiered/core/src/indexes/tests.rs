@@ -78,6 +78,7 @@ fn reads_the_indexes_of_kafka() {
     assert_eq!(indexes.epochs, [(1, 0), (3, 80), (5, 106)]);
     assert_eq!(parts::write_epochs(&indexes.epochs).as_bytes(), &INDEXES[162..]);
     assert_eq!(indexes.producers_before(110).first_unstable(), Some(90));
+    assert!(!indexes.are_open_aborted);
 }
 
 #[test]

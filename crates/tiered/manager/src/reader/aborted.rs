@@ -82,7 +82,7 @@ impl Caches {
         Poll::Ready(())
     }
 
-    /// Returns the aborted transactions among the batches whose markers are before the local log start.
+    /// Returns the aborted transactions among the batches whose markers are not after the local log start.
     pub(super) fn aborted(
         &mut self,
         segments: &Segments,
@@ -114,7 +114,7 @@ impl Caches {
         {
             layout.indexes.producers.complete_aborted(offsets.end, end, &mut aborted);
         }
-        aborted.retain(|one| one.last_offset < log.local_start);
+        aborted.retain(|one| one.last_offset <= log.local_start);
         Poll::Ready(Ok(aborted))
     }
 
