@@ -29,7 +29,17 @@ struct Election {
     /// The replicas whose records the leader must have otherwise.
     due: Vec<NodeId>,
     /// The replicas that this election has not waited for, or an earlier one whose leader has not started.
-    skipped: Vec<NodeId>,
+    /// Each is followed by the winner of that election.
+    skipped: Vec<(NodeId, NodeId)>,
+}
+
+impl Election {
+    /// Returns the replicas that were skipped for a winner with `entry` at `offset`. No report proves that
+    /// such a winner has never led, so its record stands against theirs.
+    fn outvoted(&self, tp: TopicPartitionId, offset: Offset, entry: Entry, disks: &Disks<'_>) -> Vec<NodeId> {
+        let has_entry = |winner| disks.log(winner, tp).and_then(|log| log.entry(offset)) == Some(entry);
+        self.skipped.iter().filter(|(_, winner)| has_entry(*winner)).map(|(node, _)| *node).collect()
+    }
 }
 
 /// The effects of unclean elections on one partition.
@@ -237,9 +247,10 @@ impl Oracle {
                         log.and_then(Log::hole).is_some() && history.durability.is_set_aside(**other, kept);
                     history.kept_by(log) > kept && !is_set_aside
                 };
-                // No report proves that an earlier winner has never led, so its other records there stand.
-                let is_outvoted = |other| election.skipped.contains(other) && log.entry(kept).is_some();
-                if let Some(other) = election.due.iter().filter(|other| !is_outvoted(*other)).find(has_more)
+                let outvoted =
+                    log.entry(kept).map_or(Vec::new(), |it| election.outvoted(tp, kept, it, disks));
+                if let Some(other) =
+                    election.due.iter().filter(|other| !outvoted.contains(other)).find(has_more)
                     && !history.is_untraceable(tp, kept, log, &election.due, disks)
                 {
                     let what =
@@ -351,7 +362,8 @@ impl Oracle {
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
             let is_due = |node: &NodeId| !((has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
-            let (due, mut skipped): (Vec<_>, _) = after.replicas.iter().copied().partition(is_due);
+            let (due, away): (Vec<_>, _) = after.replicas.iter().copied().partition(is_due);
+            let mut skipped: Vec<_> = away.into_iter().map(|node| (node, after.leader)).collect();
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
             skipped.extend(unclean.awaited.last().into_iter().flat_map(|earlier| &earlier.skipped));
