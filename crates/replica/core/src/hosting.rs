@@ -84,9 +84,9 @@ pub enum FoundCopy {
 }
 
 impl FoundCopy {
-    /// Decides the fate. `fits` is true if the copy is in another dir, has the log's topic id, and no loss.
-    pub fn of(log_has_loss: bool, fits: bool) -> Self {
-        match (log_has_loss, fits) {
+    /// Decides the fate. `is_of_log` is true if the copy has the log's topic id.
+    pub fn of(log_has_loss: bool, copy_has_loss: bool, is_of_log: bool, is_in_other_dir: bool) -> Self {
+        match (log_has_loss, is_of_log && is_in_other_dir && !copy_has_loss) {
             (true, _) => Self::PutAside,
             (false, true) => Self::Continue,
             (false, false) => Self::Delete,
@@ -176,6 +176,15 @@ mod tests {
         assert_eq!([true, false].map(|anew| refetched_end(&lost(None), true, anew)), [None, Some(9)]);
         assert_eq!(refetched_end(&log(None), false, false), Some(9));
         assert_eq!(refetched_end(&log(None), true, false), Some(Offset::MAX));
+    }
+
+    #[test]
+    fn deletes_a_useless_copy_only_when_the_log_is_whole() {
+        assert_eq!(FoundCopy::of(false, false, true, true), FoundCopy::Continue);
+        for [has_loss, is_of_log, is_apart] in [[true; 3], [false, false, true], [false, true, false]] {
+            let fates = [false, true].map(|is_lost| FoundCopy::of(is_lost, has_loss, is_of_log, is_apart));
+            assert_eq!(fates, [FoundCopy::Delete, FoundCopy::PutAside]);
+        }
     }
 
     #[test]

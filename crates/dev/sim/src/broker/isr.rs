@@ -35,10 +35,13 @@ impl Broker {
         self.ask_controller(env, Command::AlterPartition(request), Purpose::Proposals(asked));
     }
 
-    /// Passes the controller's answers to the leaders. While the disk hangs, they must ask again.
+    /// Passes the controller's answers to the leaders. While the disk hangs, the answers wait.
     pub(super) fn proposals_answered(&mut self, env: &mut Env<'_>, asked: Proposals, response: Message) {
+        if let (Some(hang), Message::Answer { answer: Ok(_), .. }) = (&mut self.hang, &response) {
+            return hang.answers.push((asked, response));
+        }
         let response = match self.answer_in(env, response) {
-            Some(Answer::AlterPartition(response)) if !env.hangs => response,
+            Some(Answer::AlterPartition(response)) => response,
             _ => Default::default(),
         };
         let outcomes = requests::isr_outcomes(asked, &response);

@@ -166,9 +166,7 @@ impl Broker {
 
 impl Queue {
     fn new(id: u64, tp: TopicPartitionId, epoch: LeaderEpoch) -> Self {
-        let unwritten = Vec::new();
-        let writing = Vec::new();
-        Self { id, tp, loaded_in: epoch, core: None, unwritten, writing, letters: None }
+        Self { id, tp, loaded_in: epoch, core: None, unwritten: vec![], writing: vec![], letters: None }
     }
 
     fn key(&self) -> ShareKey {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::{Image, directory};
-use ottla_replica_core::requests::{self, ReplicaDirs};
+use ottla_replica_core::requests::{self, Proposals, ReplicaDirs};
 use ottla_types::{Millis, TopicPartitionId};
 
 use super::{Broker, Purpose, dirs::log_dir, requests::RETRY_MS};
@@ -16,12 +16,14 @@ use crate::{env::Env, message::Message};
 const HANG_MS: i64 = 400;
 
 /// A disk that does not answer.
+#[derive(Default)]
 pub(super) struct Hang {
     /// The time at which the replicas withdraw. `None` once they have.
     timeout: Option<Millis>,
     /// The last metadata that the replicas have applied.
     applied: Arc<Image>,
     withdrawn: BTreeSet<TopicPartitionId>,
+    pub(super) answers: Vec<(Proposals, Message)>,
 }
 
 impl Broker {
@@ -33,7 +35,7 @@ impl Broker {
         if env.hangs {
             let timeout = Some(env.now.plus(HANG_MS));
             let applied = Arc::clone(&self.image);
-            let hang = self.hang.get_or_insert(Hang { timeout, applied, withdrawn: BTreeSet::new() });
+            let hang = self.hang.get_or_insert_with(|| Hang { timeout, applied, ..Hang::default() });
             if hang.timeout.take_if(|at| *at <= env.now).is_some() {
                 hang.withdrawn.extend(self.replicas.keys().filter(|tp| {
                     let partition = self.image.partition_by_id(tp.topic, tp.partition);
@@ -45,6 +47,7 @@ impl Broker {
             let missed = std::mem::replace(&mut self.image, hang.applied);
             self.on_metadata(env, missed);
             self.unreported.extend(hang.withdrawn);
+            hang.answers.into_iter().for_each(|(asked, answer)| self.proposals_answered(env, asked, answer));
         }
     }
 

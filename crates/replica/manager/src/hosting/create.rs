@@ -185,8 +185,8 @@ impl Hosting {
     /// log.
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
         let (to, mut copy) = self.logs.futures.remove(log.partition())?;
-        let fits = !Arc::ptr_eq(dir, &to) && copy.topic_id() == log.topic_id() && copy.loss().is_none();
-        match FoundCopy::of(log.loss().is_some(), fits) {
+        let is_of_log = copy.topic_id() == log.topic_id();
+        match FoundCopy::of(log.loss().is_some(), copy.loss().is_some(), is_of_log, !Arc::ptr_eq(dir, &to)) {
             FoundCopy::PutAside => {
                 put_aside(&to, copy, "it is an unfinished copy of a log that has lost records")
             }
