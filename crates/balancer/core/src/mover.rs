@@ -125,7 +125,10 @@ impl Mover {
     #[must_use]
     pub fn ignores_pause(&self, cluster: &Cluster, goals: &Goals) -> bool {
         // Dropped moves need a new plan, which waits for the running moves of all topics.
-        let Some(factor) = goals.factor.as_ref().filter(|_| !self.is_outdated()) else { return false };
+        if self.is_outdated() {
+            return false;
+        }
+        let Some(factor) = &goals.factor else { return false };
         let mut own = self.running.values().filter(|run| run.planned.topic == factor.topic);
         self.waiting.iter().all(|one| one.is_urgent(cluster, goals))
             && !own.any(|run| run.is_blocked(cluster))
