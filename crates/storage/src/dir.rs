@@ -100,7 +100,9 @@ impl LogDir {
             stored_cuts: SharedSync::default(),
             witness: Witness::new(lock, start == Start::ForeignUnclean),
         };
-        Ok(Self { shared: Arc::new(shared) })
+        let dir = Self { shared: Arc::new(shared) };
+        dir.reserve_for_stop();
+        Ok(dir)
     }
 
     /// Returns the directory's path.
@@ -305,6 +307,7 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk or the store fails. The next start then runs a recovery.
     pub fn close(self, broker_epoch: i64) -> Result<(), Fault> {
+        self.make_room_for_stop()?;
         self.sync_logs()?;
         self.open_logs().iter().for_each(LogReader::mark_dirty);
         self.checkpoint()?;

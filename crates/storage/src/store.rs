@@ -26,7 +26,10 @@ use rocksdb::{
     ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
-use crate::{fault::Fault, space::is_cramped};
+use crate::{
+    fault::Fault,
+    space::{is_cramped, space},
+};
 
 /// Marker file in the directory of a store with unreadable data. The next start replaces the store.
 pub(crate) const MARK: &str = "DAMAGED";
@@ -225,14 +228,14 @@ impl Store {
         }
     }
 
-    /// Opens the store again if it refuses writes and the disk has room.
-    fn reopen_if_needed(&self) -> Result<(), Fault> {
+    /// Opens the store again if it refuses writes and at least `room` bytes are free.
+    pub(crate) fn reopen_if_needed(&self, room: u64) -> Result<(), Fault> {
         let Inner { db, refuses_writes, path, .. } = &*self.inner;
         if !refuses_writes.load(Ordering::Acquire) {
             return Ok(());
         }
         let space = rustix::fs::statvfs(path).map_err(Fault::os("read the free space of", path))?;
-        if space.f_bavail.saturating_mul(space.f_frsize) < ROOM_TO_OPEN {
+        if space.f_bavail.saturating_mul(space.f_frsize) < room {
             return Err(self.disk_full());
         }
         let mut db = db.write();
@@ -278,10 +281,16 @@ fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB,
         let families = ["default", "raft"].map(|name| ColumnFamilyDescriptor::new(name, family.clone()));
         DB::open_cf_descriptors(options, path, families)
     };
-    match open(options) {
+    let mut options = options.clone();
+    if space(path).is_ok_and(|(_, free)| free < ROOM_TO_OPEN) {
+        // RocksDB would allocate over 2 MiB for its write-ahead log. On ext4, even a failed attempt takes
+        // all free space.
+        options = options.get_options_from_string("allow_fallocate=false")?;
+    }
+    match open(&options) {
         // The tables do not fit. The node must start anyway, because only then can it delete records.
         Err(error) if is_full(error.as_ref()) && rewrite_write_ahead_logs(path).is_ok() => {
-            open(&options.clone().get_options_from_string("avoid_flush_during_recovery=true")?)
+            open(&options.get_options_from_string("avoid_flush_during_recovery=true")?)
         }
         opened => opened,
     }
@@ -366,7 +375,7 @@ impl Changes<'_> {
         options.set_sync(sync);
         let store = self.store;
         store.inner.syncs.fetch_add(usize::from(sync), Ordering::Relaxed);
-        store.reopen_if_needed()?;
+        store.reopen_if_needed(ROOM_TO_OPEN)?;
         if self.incomplete {
             return Err(store.disk_full());
         }

@@ -91,6 +91,32 @@ fn child_fills_the_disk() {
 }
 
 #[test]
+fn stops_cleanly_without_its_reserve_on_a_small_disk() {
+    on_a_small_disk("child_stops_without_its_reserve", 64);
+}
+
+/// Runs in the child process.
+#[test]
+fn child_stops_without_its_reserve() {
+    let Some(path) = std::env::var_os(DISK) else { return };
+    let path = Path::new(&path);
+    meta().format(path).expect("formats");
+    drop(open(path));
+    fs::write(path.join("room"), vec![0; 2_500_000]).expect("writes");
+    fill_with_zeros(path);
+    fs::remove_file(path.join("room")).expect("removes");
+    let dir = open(path);
+    assert!(dir.space().expect("measures").1 > 2_000_000, "the store has taken the last free space");
+    fill_with_zeros(path);
+    let mut changes = dir.store().changes();
+    changes.put(Family::Raft, b"refused", &[7; 50_000]);
+    assert!(full(changes.commit()));
+    dir.close(7).expect("closes");
+    fs::remove_file(path.join("other")).expect("removes");
+    assert!(open(path).was_clean());
+}
+
+#[test]
 fn compaction_leaves_room_on_a_small_disk() {
     on_a_small_disk("child_compacts_until_the_disk_is_nearly_full", 64);
 }

@@ -120,7 +120,7 @@ impl ReplicaManager {
         let unclaimed = unclaimed.into_iter().filter(|(dir, _)| !dir.is_offline()).map(|(_, log)| log);
         // The logs write small files when they are closed, also on a full disk.
         for dir in self.parts.dirs.online() {
-            dir.fail_on_error(dir.storage.free_reserve());
+            dir.fail_on_error(dir.storage.make_room_for_stop());
         }
         let replicas = self.parts.registry.clear();
         let logs: Vec<Log> = replicas.iter().flat_map(|replica| replica.end()).chain(unclaimed).collect();

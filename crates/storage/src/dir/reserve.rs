@@ -5,6 +5,8 @@
 //!
 //! A start creates files, so a few empty files also reserve inodes. Only a start removes them, because new
 //! segments would take their inodes.
+//!
+//! A clean stop writes small files. The freed reserve may be used up by then, so the stop has its own.
 
 use std::{
     fs,
@@ -20,6 +22,8 @@ use crate::{fault::Fault, free::remove_if_there, names, space::reserve_of};
 const FILE: &str = "reserve";
 /// Number of reserved inodes.
 const INODES: u64 = 8;
+/// The reserve for a stop has the size of the store's reserve, divided by this number.
+const STOP_FRACTION: u64 = 16;
 
 impl LogDir {
     /// Returns the size of the reserve in bytes.
@@ -83,11 +87,37 @@ impl LogDir {
         self.shared.deleter.set_disk_full(true);
         remove_if_there(&path(self.path()))
     }
+
+    /// Reserves space for a clean stop, if as much stays free for the start. The start goes on otherwise.
+    pub(super) fn reserve_for_stop(&self) {
+        if let (Ok(size), Ok(file)) = (self.reserve_size(), empty_stop_reserve(self.path())) {
+            let size = size / STOP_FRACTION;
+            let fits = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, 2 * size).is_ok();
+            drop(file.set_len(if fits { size } else { 0 }));
+        }
+    }
+
+    /// Frees all reserved disk space, before the logs are closed.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails, or is still too full for the store.
+    pub fn make_room_for_stop(&self) -> Result<(), Fault> {
+        drop(empty_stop_reserve(self.path()));
+        self.free_reserve()?;
+        // The stop cannot wait for more room.
+        self.shared.store.reopen_if_needed(0)
+    }
 }
 
 /// Frees the reserved space and inodes of the log dir `dir`, before its store is opened.
 pub(crate) fn free(dir: &Path) -> Result<(), Fault> {
+    drop(empty_stop_reserve(dir));
     inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove_if_there(&path))
+}
+
+/// Empties the file instead of removing it, so the next start needs no inode for it.
+fn empty_stop_reserve(dir: &Path) -> std::io::Result<fs::File> {
+    fs::File::create(path(dir).with_extension("stop"))
 }
 
 fn path(dir: &Path) -> PathBuf {
