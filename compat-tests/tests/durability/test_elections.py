@@ -113,7 +113,8 @@ def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
     with failing_calls(damaged, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
         numbers.elect_uncleanly()
         machines.until("the election", lambda: "leads without its lost records" in damaged.log)
-        assert numbers.read(15) == list(range(15)), "the records after the hole are not committed yet"
+        at_end = requests.only_partition(numbers.client.insist(PARTITION, *requests.fetch(10, TOPIC, 28)), TOPIC)
+        assert at_end["HighWatermark"] == 15, "the records after the hole must not be committed yet"
         machines.until("the warning", lambda: "whose election this broker cannot store" in damaged.log)
     numbers.write(1)
     machines.kill(damaged)

@@ -46,14 +46,10 @@ impl Hosting {
 
     fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
         let awaits_scrub = term.awaits_scrub;
-        if replica.has_lost_records() {
-            // Records after a hole may be committed only once the end of the loss is stored.
-            replica.with(|owned| owned.partition.await_store());
-        }
         if replica.on(Event::Lead(term)) {
             self.changes.proposing.push(replica.id());
         }
-        if !replica.confirm_store() {
+        if !replica.confirm_store() && !replica.place().dir.is_offline() {
             self.changes.unstored.push(Arc::clone(replica));
         }
         if awaits_scrub {

@@ -41,6 +41,10 @@ impl Replica {
     /// Returns the requests to wake after the lock, and whether the leader proposes another in-sync set.
     fn apply(&self, owned: &mut Owned, event: Event) -> (Wakeup, bool) {
         let mut effects = Effects::default();
+        if matches!(event, Event::Lead(_)) && owned.partition.loss().is_some() {
+            // Records after a hole may be committed only once the end of the loss is stored.
+            owned.partition.await_store();
+        }
         owned.partition.on(self.clock.ticks(), event, &mut effects);
         self.perform(owned, &mut effects);
         let wakeup = self.publish(owned, &effects);
