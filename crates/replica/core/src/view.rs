@@ -86,8 +86,9 @@ impl View {
 
     /// True if a repair may get the batch at `from` from the files after a hole, or from kept segments.
     /// A loss ends at the leader's high watermark, so those segments can outlast it.
+    /// A follower that waits at the leader's damage learns no high watermark for its last batches.
     pub fn may_have_unconfirmed(&self, from: Offset) -> bool {
-        if self.has_loss { from >= self.high_watermark } else { !self.is_leader && from >= self.log_end }
+        from >= self.high_watermark && (self.has_loss || !self.is_leader)
     }
 
     /// True if the replica gives up its remote records at once. `has_consent` is true if its settings switch
@@ -200,7 +201,7 @@ mod tests {
         let lost = View { has_loss: true, ..VIEW };
         assert_eq!([19, 20, 99].map(|from| lost.may_have_unconfirmed(from)), [false, true, true]);
         let follower = View { is_leader: false, ..VIEW };
-        assert_eq!([29, 30].map(|from| follower.may_have_unconfirmed(from)), [false, true]);
+        assert_eq!([19, 20, 30].map(|from| follower.may_have_unconfirmed(from)), [false, true, true]);
         assert!(!VIEW.may_have_unconfirmed(30));
     }
 

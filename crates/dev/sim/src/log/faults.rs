@@ -87,7 +87,8 @@ impl Log {
     /// True if no fault has left a gap or a torn file before this offset.
     pub(crate) fn is_whole_to(&self, offset: Offset) -> bool {
         let mut pairs = self.files.windows(2).filter(|it| it[1].base <= offset);
-        self.files.first().is_some_and(|first| first.base <= self.start)
+        self.hole().is_none_or(|hole| hole > offset)
+            && self.files.first().is_some_and(|first| first.base <= self.start)
             && pairs.all(|it| !it[0].is_torn && it[0].end == it[1].base)
     }
 

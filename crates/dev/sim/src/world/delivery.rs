@@ -69,6 +69,7 @@ impl World {
         if let Message::ChangeVoters { change, .. } = &*message
             && !crate::nemesis::admit_change(self, to, change)
         {
+            self.trace_line(to, "misses a change of the voters that would cost the majority");
             return Ok(());
         }
         if self.trace.is_on() {

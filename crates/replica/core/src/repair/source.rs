@@ -66,9 +66,9 @@ impl SourceRead {
         match (answer, std::mem::take(&mut self.seeks_start)) {
             // A follower may have learned a later log start from an earlier leader.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
-            // Only a source that lacks records serves such batches.
-            (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
             (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
+            // Such batches are not confirmed, so the source may lack records.
+            (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
             // A new log gets all local records of the source, also those that this one has offloaded.
             (Ok(Served { local_start: Some(start), .. }), false)
                 if Some(start.max(self.own_start)) < self.first =>
@@ -138,6 +138,14 @@ mod tests {
             (from, read.answered(Ok(served)))
         });
         assert_eq!(steps, [(30, None), (10, None), (20, None), (30, Some(true))]);
+    }
+
+    #[test]
+    fn finds_the_start_when_the_source_has_unconfirmed_batches() {
+        let mut read = SourceRead::default();
+        read.answered(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+        let served = Served { log_start: 20, local_start: Some(20), high_watermark: 40, last: Some(49) };
+        assert_eq!((read.answered(Ok(served)), read.offset(10..10, 40)), (None, 20));
     }
 
     #[test]
