@@ -103,6 +103,7 @@ pub(crate) fn offered(
     let facts = &batch.facts;
     let offsets = facts.base_offset..facts.last_offset + 1;
     let is_aborted = facts.transactional
+        && !facts.control
         && (aborted.contains(facts.producer_id, &offsets) || env.has(PlantedFault::SkipCommitted));
     let is_hidden = batch.is_empty() || is_aborted || (facts.control && wanted.hides_marker);
     let keys = wanted.keys_of(&offsets).map(|offsets| {

@@ -65,7 +65,8 @@ impl Replica {
         let aborted = AbortedBatches::new(aborted.unwrap_or_default());
         for LogBatch { header, is_aborted, .. } in &mut batches {
             let offsets = header.base_offset..header.next_offset();
-            *is_aborted = header.is_transactional() && aborted.contains(header.producer_id, &offsets);
+            let has_records = header.is_transactional() && !header.is_control();
+            *is_aborted = has_records && aborted.contains(header.producer_id, &offsets);
         }
         Ok(batches)
     }

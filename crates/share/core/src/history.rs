@@ -60,8 +60,15 @@ impl LogHistory {
         if bytes.is_empty() { BTreeMap::new() } else { BTreeMap::from([(HISTORY_TAG, bytes.into())]) }
     }
 
+    /// Returns the history of a state after a write from the log `written`. Writes may arrive out of order.
+    /// The history of a reset always gives way, because a replaced leader's outcomes belong to its own log.
+    pub(crate) fn after(&self, written: Self) -> Self {
+        let is_reset = matches!(self.0[..], [(_, Offset::MAX)]);
+        if written.is_older_than(self) && !is_reset { self.clone() } else { written.recent() }
+    }
+
     /// True if both logs are known, and this one belongs to an earlier leader epoch.
-    pub(crate) fn is_older_than(&self, other: &Self) -> bool {
+    fn is_older_than(&self, other: &Self) -> bool {
         self.0.last().zip(other.0.last()).is_some_and(|((own, _), (its, _))| own < its)
     }
 

@@ -18,7 +18,7 @@ impl AbortedBatches {
         Self(aborted)
     }
 
-    /// True if the producer's transactional batch at `offsets` has aborted records. A marker has none.
+    /// True if the producer's transactional records at `offsets` are aborted.
     #[must_use]
     pub fn contains(&self, producer: ProducerId, offsets: &Range<Offset>) -> bool {
         let next =

@@ -27,8 +27,9 @@ impl ShareStates {
         }
         // Records of later epochs are newer than a reset, even if they get offsets before its start.
         let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
-        let history = match partition {
-            Some(partition) if start > 0 => LogHistory::up_to(partition.leader_epoch),
+        let history = match (old, partition) {
+            (Some(old), _) if (old.state_epoch, old.start) == (state_epoch, start) => old.history.clone(),
+            (_, Some(partition)) if start > 0 => LogHistory::up_to(partition.leader_epoch),
             _ => LogHistory::default(),
         };
         let content = Update {
@@ -85,11 +86,7 @@ impl ShareStates {
         }
         // The record of the leader's read may be lost, too.
         let stored = &*stored.within(&write.history);
-        let history = if write.history.is_older_than(&stored.history) {
-            stored.history.clone()
-        } else {
-            write.history.recent()
-        };
+        let history = stored.history.after(write.history);
         // Writes may arrive out of order. The start never goes back, and a count belongs to its start.
         let (start, finished) = match write.start.cmp(&stored.start) {
             Ordering::Less => (stored.start, stored.finished),

@@ -121,3 +121,17 @@ fn keeps_last_attempt_back_when_response_has_records() {
     });
     assert_eq!(found, [(false, 3), (true, 1)]);
 }
+
+#[test]
+fn hides_a_marker_when_it_is_first_or_records_may_wait() {
+    let mut log = Log::default();
+    log.append(vec![None], false);
+    for (settings, hides_later_ones) in [(Arc::default(), false), (settings(false), true)] {
+        let stored = StoredState { state_epoch: 0, start: 0, batches: Vec::new() };
+        let mut core = SharePartition::load(&stored, 0, 0, settings);
+        let mut fetch = fetch();
+        assert_eq!(core.wanted(&fetch).map(|it| it.hides_marker), Some(true));
+        log.serve(&mut core, &mut fetch, 1);
+        assert_eq!(core.wanted(&fetch).map(|it| it.hides_marker), Some(hides_later_ones));
+    }
+}
