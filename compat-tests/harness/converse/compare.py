@@ -9,7 +9,7 @@ from harness.converse.steps import Step
 from harness.converse.talk import CHANGES
 from harness.converse.target import Target
 
-#: Kinds of differences that docs/differences.md explains.
+#: Kinds of differences that docs/differences.md and docs/known-issues.md explain.
 KNOWN = re.compile(
     r"^Fetch ErrorCode: -1 / 0$|^Produce .*\.ErrorCode: -1 / |^Metadata Brokers: 0 elements / |"
     r"^IncrementalAlterConfigs .*\.ErrorMessage: Can't |^Fetch .*\.AbortedTransactions: None / 0 elements$"

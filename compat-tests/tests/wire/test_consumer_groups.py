@@ -172,6 +172,7 @@ def test_refuses_regex_when_it_is_above_4096_bytes(group):
     # A class of characters is cheap, so only the length counts.
     errors = [matching(group, f"[{'a' * (size - 2)}]").try_join()["ErrorCode"] for size in (4096, 4097)]
     assert errors == [0, INVALID_REGULAR_EXPRESSION]
+    assert matching(group, "(" * 5000).try_join()["ErrorMessage"].endswith("it is longer than 4096 bytes.")
 
 
 # ---- ACLs

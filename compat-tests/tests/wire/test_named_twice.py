@@ -59,6 +59,7 @@ def test_merges_added_partitions_when_refused_or_verified(broker, group, source)
     assert add((source, [0, 7]), ("none", []), (source, [0])) == [[(0, NOT_ATTEMPTED), (7, UNKNOWN_PARTITION)]]
     assert add(*[("__consumer_offsets", [0])] * 2) == [[(0, TOPIC_DENIED)]]
     assert add((source, [0, 1]), (source, [0])) == [[(0, 0), (1, 0)], [(0, 0)]]
+    assert add((source, [0]), ("__consumer_offsets", [])) == [[(0, 0)], []]
     verify = own | {"VerifyOnly": True, "Topics": [{"Name": source, "Partitions": [0]}] * 2}
     [verified] = group.client.ask("AddPartitionsToTxn", 4, {"Transactions": [verify]})["ResultsByTransaction"]
     assert results(verified["TopicResults"]) == [[(0, 0)]]

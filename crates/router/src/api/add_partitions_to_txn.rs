@@ -144,7 +144,8 @@ fn refuse_topics(
             && ctx.allows_uses(Operation::Write, Resource::topic(&topic.name), topic.partitions.len())
     };
     let topics = &request.v3_and_below_topics;
-    let denied: Vec<bool> = topics.iter().map(|topic| !may_write(topic)).collect();
+    let denied: Vec<bool> =
+        topics.iter().map(|topic| !topic.partitions.is_empty() && !may_write(topic)).collect();
     if !denied.contains(&true) {
         return None;
     }

@@ -30,6 +30,9 @@ use crate::{
 /// The compiling of regular expressions. One may take 30 ms.
 static PATTERNS: Computations = Computations::new();
 
+/// Maximum length in bytes of a pattern, as in [`Pattern`]. A longer one is refused without parsing.
+const MAX_PARSED: usize = 4096;
+
 pub(crate) struct ConsumerGroupHeartbeat(pub(crate) ModernGroups);
 
 impl Handler for ConsumerGroupHeartbeat {
@@ -78,9 +81,12 @@ fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
 
 /// Returns the reason if a pattern is refused.
 fn mistake(pattern: &str) -> Option<Arc<str>> {
+    if pattern.len() > MAX_PARSED {
+        return Some(format!("it is longer than {MAX_PARSED} bytes").into());
+    }
     Pattern::new(pattern).is_none().then(|| match Parser::new().parse(pattern) {
         Err(error) => error.kind().to_string().into(),
-        Ok(_) => "it is too long or too costly, or has an unsupported class or flag".into(),
+        Ok(_) => "it is too costly, or has an unsupported class or flag".into(),
     })
 }
 
