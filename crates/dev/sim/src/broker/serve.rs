@@ -18,6 +18,8 @@ pub(super) struct Parked {
     to: Addr,
     id: u64,
     reader: Reader,
+    /// A follower's session. A late request of its earlier process can replace that during the wait.
+    session: i32,
     partitions: Vec<FetchPartition>,
     pub(super) deadline: Millis,
 }
@@ -61,7 +63,9 @@ impl Broker {
         partitions: Vec<FetchPartition>,
     ) {
         self.parked.retain(|parked| parked.to != to || parked.reader != reader);
-        self.try_fetch(env, Parked { to, id, reader, partitions, deadline: env.now.plus(MAX_WAIT_MS) });
+        let session = self.sessions.get(&to).map_or(0, |session| session.id);
+        let deadline = env.now.plus(MAX_WAIT_MS);
+        self.try_fetch(env, Parked { to, id, reader, session, partitions, deadline });
     }
 
     pub(super) fn serve_parked(&mut self, env: &mut Env<'_>) {
@@ -85,7 +89,7 @@ impl Broker {
         if deadline > env.now && !partitions.iter().any(news) {
             self.parked.push(fetch);
         } else if let Reader::Follower { .. } = reader {
-            env.send(to, Message::Replicated { id, session: Ok(self.sessions[&to].id), partitions });
+            env.send(to, Message::Replicated { id, session: Ok(fetch.session), partitions });
         } else {
             env.send(to, Message::Fetched { id, partitions });
         }
