@@ -1,13 +1,17 @@
 """Transactions keep their outcomes if their markers are lost (docs/adr/0069)."""
 
 import shutil
+import signal
 
 import pytest
 
 from harness.checks.chaos import reassign
+from harness.checks.commands import MAIN
 from harness.clients import rdkafka
 from harness.disks import checks, rot
 from harness.disks.client import Client
+from harness.nodes.compaction import cleaned_to
+from harness.settings import PATIENCE
 from harness.wire import markers
 from harness.wire.raw import build_batch
 
@@ -38,7 +42,7 @@ def write(machines, replicas: list[int], segments=SEGMENTS) -> Client:
 
 def committed(node) -> str:
     found = rdkafka.read_all(node.bootstrap, "t", isolation_level="read_committed")
-    return " ".join(message.value().decode() for message in found if message.value().strip())
+    return " ".join(message.value().decode().strip() for message in found if message.value().strip())
 
 
 def test_keeps_outcomes_when_a_segment_is_lost_and_restored(tmp_path):
@@ -127,3 +131,115 @@ def test_keeps_outcomes_when_a_commit_marker_is_cut(tmp_path):
         shutil.rmtree(node.data / STORE)
         machines.boot()
         assert committed(node) == ALL
+
+
+@pytest.mark.long
+@pytest.mark.root("strace kills the broker")
+def test_keeps_outcomes_when_killed_after_a_substitute(tmp_path):
+    """The transaction of `c` outlasts both holes. The second hole has no substitute yet at the kill."""
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        client = write(machines, [1], ["a0 c0", "a- d0 d+", "b0", "b+", "a1 a+"])
+        machines.terminate(node := machines.nodes[1])
+        for file in node.segments("t")[1::2]:
+            file.unlink()
+        node.prefix = ("strace", "-f", f"--trace-path={node.data / 't-0'}", "--inject=fsync,fdatasync:signal=KILL")
+        assert node.spawn().wait(PATIENCE) == -signal.SIGKILL
+        assert len(node.segments("t")) == 4
+        node.prefix = ()
+        machines.boot()
+        client.insist(PARTITION, *markers.marker("t", ord("c"), True))
+        client.produce(PARTITION, build_batch([b" "]))
+        assert committed(node) == "c0 b0 a1"
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_java_gets_outcomes_when_kafka_serves_substitutes(tmp_path, tools):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        write(machines, [1])
+        machines.terminate(node := machines.nodes[1])
+        node.segments("t")[1].unlink()
+        # Three records are blank.
+        count = len(REST.split()) + 3
+        source = f"--bootstrap-server {node.bootstrap} --topic t --partition 0 --offset earliest"
+        options = f"{source} --max-messages {count} --isolation-level read_committed".split()
+        for kind in ("ottla", "kafka", "ottla"):
+            node.become(kind).start()
+            assert tools.run(MAIN["kafka-console-consumer"], *options).ok().out.split() == REST.split()
+            assert node.terminate() in (0, 143)
+
+
+def compact_within_a_transaction(machines, node) -> None:
+    """Commits `a0` to `a3`, each in its own segment. Compaction then leaves gaps between these segments."""
+    client, config = Client(machines), {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}
+    client.create("t", [[node.number]], config | {"internal.segment.bytes": "3000"})
+    for sequence in range(4):
+        key = b"a%d" % sequence
+        client.insist(PARTITION, *markers.record("t", ord("a"), sequence, key, key.ljust(1600)))
+        client.produce(PARTITION, build_batch([b" "], key=b"same"))
+    client.insist(PARTITION, *markers.marker("t", ord("a"), True))
+    compact(machines, node)
+
+
+def compact(machines, node) -> None:
+    """Begins a new segment, and waits for the compaction of all earlier ones."""
+    client = Client(machines)
+    *_, last = (client.produce(PARTITION, build_batch([b" " * 2000], key=b"same")) for _ in range(2))
+    machines.until("the compaction", lambda: cleaned_to(node, "t") >= last)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("holder", [2, 3], ids=["original", "copy"])
+def test_writes_no_marker_when_compaction_left_the_gaps(tmp_path, holder):
+    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+        compact_within_a_transaction(machines, machines.nodes[2])
+        reassign(machines, "t", {0: [holder]})
+        node = machines.nodes[holder]
+        machines.until("the move", lambda: [one for one in machines.brokers if one.segments("t")] == [node])
+        for has_store in (True, False):
+            machines.kill(node)
+            if not has_store:
+                shutil.rmtree(node.data / STORE)
+            machines.boot()
+            assert committed(node) == "a0 a1 a2 a3"
+            assert not rot.lines(node, "gets new markers")
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+def test_writes_no_marker_when_kafka_died_in_a_compaction(tmp_path):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        machines.terminate(node := machines.nodes[1])
+        compact_within_a_transaction(machines, node.become("kafka").start())
+        node.kill()
+        # Kafka writes these offsets only after the compaction, and once a minute.
+        for name in ("cleaner", "recovery-point"):
+            (node.data / f"{name}-offset-checkpoint").write_text("0\n0\n")
+        node.become("ottla")
+        for _ in range(2):
+            machines.boot()
+            assert committed(node) == "a0 a1 a2 a3"
+            machines.kill(node)
+
+
+@pytest.mark.long
+def test_keeps_the_log_when_a_file_returns_after_compaction(tmp_path):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        compact_within_a_transaction(machines, node := machines.nodes[1])
+        machines.terminate(node)
+        file = node.segments("t")[1]
+        backup = file.read_bytes()
+        file.unlink()
+        machines.boot()
+        # This joins the substitute to the segment before the hole.
+        compact(machines, node)
+        machines.terminate(node)
+        file.write_bytes(backup)
+        files = node.segments("t")
+        machines.boot()
+        assert node.segments("t") == files
+        machines.until_logged(node, "stays offline", file.name, "remove this file")
+        machines.terminate(node)
+        file.unlink()
+        machines.boot()
+        assert committed(node) == "a0 a2 a3"

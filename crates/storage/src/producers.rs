@@ -35,6 +35,8 @@ pub(crate) struct Findings {
     pub(crate) has_damage: bool,
     /// True if lost files are back. The snapshots lack their transactions.
     pub(crate) has_restored: bool,
+    /// True if a start was killed between its substitutes and its checkpoint. The stored outcomes still hold.
+    pub(crate) has_substitutes: bool,
     /// The lost offsets before the log end.
     pub(crate) holes: Vec<Range<Offset>>,
 }
@@ -46,7 +48,7 @@ pub(crate) fn restore(
     findings: &Findings,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
-    let Findings { mut quiet_from, has_damage, has_restored, ref holes } = *findings;
+    let Findings { mut quiet_from, has_damage, has_restored, has_substitutes, ref holes } = *findings;
     let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
@@ -54,7 +56,10 @@ pub(crate) fn restore(
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
     };
-    if log.replace_lost_markers(if has_restored { None } else { known }, holes)? || has_restored {
+    if log.replace_lost_markers(if has_restored { None } else { known }, holes)?
+        || has_restored
+        || has_substitutes
+    {
         quiet_from = log_end;
         // The log now tells all outcomes, as its copies will. But only a snapshot knows a damaged marker.
         if has_restored || reader.damage().is_empty() {

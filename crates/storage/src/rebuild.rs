@@ -125,6 +125,10 @@ impl<'a> Rebuild<'a> {
             self.stale = true;
         }
         self.findings.holes = recovery::holes(expected, &found[..keep]);
+        if self.checkpoint.is_none() && listing.newest_kafka_index.is_some() {
+            // Kafka notes a compaction only later. An abort in such a gap would destroy committed records.
+            self.findings.holes.retain(|hole| hole.end <= expected.synced);
+        }
         Ok(loss)
     }
 
@@ -147,7 +151,15 @@ impl<'a> Rebuild<'a> {
                 self.stale = true;
                 self.findings.has_restored = true;
             } else {
-                found.push(self.add_segment(base, size, files.get(place + 1).map(|&(base, _)| base))?);
+                let next_base = files.get(place + 1).map(|&(base, _)| base);
+                let is_misplaced = base < self.log_end && next_base.is_some() && self.is_restored(base, size);
+                let segment = self.add_segment(base, size, next_base)?;
+                if is_misplaced && segment.torn && segment.empty {
+                    // The log would end here, and lose all later files.
+                    let what = "it overlaps the file before it. Stop the broker, and remove this file";
+                    return Err(Fault::Damaged { path: self.path(base), what: what.into() });
+                }
+                found.push(segment);
                 listing.segments.push((base, size));
             }
         }
@@ -181,7 +193,13 @@ impl<'a> Rebuild<'a> {
         size: u64,
         next_base: Option<Offset>,
     ) -> Result<recovery::Segment, Fault> {
-        self.findings.has_restored |= self.is_restored(base, size);
+        if self.is_restored(base, size) {
+            // The verification below reports a file that cannot be read.
+            match markers::has_only_substitutes(&self.path(base)) {
+                Ok(true) => self.findings.has_substitutes = true,
+                _ => self.findings.has_restored = true,
+            }
+        }
         let from = self.start_of_check(base, size, next_base)?;
         let mut segment = Segment::new(base, self.created(base));
         segment.size = from.position;
