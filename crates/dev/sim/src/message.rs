@@ -57,6 +57,7 @@ pub(crate) struct FetchedPartition {
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
     pub(crate) local_start: Option<Offset>,
+    pub(crate) is_stale: bool,
     pub(crate) batches: Vec<Batch>,
     /// Aborted transactions among the batches, for `read_committed`.
     pub(crate) aborted: Vec<AbortedTransaction>,

@@ -270,6 +270,7 @@ impl Replica {
         found.high_watermark = self.partition.high_watermark();
         found.log_start = self.partition.log_start();
         found.local_start = Some(self.partition.local_start());
+        found.is_stale = self.partition.has_stale_high_watermark();
         match self.check(env, asked.position) {
             Ok(None) => {}
             Ok(diverging) => return FetchedPartition { diverging, ..found },

@@ -31,6 +31,8 @@ pub struct View {
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
     pub has_loss: bool,
+    /// See [`Partition::has_stale_high_watermark`].
+    pub is_stale: bool,
     /// The [epoch of the log's holes](crate::Holes::epoch).
     pub hole_epoch: LeaderEpoch,
     /// Counts the downloads from remote storage that readers have waited for. Only the driver changes it.
@@ -71,6 +73,7 @@ impl View {
             is_held: partition.held_in().is_some(),
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
+            is_stale: partition.has_stale_high_watermark(),
             hole_epoch: partition.holes().epoch(),
             downloads: 0,
         }
@@ -162,6 +165,7 @@ mod tests {
         is_held: false,
         has_aborted: false,
         has_loss: false,
+        is_stale: false,
         hole_epoch: -1,
         downloads: 0,
     };

@@ -71,7 +71,10 @@ impl Case {
             }
             (Job::Read { source, read }, found) => {
                 let served =
-                    |FetchedPartition { log_start, local_start, high_watermark, batches, .. }| Served {
+                    |FetchedPartition {
+                         log_start, local_start, high_watermark, is_stale, batches, ..
+                     }| Served {
+                        is_stale,
                         local_start,
                         log_start,
                         high_watermark,

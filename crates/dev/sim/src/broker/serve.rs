@@ -154,6 +154,7 @@ pub(crate) fn no_records(tp: TopicPartitionId, error: ErrorCode) -> FetchedParti
         high_watermark: -1,
         log_start: -1,
         local_start: None,
+        is_stale: false,
         batches: Vec::new(),
         aborted: Vec::new(),
     }

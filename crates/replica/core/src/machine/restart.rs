@@ -23,6 +23,16 @@ impl Partition {
         self.loss.as_deref().copied()
     }
 
+    /// True if the high watermark may be far below the committed records, as after a restart or an election.
+    pub fn has_stale_high_watermark(&self) -> bool {
+        match self.role() {
+            Role::Leader(_) => self.epochs.latest().is_some_and(|(_, start)| self.high_watermark < start),
+            Role::Follower { leader, .. } => {
+                self.high_watermark < self.log_end && (!self.is_proven || leader == NO_LEADER)
+            }
+        }
+    }
+
     pub(super) fn hole(&self) -> Option<Offset> {
         self.loss.as_ref()?.hole
     }
@@ -186,6 +196,22 @@ mod tests {
         assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start: 0 }).truncate_to, Some(10));
         assert!(on(&mut partition, Event::Truncated { end: 10, producers: Box::default() }).store_loss);
         assert_eq!(partition.loss(), Some(Loss { synced: 30, hole: None }));
+    }
+
+    #[test]
+    fn doubts_high_watermark_when_no_leader_has_confirmed_it() {
+        let epochs = LeaderEpochs::new([(1, 0)]);
+        let mut partition = Partition::new(1, Rules::default(), (0, 30), 10, epochs, Default::default());
+        let events = [
+            Event::Follow { leader: 2, leader_epoch: 5 },
+            Event::LeaderProgress { high_watermark: 25, log_start: 0 },
+            Event::Follow { leader: NO_LEADER, leader_epoch: 6 },
+        ];
+        let is_stale = |event| {
+            on(&mut partition, event);
+            partition.has_stale_high_watermark()
+        };
+        assert_eq!(events.map(is_stale), [true, false, true]);
     }
 
     #[test]

@@ -31,6 +31,9 @@ pub struct Served {
     pub local_start: Option<Offset>,
     /// The source's high watermark.
     pub high_watermark: Offset,
+    /// True if the source has [committed records above that](crate::Partition::has_stale_high_watermark), or
+    /// may have. Kafka does not tell.
+    pub is_stale: bool,
     /// The last offset of the batches; `None` if there are none.
     pub last: Option<Offset>,
 }
@@ -64,6 +67,8 @@ impl SourceRead {
     /// Notes the response. Returns whether the source is healthy; `None` if another Fetch is needed.
     pub fn answered(&mut self, answer: Result<Served, ErrorCode>) -> Option<bool> {
         match (answer, std::mem::take(&mut self.seeks_start)) {
+            // The read would end before records of which the damaged replica may have the last healthy copy.
+            (Ok(Served { is_stale: true, .. }), _) => return Some(false),
             // A follower may have learned a later log start from an earlier leader.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
             (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
@@ -113,6 +118,7 @@ mod tests {
                     log_start,
                     local_start: Some(log_start),
                     high_watermark,
+                    is_stale: false,
                     last: (from < high_watermark).then_some(from + 9),
                 })
             };
@@ -133,8 +139,13 @@ mod tests {
         let mut read = SourceRead::default();
         let steps = [(); 4].map(|()| {
             let from = read.offset(0..30, 40);
-            let served =
-                Served { log_start: 0, local_start: Some(10), high_watermark: 40, last: Some(from + 9) };
+            let served = Served {
+                log_start: 0,
+                local_start: Some(10),
+                high_watermark: 40,
+                is_stale: false,
+                last: Some(from + 9),
+            };
             (from, read.answered(Ok(served)))
         });
         assert_eq!(steps, [(30, None), (10, None), (20, None), (30, Some(true))]);
@@ -144,8 +155,23 @@ mod tests {
     fn finds_the_start_when_the_source_has_unconfirmed_batches() {
         let mut read = SourceRead::default();
         read.answered(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
-        let served = Served { log_start: 20, local_start: Some(20), high_watermark: 40, last: Some(49) };
+        let served = Served {
+            log_start: 20,
+            local_start: Some(20),
+            high_watermark: 40,
+            is_stale: false,
+            last: Some(49),
+        };
         assert_eq!((read.answered(Ok(served)), read.offset(10..10, 40)), (None, 20));
+    }
+
+    #[test]
+    fn refuses_the_source_when_its_high_watermark_is_stale() {
+        for is_stale in [false, true] {
+            let served =
+                Served { log_start: 0, local_start: Some(0), high_watermark: 10, is_stale, last: Some(9) };
+            assert_eq!(SourceRead::default().answered(Ok(served)), Some(!is_stale));
+        }
     }
 
     #[test]
@@ -158,7 +184,8 @@ mod tests {
     fn refuses_the_source_when_it_is_damaged_or_short() {
         assert_eq!(read(20, 40, Some(30)), (false, vec![10, 40, 20, 30]));
         assert_eq!(read(0, 0, None), (false, vec![10, 40]));
-        let unconfirmed = Served { log_start: 0, local_start: None, high_watermark: 0, last: Some(9) };
+        let unconfirmed =
+            Served { log_start: 0, local_start: None, high_watermark: 0, is_stale: false, last: Some(9) };
         assert_eq!(SourceRead::default().answered(Ok(unconfirmed)), Some(false));
     }
 }

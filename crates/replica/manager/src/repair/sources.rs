@@ -19,7 +19,7 @@ use crate::{LeaderLink, Replica, parts::Parts};
 
 /// Tag of the empty field that marks a Fetch request for a repair. The sender needs the permission of
 /// followers instead of the topic's. Kafka's brokers ignore it. In the response, the partition's field with
-/// this tag has the local log start, as an int64.
+/// this tag has the local log start, as an int64. A further byte is 1 if the high watermark is stale.
 pub const REPAIR_TAG: i32 = 0x4f54;
 
 /// Longest wait for a response. The broker then counts as unavailable for this attempt.
@@ -91,12 +91,13 @@ impl<'a> Sources<'a> {
             let sound = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
             last = Some(sound.ok().filter(|last| *last >= from).ok_or(ErrorCode::CORRUPT_MESSAGE)?);
         }
-        let field = answer.unknown_tagged_fields.get(&REPAIR_TAG).and_then(|it| it.first_chunk());
-        let local_start = field.map(|start| i64::from_be_bytes(*start));
+        let field = answer.unknown_tagged_fields.get(&REPAIR_TAG).and_then(|it| it.split_first_chunk());
+        let local_start = field.map(|(start, _)| i64::from_be_bytes(*start));
         Ok(Served {
             log_start: answer.log_start_offset,
             local_start,
             high_watermark: answer.high_watermark,
+            is_stale: field.is_some_and(|(_, rest)| rest.first() == Some(&1)),
             last,
         })
     }

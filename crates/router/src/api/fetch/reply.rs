@@ -59,8 +59,8 @@ pub(crate) struct PartitionReply {
     pub(crate) diverging: Option<EpochEnd>,
     /// The leader's holes, if the follower has others (version 12 on).
     pub(crate) holes: Option<Holes>,
-    /// The first offset on disk, for a repair (version 12 on).
-    pub(crate) local_start: Option<Offset>,
+    /// The first offset on disk, and true if the high watermark is stale (version 12 on).
+    pub(crate) for_repair: Option<(Offset, bool)>,
     /// End offset and epoch of a snapshot to fetch instead (version 12 on). Only for the metadata log.
     pub(crate) snapshot: Option<(Offset, LeaderEpoch)>,
     /// Replica that the consumer should read from instead (version 11 on); -1 for none.
@@ -119,7 +119,9 @@ impl PartitionReply {
                 log_start: fetched.view.log_start,
                 diverging: fetched.diverging,
                 holes: fetched.holes,
-                local_start: fetched.names_local_start.then_some(fetched.view.local_start),
+                for_repair: fetched
+                    .names_local_start
+                    .then_some((fetched.view.local_start, fetched.view.is_stale)),
                 aborted: fetched.aborted,
                 records: fetched.records,
                 ..Self::empty(index, fetched.error)
@@ -143,7 +145,7 @@ impl PartitionReply {
             log_start: -1,
             diverging: None,
             holes: None,
-            local_start: None,
+            for_repair: None,
             snapshot: None,
             preferred_replica: NO_LEADER,
             current_leader: None,
@@ -277,7 +279,7 @@ impl Encoder {
             let tags = u32::from(partition.diverging.is_some())
                 + u32::from(partition.current_leader.is_some())
                 + u32::from(partition.snapshot.is_some())
-                + u32::from(partition.local_start.is_some())
+                + u32::from(partition.for_repair.is_some())
                 + u32::from(partition.holes.is_some());
             put_varint(&mut self.gather.out, tags);
             if let Some(end) = partition.diverging {
@@ -298,10 +300,11 @@ impl Encoder {
                 self.gather.out.put_i32(epoch);
                 self.gather.out.put_u8(0);
             }
-            if let Some(start) = partition.local_start {
+            if let Some((start, is_stale)) = partition.for_repair {
                 put_varint(&mut self.gather.out, REPAIR_TAG.unsigned_abs());
-                self.gather.out.put_u8(8); // size
+                self.gather.out.put_u8(9); // size
                 self.gather.out.put_i64(start);
+                self.gather.out.put_u8(is_stale.into());
             }
             if let Some(holes) = partition.holes.as_ref().map(Holes::encode) {
                 put_varint(&mut self.gather.out, HOLES_TAG.unsigned_abs());

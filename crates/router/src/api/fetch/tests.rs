@@ -45,10 +45,10 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
         |(head, aborted, (diverging, leader, snapshot, preferred), records)| {
             let (index, error, high_watermark, last_stable_offset, log_start) = head;
             let holes = (index % 2 == 0).then(|| Bytes::from_static(&[1; 13]));
-            let local_start = (index % 3 == 0).then_some(log_start ^ 1);
+            let for_repair = (index % 3 == 0).then_some((log_start ^ 1, index % 2 == 0));
             let ours = PartitionReply {
                 index,
-                local_start,
+                for_repair,
                 error: ErrorCode(error),
                 high_watermark,
                 last_stable_offset,
@@ -84,7 +84,9 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
                 }))
                 .with_records(Some(records.into_iter().flat_map(|(_, bytes)| bytes).collect()));
             theirs.unknown_tagged_fields.extend(holes.map(|holes| (HOLES_TAG, holes)));
-            let field = local_start.map(|start| (REPAIR_TAG, Bytes::copy_from_slice(&start.to_be_bytes())));
+            let field = for_repair.map(|(start, is_stale)| {
+                (REPAIR_TAG, Bytes::from([&start.to_be_bytes()[..], &[u8::from(is_stale)]].concat()))
+            });
             theirs.unknown_tagged_fields.extend(field);
             if let Some((epoch, end)) = diverging {
                 theirs.diverging_epoch = EpochEndOffset::default().with_epoch(epoch).with_end_offset(end);
