@@ -206,6 +206,17 @@ def test_writes_no_marker_when_compaction_left_the_gaps(tmp_path, holder):
 
 
 @pytest.mark.long
+def test_writes_no_marker_when_the_cleaners_offset_is_old(tmp_path):
+    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+        compact_within_a_transaction(machines, node := machines.nodes[1])
+        machines.kill(node)
+        shutil.rmtree(node.data / STORE)
+        (node.data / "cleaner-offset-checkpoint").write_text("0\n1\nt 0 1\n")
+        machines.boot()
+        assert committed(node) == "a0 a1 a2 a3"
+
+
+@pytest.mark.long
 @pytest.mark.heavy
 def test_writes_no_marker_when_kafka_died_in_a_compaction(tmp_path):
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:

@@ -125,8 +125,10 @@ impl<'a> Rebuild<'a> {
             self.stale = true;
         }
         self.findings.holes = recovery::holes(expected, &found[..keep]);
-        if self.checkpoint.is_none() && listing.newest_kafka_index.is_some() {
-            // Kafka notes a compaction only later. An abort in such a gap would destroy committed records.
+        let may_be_compacted =
+            listing.newest_kafka_index.is_some() || self.shared.texts.cleaned.contains_key(self.partition);
+        if self.checkpoint.is_none() && may_be_compacted {
+            // A cleaner notes its offset only later. An abort in its gap would destroy committed records.
             self.findings.holes.retain(|hole| hole.end <= expected.synced);
         }
         Ok(loss)
