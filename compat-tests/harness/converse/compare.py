@@ -9,10 +9,10 @@ from harness.converse.steps import Step
 from harness.converse.talk import CHANGES
 from harness.converse.target import Target
 
-#: Kinds of differences that docs/differences.md and docs/known-issues.md explain.
+#: Kinds of differences that docs/differences.md explains.
 KNOWN = re.compile(
     r"^Fetch ErrorCode: -1 / 0$|^Produce .*\.ErrorCode: -1 / |^Metadata Brokers: 0 elements / |"
-    r"^IncrementalAlterConfigs .*\.ErrorMessage: Can't |^Fetch .*\.AbortedTransactions: None / 0 elements$"
+    r"^IncrementalAlterConfigs .*\.ErrorMessage: Can't "
 )
 #: Maximum time to look for a shorter conversation, in seconds.
 SHRINKING = 15

@@ -4,7 +4,8 @@ import pytest
 
 from harness.waiting import until
 from harness.wire import requests
-from harness.wire.raw import batches, fetch_v4, written
+from harness.wire.connection import Connection
+from harness.wire.raw import batches, build_batch, fetch_v4, produce_v8, written
 from harness.wire.transactional import INVALID_TXN_STATE, TRANSACTIONAL, Client
 
 NOT_ENOUGH_REPLICAS = 19
@@ -89,3 +90,18 @@ def test_fetch_lists_aborted_transactions_of_its_records(client, topic):
 
     assert until("the end of the last transaction", lambda: aborted(1 << 20)) == list(range(0, 2 * count, 2))
     assert aborted(100) == [0]
+
+
+@pytest.mark.parametrize("offset, limit, aborted", [(0, 10, None), (0, 0, []), (1, 10, [])])
+def test_aborts_are_null_only_when_batch_exceeds_limit(broker, topic, offset, limit, aborted):
+    """Only the first partition with records may exceed its limit. A limit of 0 and the log end give an empty list."""
+    names = topic(), topic()
+    with Connection(broker) as connection:
+        for name in names:
+            assert produce_v8(connection, name, build_batch([b"v"]))[0] == 0
+        wanted = [{"FetchOffset": 0, "PartitionMaxBytes": 10}, {"FetchOffset": offset, "PartitionMaxBytes": limit}]
+        topics = [{"Topic": name, "Partitions": [partition]} for name, partition in zip(names, wanted)]
+        answer = connection.ask(*requests.fetch(4, names[0], IsolationLevel=1, Topics=topics))
+    found = [response["Partitions"][0] for response in answer["Responses"]]
+    seen = [(one["ErrorCode"], bool(one["Records"]), one["AbortedTransactions"]) for one in found]
+    assert seen == [(0, True, []), (0, False, aborted)]

@@ -72,7 +72,8 @@ pub struct Fetched {
     pub holes: Option<Holes>,
     /// True if the response names the local log start. A repair needs it.
     pub names_local_start: bool,
-    /// Aborted transactions among the records. `None` unless the reader has `read_committed`.
+    /// Aborted transactions among the records. `None` unless the reader has `read_committed`. As in Kafka, it
+    /// is also `None` if the first local batch exceeds a limit above 0.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// True if the records are being downloaded from remote storage. The end of the download ends a long
     /// poll.
@@ -135,7 +136,7 @@ impl Replica {
             let read = || self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch));
             cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
         };
-        let fetched = match slice {
+        let mut fetched = match slice {
             Ok(slice) => self.fetched(view, request, slice),
             Err(code) => refuse(code),
         };
@@ -145,7 +146,13 @@ impl Replica {
         }
         // Records that have just left the disk are still readable. Their aborted transactions have left, too.
         let may_be_wrong = fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
-        if may_be_wrong && self.is_offloaded(from, &view) { self.read(request) } else { fetched }
+        if may_be_wrong && self.is_offloaded(from, &view) {
+            return self.read(request);
+        }
+        if fetched.bytes == 0 && from < bound && request.max_bytes > 0 && !request.at_least_one_batch {
+            fetched.aborted = None;
+        }
+        fetched
     }
 
     /// Plans the rest after a read, and returns it. The caller must delay its response by this time.
