@@ -1,12 +1,14 @@
 //! `kafka-features`: shows and changes the feature levels of a cluster (KIP-584, KIP-1022).
 
+mod tables;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_client::{ConfigScope, Resource};
 use ottla_codec::messages::{
     ApiVersionsRequest, UpdateFeaturesRequest, update_features_request::FeatureUpdateKey,
 };
-use ottla_controller_core::{RELEASES, Release, supported_features};
+use ottla_controller_core::{RELEASES, Release};
 use ottla_types::{CollectTree as _, SharedSort as _};
 
 use crate::{
@@ -37,9 +39,9 @@ static PROGRAM: Program = Program {
     options: &[
         setting("command-config", "FILE", "File with settings of the client, such as its credentials."),
         setting("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.")
-            .one_of(),
+            .exclusive(),
         setting("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas.")
-            .one_of(),
+            .exclusive(),
     ],
     commands: &[
         Command {
@@ -58,25 +60,46 @@ static PROGRAM: Program = Program {
             help: "Lowers levels to 0.",
             options: &[setting("feature", "NAME", "A feature. May be repeated."), UNSAFE, DRY_RUN],
         },
+        Command {
+            name: "version-mapping",
+            help: "Shows the levels of a release. Needs no cluster.",
+            options: &[setting("release-version", "RELEASE", "The release. The default is the newest one.")],
+        },
+        Command {
+            name: "feature-dependencies",
+            help: "Shows the levels that a feature requires. Needs no cluster.",
+            options: &[
+                setting("feature", "NAME=LEVEL", "A feature with a level. May be repeated.").required()
+            ],
+        },
     ],
 };
 
 const METADATA_VERSION: &str = "metadata.version";
-const KRAFT_VERSION: &str = "kraft.version";
-/// First level of `metadata.version` whose release has dynamic voters: 3.9-IV0.
-const DYNAMIC_VOTERS: i16 = 21;
+const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// New levels by feature name.
 type Levels = BTreeMap<String, i16>;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let call = PROGRAM.parse(args).map_err(|stop| match stop {
-        Stop::Wrong { message, .. } => {
-            Exit::refused(format!("Command line error: {message}. Type --help for help.\n"))
-        }
+        Stop::Wrong { message, .. } => wrong_call(&message),
         help => help.exit(0),
     })?;
-    wait(execute(&call, console)).map_err(|error| Exit::refused(format!("{error}\n")))
+    let done = match call.command {
+        "version-mapping" => tables::version_mapping(&call, console).map_err(Exception::terse),
+        "feature-dependencies" => tables::dependencies(&call, console).map_err(Exception::terse),
+        _ if call.has("bootstrap-server") || call.has("bootstrap-controller") => {
+            wait(execute(&call, console))
+        }
+        _ => return Err(wrong_call("You must specify either --bootstrap-controller or --bootstrap-server.")),
+    };
+    console.flush();
+    done.map_err(|error| Exit::refused(format!("{error}\n")))
+}
+
+fn wrong_call(message: &str) -> Exit {
+    Exit::refused(format!("Command line error: {message}. Type --help for help.\n"))
 }
 
 async fn execute(call: &Call, console: &mut Console) -> Result<()> {
@@ -92,7 +115,6 @@ async fn execute(call: &Call, console: &mut Console) -> Result<()> {
     for (feature, level) in &levels {
         console.line(outcome(call, feature, *level, errors.get(feature)));
     }
-    console.flush();
     match errors.len() {
         0 => Ok(()),
         failed => Err(Exception::terse(format!("{failed} out of {} operation(s) failed.", levels.len()))),
@@ -163,11 +185,7 @@ fn levels(call: &Call, console: &mut Console) -> Result<Levels, String> {
         if call.has("metadata") || call.has("feature") {
             return Err("Can not specify `release-version` with other feature flags.".into());
         }
-        let release = parse_release(name)?;
-        let mut levels: Levels =
-            supported_features().iter().map(|range| (range.name.to_string(), 0)).collect_tree();
-        levels.extend(release.features());
-        levels.insert(KRAFT_VERSION.into(), i16::from(release.level >= DYNAMIC_VOTERS));
+        let mut levels = tables::levels_of(parse_release(name)?);
         levels.retain(|_, level| *level > 0 || call.command != "upgrade");
         return Ok(levels);
     }
@@ -207,7 +225,7 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
         _ if call.has("unsafe") => 3,
         _ => 2,
     };
-    if levels.get("eligible.leader.replicas.version").is_some_and(|level| *level > 0)
+    if levels.get(ELR_VERSION).is_some_and(|level| *level > 0)
         && let Ok(Some(minimum @ 2..)) = tokio::time::timeout(HINT_TIMEOUT, own_minimum(client)).await
     {
         crate::hints::now(format_args!(

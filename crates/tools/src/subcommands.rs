@@ -53,6 +53,8 @@ enum Need {
     Required,
     /// Exactly one of the options with this rule must be given.
     OneOf,
+    /// At most one of the options with this rule may be given.
+    Exclusive,
 }
 
 /// Returns an option without a value.
@@ -79,6 +81,11 @@ impl Arg {
     /// Exactly one of the options with this rule must be given.
     pub(crate) const fn one_of(self) -> Self {
         Self { need: Need::OneOf, ..self }
+    }
+
+    /// At most one of the options with this rule may be given.
+    pub(crate) const fn exclusive(self) -> Self {
+        Self { need: Need::Exclusive, ..self }
     }
 
     /// Returns the names for error texts: `--name/-n`.
@@ -250,7 +257,7 @@ impl<'a> Parser<'a> {
                 return Err(Stop::Help(self.program.help(self.command)));
             }
             let exclusive = |other: &&&Arg| other.name != option.name && other.need == option.need;
-            if option.need == Need::OneOf
+            if matches!(option.need, Need::OneOf | Need::Exclusive)
                 && let Some(other) = given.iter().find(exclusive)
             {
                 let option = option.names();
