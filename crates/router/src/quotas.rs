@@ -13,6 +13,7 @@ use std::{
 };
 
 use ottla_codec::api;
+use ottla_net::SendMeter;
 use ottla_security_core::{
     Principal,
     quotas::{ClientQuotas, QuotaType, Quotas, Requester},
@@ -178,15 +179,21 @@ impl MeteredClient {
     }
 }
 
+impl SendMeter for MeteredClient {
+    fn add_time(&self, time: Duration) {
+        if self.is_follower.load(Ordering::Relaxed) {
+            self.meter.add_exempt_time(time);
+        } else if let Some(usage) = self.quotas.of(QuotaType::Request) {
+            usage.add(self.now(), time.as_secs_f64() * PERCENT);
+        }
+    }
+}
+
 impl Charge {
     /// Counts the time that a thread has spent on the request. It has an effect from the client's next
     /// request on.
     pub(crate) fn add_time(&self, time: Duration) {
-        if self.client.is_follower.load(Ordering::Relaxed) {
-            self.client.meter.add_exempt_time(time);
-        } else if let Some(usage) = self.client.quotas.of(QuotaType::Request) {
-            usage.add(self.client.now(), time.as_secs_f64() * PERCENT);
-        }
+        self.client.add_time(time);
     }
 
     /// Writes the throttle time into the response, and makes the connection wait. The response may already

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use ottla_codec::{api, header};
 use ottla_config::Endpoint;
 use ottla_metrics::{Metrics, SoftwareCounts};
-use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, Work};
+use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, SendMeter, Work};
 use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::{
     Principal,
@@ -161,6 +161,10 @@ impl Router {
         let client_id = head.client_id.as_deref().unwrap_or_default();
         let client = || self.meter.client(&mut session.quotas, &principal, client_id, &session.client);
         let metered = entry.has_quotas.then(client).flatten();
+        if metered.is_none() {
+            // The time for sending the response does not count either.
+            session.quotas = None;
+        }
         let ctx = RequestContext {
             api_key: key,
             api_version: version,
@@ -238,6 +242,10 @@ impl FrameService for Router {
     fn pause(&self, session: &Session) -> Option<Duration> {
         let left = session.client.paused_until()?.since(self.clock.ticks());
         u64::try_from(left).ok().filter(|ms| *ms > 0).map(Duration::from_millis)
+    }
+
+    fn send_meter(&self, session: &Session) -> Option<Arc<dyn SendMeter>> {
+        Some(session.quotas.clone()?)
     }
 
     fn stays_open(&self, session: &Session) -> bool {

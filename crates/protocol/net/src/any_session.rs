@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
-use crate::{ConnectionInfo, FrameService, Outcome, Work};
+use crate::{ConnectionInfo, FrameService, Outcome, SendMeter, Work};
 
 /// Opens the session of a new connection.
 pub(crate) type OpenSession = Arc<dyn Fn(ConnectionInfo) -> Box<dyn AnySession> + Send + Sync>;
@@ -14,6 +14,7 @@ pub(crate) trait AnySession: Send {
     fn is_authenticated(&self) -> bool;
     fn frame_max_bytes(&self) -> Option<usize>;
     fn pause(&self) -> Option<Duration>;
+    fn send_meter(&self) -> Option<Arc<dyn SendMeter>>;
     fn stays_open(&self) -> bool;
     fn ends_with_peer(&self) -> bool;
     fn work(&self, frame: &Bytes) -> Work;
@@ -43,6 +44,10 @@ impl<S: FrameService> AnySession for Opened<S> {
 
     fn pause(&self) -> Option<Duration> {
         self.service.pause(&self.session)
+    }
+
+    fn send_meter(&self) -> Option<Arc<dyn SendMeter>> {
+        self.service.send_meter(&self.session)
     }
 
     fn stays_open(&self) -> bool {

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    Frame, Next, Outcome, Work,
+    Frame, Next, Outcome, SendMeter, Work,
     any_session::AnySession,
     blocking::TimeSlice,
     end::End,
@@ -132,6 +132,8 @@ struct ActiveConnection<'a> {
     closing: bool,
     /// Time until which no more requests are served, because the client has exceeded a quota.
     paused: Option<Instant>,
+    /// Gets the time of writes, if the last request counts against quotas.
+    meter: Option<Arc<dyn SendMeter>>,
 }
 
 impl<'a> ActiveConnection<'a> {
@@ -150,6 +152,7 @@ impl<'a> ActiveConnection<'a> {
             login_ends,
             closing: false,
             paused: None,
+            meter: None,
         }
     }
 
@@ -218,7 +221,7 @@ impl<'a> ActiveConnection<'a> {
 
     async fn send(&mut self, outbox: Outbox) -> Result<(), End> {
         let holds_more = !self.answers.is_empty() || self.holds_requests();
-        outbox.send(self.shared, self.transport, holds_more).await
+        outbox.send(self.shared, self.transport, self.meter.as_deref(), holds_more).await
     }
 
     /// Sends a response, and all following ones that are ready.
@@ -260,12 +263,15 @@ impl<'a> ActiveConnection<'a> {
             let mut turn = Turn::Free;
             if !work.is_quick() {
                 // The request holds memory during this write.
-                std::mem::take(&mut outbox).send(self.shared, self.transport, true).await?;
+                std::mem::take(&mut outbox)
+                    .send(self.shared, self.transport, self.meter.as_deref(), true)
+                    .await?;
                 // Boxed, so that the futures of all other connections stay small.
                 turn = Box::pin(self.turn(work)).await?;
             }
             let outcome = self.shared.call(session, frame, work);
             drop(turn);
+            self.meter = session.send_meter();
             if let Some(answer) = self.queue(outcome, permit) {
                 outbox.push(answer);
                 if outbox.is_full() {
@@ -306,7 +312,8 @@ impl<'a> ActiveConnection<'a> {
                 Some(answer) = self.answers.next() => answer,
                 end = left(), if work == Work::Long && is_last => return Err(end),
             };
-            Outbox::of_ready(answer, &mut self.answers).send(self.shared, transport, true).await?;
+            let outbox = Outbox::of_ready(answer, &mut self.answers);
+            outbox.send(self.shared, transport, self.meter.as_deref(), true).await?;
             self.awaited = Instant::now();
         }
     }

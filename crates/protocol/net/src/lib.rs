@@ -39,7 +39,7 @@ pub use ottla_config::SecurityProtocol;
 pub use pool::BufferPool;
 pub use receive_buffers::Crowding;
 pub use server::Server;
-pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome, Work};
+pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome, SendMeter, Work};
 
 #[cfg(any(test, feature = "conversation"))]
 pub use tls::conversation;

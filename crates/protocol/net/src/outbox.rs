@@ -1,6 +1,8 @@
 //! Sends responses in order, and several in one write.
 
 use std::{
+    future::poll_fn,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -14,10 +16,10 @@ use futures::{
     stream::FuturesOrdered,
 };
 use smallvec::SmallVec;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
-    Frame,
+    Frame, SendMeter,
     end::End,
     memory::SMALL_READ,
     response_memory::{Counted, ResponseKind, ResponseMemory},
@@ -88,6 +90,7 @@ impl Outbox {
         self,
         shared: &ServerState,
         transport: &Transport,
+        meter: Option<&dyn SendMeter>,
         holds_more: bool,
     ) -> Result<(), End> {
         if !self.frame.is_empty() {
@@ -97,9 +100,17 @@ impl Outbox {
             let limits = WriteLimits { idle: shared.limits.idle, scarce, memory: &shared.memory };
             let counted = self.held.iter().filter_map(|(_, ready)| ready.counted.as_ref());
             let largest = counted.max_by_key(|counted| counted.bytes).map(|counted| counted.kind);
+            let mut write = pin!(transport.write(self.frame, limits));
+            let metered = poll_fn(|cx| {
+                let Some(meter) = meter else { return write.poll_unpin(cx) };
+                let began = Instant::now();
+                let progress = write.poll_unpin(cx);
+                meter.add_time(began.elapsed());
+                progress
+            });
             tokio::select! {
                 biased;
-                written = transport.write(self.frame, limits) => written?,
+                written = metered => written?,
                 Some(end) = OptionFuture::from(largest.map(|kind| shared.responses.overdue(kind))) => return Err(end),
             }
         }

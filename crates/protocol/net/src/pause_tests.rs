@@ -118,3 +118,15 @@ async fn shutdown_does_not_wait_for_the_end_of_a_pause() {
     assert!(closed(&mut client).await);
     timeout(HANGS, stopping).await.expect("it ends").expect("without a panic");
 }
+
+#[tokio::test]
+async fn measures_writes_when_session_has_a_meter() {
+    let world = world(Limits::default(), ConnectionLimits::default()).await;
+    let mut client = TcpStream::connect(world.addr).await.expect("connected");
+    world.service.go.add_permits(1);
+    for (request, is_measured) in [(b"1", false), (b"2", true), (b"w", true)] {
+        send(&mut client, request).await;
+        assert_eq!(receive(&mut client).await, request);
+        assert_eq!(world.service.writes.swap(0, Ordering::SeqCst) > 0, is_measured);
+    }
+}

@@ -129,6 +129,13 @@ pub trait FrameService: Send + Sync + 'static {
         None
     }
 
+    /// Returns the meter for the writes from the session's last call until its next one. Without a meter,
+    /// nothing is measured.
+    fn send_meter(&self, session: &Self::Session) -> Option<Arc<dyn SendMeter>> {
+        let _ = session;
+        None
+    }
+
     /// True if the connection of a session must not be closed now, although it is idle.
     fn stays_open(&self, session: &Self::Session) -> bool {
         let _ = session;
@@ -202,4 +209,10 @@ impl Default for Limits {
             backlog: 512,
         }
     }
+}
+
+/// Counts the time for sending responses against a quota.
+pub trait SendMeter: Send + Sync {
+    /// Adds time that a thread has spent on a write. Waits for the client do not count.
+    fn add_time(&self, time: Duration);
 }

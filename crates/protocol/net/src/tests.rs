@@ -28,7 +28,7 @@ pub(crate) use tokio::{
 
 use crate::{
     Admission, BufferPool, ConnectionInfo, Frame, FrameService, Listener, Next, Outcome, Part,
-    SecurityProtocol, Server, Tls, Work, bind, shared::BLOCKING_MAX,
+    SecurityProtocol, SendMeter, Server, Tls, Work, bind, shared::BLOCKING_MAX,
 };
 pub(crate) use crate::{ConnectionLimits, Limits};
 
@@ -59,7 +59,15 @@ pub(crate) struct Echo {
     pub(crate) certified: Mutex<Vec<Option<Principal>>>,
     /// The connection of the last client above its quota, and the end of its pause.
     pub(crate) paused: Mutex<Option<(u64, Instant)>>,
+    /// Counts the measured writes, from the second request of each connection on.
+    pub(crate) writes: Arc<AtomicUsize>,
     file: Arc<std::fs::File>,
+}
+
+impl SendMeter for AtomicUsize {
+    fn add_time(&self, _: Duration) {
+        self.fetch_add(1, Ordering::SeqCst);
+    }
 }
 
 /// A connection, and the number of its requests.
@@ -80,6 +88,10 @@ impl FrameService for Echo {
     fn pause(&self, session: &Session) -> Option<Duration> {
         let (_, end) = self.paused.lock().filter(|(connection, _)| *connection == session.connection)?;
         Some(end.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero())
+    }
+
+    fn send_meter(&self, session: &Session) -> Option<Arc<dyn SendMeter>> {
+        if session.calls > 1 { Some(self.writes.clone()) } else { None }
     }
 
     fn is_authenticated(&self, session: &Session) -> bool {
@@ -208,6 +220,7 @@ pub(crate) async fn protected_world(
         needs_login: AtomicBool::new(false),
         certified: Mutex::default(),
         paused: Mutex::default(),
+        writes: Arc::default(),
         file: Arc::new(file),
     });
     let listener = Listener {
