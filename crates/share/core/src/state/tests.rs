@@ -21,7 +21,8 @@ fn image(partitions: i32) -> Arc<Image> {
     }
     for index in 0..partitions {
         let partition = PartitionRecord::default().with_topic_id(TOPIC.0).with_partition_id(index);
-        let partition = partition.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1).with_leader_epoch(0);
+        let partition =
+            partition.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1).with_leader_epoch(0);
         image.apply(&Fact::Record(MetadataRecord::Partition(partition), 0));
     }
     Arc::new(image)
