@@ -105,6 +105,11 @@ impl Broker {
             return no_records(asked.tp, self.why_absent(env, asked.tp.topic));
         };
         let mut read = replica.read(env, log, reader, asked);
+        if asked.repairs
+            && let Some(last) = read.batches.last()
+        {
+            log.sync_to(last.facts.last_offset + 1);
+        }
         let is_unconfirmed = asked.repairs
             && !env.hangs
             && View::of(&replica.partition).may_have_unconfirmed(asked.position.from);

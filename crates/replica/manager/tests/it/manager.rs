@@ -219,6 +219,24 @@ fn syncs_in_the_background_when_a_log_has_rolled() {
 }
 
 #[test]
+fn syncs_batches_when_it_serves_them_for_a_repair() {
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create(&manager, "a", 1);
+    let recovery_points = || {
+        // The file is written only after a high watermark has moved.
+        manager.append(&replica, &batch(3), &ONE).expect("appended");
+        manager.checkpoint();
+        std::fs::read_to_string(node.path().join("recovery-point-offset-checkpoint")).expect("reads")
+    };
+    assert_eq!(recovery_points(), "0\n1\na 0 0\n");
+    let mut fetched = replica.read(&read(&replica, 0));
+    replica.serve_repair(0, 1 << 20, &mut fetched);
+    assert_eq!(recovery_points(), "0\n1\na 0 3\n");
+    assert!(!fetched.view.is_stale);
+}
+
+#[test]
 fn writes_checkpoints_when_their_intervals_end() {
     let node = Node::new();
     let dir = node.open_dir();

@@ -125,7 +125,7 @@ impl FetchContext {
         if let (ReadAs::Follower(_), Some(epoch)) = (terms.reader, wanted.hole_epoch) {
             replica.compare_holes(epoch, &mut fetched);
         } else if terms.repairs && first {
-            replica.add_unconfirmed(wanted.fetch_offset, request.max_bytes, &mut fetched);
+            replica.serve_repair(wanted.fetch_offset, request.max_bytes, &mut fetched);
             fetched.names_local_start = true;
         }
         if let ReadAs::Follower(broker) = terms.reader
