@@ -143,6 +143,8 @@ def test_cancels_moves_when_host_dies_as_setting_ends(cluster):
 def test_drain_takes_over_when_setting_fills_the_broker(cluster):
     start_crawling(cluster)
     assert balancing.run(cluster, "drain", "4", *balancing.AGREED).status == 0
+    # A cancelled move can leave its replicas in another order, which the setting then corrects.
+    until("preferred leaders", lambda: all(p.leader == p.replicas[0] for p in balance.layout(cluster).values()))
     until_settled(cluster, {2, 3})
 
 

@@ -113,7 +113,9 @@ def return_to_full_disk(machines: WatchedMachines) -> tuple:
     machines.terminate(last)
     add_3_mb_of_metadata(client, first.number)
     if last in machines.controllers:
-        voters.change_much(first, "large0")
+        # Each change checks all settings of its topic, so a large topic would be slow.
+        client.create("changed", [[first.number]], {})
+        voters.change_much(first, "changed")
     # The reserve counts as free space during a start.
     for reserve in last.data.glob("*/reserve"):
         reserve.unlink()
