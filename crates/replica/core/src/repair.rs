@@ -40,14 +40,22 @@ pub struct Facts<'a> {
     pub is_withdrawn: bool,
     /// True if the replica has a [`Loss`](crate::recovery::Loss).
     pub has_loss: bool,
+    /// True if the log still has known damage. A deletion of records can remove it.
+    pub has_damage: bool,
 }
 
 impl<'a> Facts<'a> {
     /// Returns the facts about the replica on `node`, from the metadata of its partition.
-    pub fn of(node: NodeId, partition: &'a Partition, min_isr: usize, has_loss: bool) -> Self {
+    pub fn of(
+        node: NodeId,
+        partition: &'a Partition,
+        min_isr: usize,
+        has_loss: bool,
+        has_damage: bool,
+    ) -> Self {
         let Partition { leader, replicas, isr, .. } = partition;
         let is_withdrawn = partition.directory_of(node) == Some(directory::WITHDRAWN);
-        Self { node, leader: *leader, replicas, isr, min_isr, is_withdrawn, has_loss }
+        Self { node, leader: *leader, replicas, isr, min_isr, is_withdrawn, has_loss, has_damage }
     }
 
     /// Returns the other in-sync replicas.
@@ -171,6 +179,11 @@ impl Repair {
             }
             Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
             Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
+            // A whole log never starts over: other copies can get damaged after the read of the source.
+            Stage::Unrepairable | Stage::Withdrawing(_) | Stage::Leaving(..) if !facts.has_damage => {
+                self.stage = Stage::Done;
+                Step::Wait(now)
+            }
             // Metadata from before the last return must not count for the next withdrawal.
             Stage::Unrepairable => match facts.source(self.tried) {
                 Some(source) if self.withdraws || !facts.is_withdrawn => Step::ReadSource(source),
@@ -281,6 +294,7 @@ mod tests {
         min_isr: 2,
         is_withdrawn: false,
         has_loss: false,
+        has_damage: true,
     };
     const WITHDRAWN: Facts<'static> = Facts { leader: 2, isr: &[2, 3], is_withdrawn: true, ..LEADS };
 
@@ -339,6 +353,17 @@ mod tests {
         repair.next(NOW, &Facts { has_loss: true, ..WITHDRAWN });
         assert!(repair.withdraws());
         assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+    }
+
+    #[test]
+    fn keeps_its_log_when_its_damage_is_deleted_meanwhile() {
+        let follows = Facts { leader: 2, ..LEADS };
+        let mut repair = with_other_bytes(&follows);
+        repair.source_read(NOW, 2, true);
+        repair.next(NOW, &follows);
+        let whole = Facts { has_damage: false, ..WITHDRAWN };
+        assert_eq!(repair.next(NOW, &whole), Step::Wait(NOW));
+        assert_eq!((repair.next(NOW, &whole), repair.withdraws()), (Step::Done, false));
     }
 
     #[test]
@@ -403,6 +428,7 @@ mod tests {
             min_isr: 2,
             is_withdrawn: true,
             has_loss: false,
+            has_damage: true,
         };
         let [mut first, second] = [1, 2].map(|node| {
             let stage = Stage::Leaving(3, Millis(0));

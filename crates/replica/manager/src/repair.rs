@@ -128,7 +128,8 @@ impl Repairs {
             self.log_changes(replica, case);
             let partition = image.partition_by_id(replica.topic_id, replica.name.partition)?;
             let min_isr = replica.settings.load().min_insync_replicas;
-            let facts = Facts::of(registry.node, partition, min_isr, replica.has_lost_records());
+            let has_damage = !case.found.is_empty() || case.unindexed.is_some();
+            let facts = Facts::of(registry.node, partition, min_isr, replica.has_lost_records(), has_damage);
             let step = case.repair.next(now, &facts);
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
             let mut sources = Sources::new(&self.parts, replica);
@@ -160,7 +161,6 @@ impl Repairs {
 
     fn copy(&self, replica: &Replica, case: &mut Case, sources: &mut Sources<'_>) -> Copied {
         let reader = Arc::clone(&replica.place().reader);
-        case.unindexed.take_if(|base| reader.segments().iter().all(|segment| segment.base_offset != *base));
         let mut copy_all = || {
             replica.with(|owned| owned.log.as_mut().map_or(Ok(()), Log::restore_files))?;
             let worst = if case.unindexed.is_some() { Copied::OtherBytes } else { Copied::All };
@@ -200,6 +200,7 @@ impl Repairs {
         let reader = Arc::clone(&replica.place().reader);
         let name = &replica.name;
         let known = reader.damage();
+        case.unindexed.take_if(|base| reader.segments().iter().all(|segment| segment.base_offset != *base));
         for Damage { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
             let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the damaged" };
             tracing::info!("{name}: {outcome} offsets {} to {}", offsets.start, offsets.end - 1);

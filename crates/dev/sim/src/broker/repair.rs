@@ -26,8 +26,6 @@ pub(super) struct Case {
     /// The step in progress, and its outstanding Fetch.
     job: Option<(Job, Asked)>,
     response: Option<FetchedPartition>,
-    /// True if the last step, apart from waits, was the read of a source.
-    has_read: bool,
 }
 
 enum Job {
@@ -115,11 +113,6 @@ impl Case {
 }
 
 impl Broker {
-    /// True if the replica may start over without reading its source again, even if its damage is gone.
-    pub(crate) fn relies_on_source(&self, tp: TopicPartitionId) -> bool {
-        self.repairs.get(&tp).is_some_and(|it| it.has_read && (it.job.is_some() || it.repair.withdraws()))
-    }
-
     /// Ends some of the scrubs that reassignments wait for, like `scrub/awaited.rs` of
     /// `ottla-replica-manager`.
     pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>) {
@@ -164,11 +157,11 @@ impl Broker {
             return Some(());
         }
         let min_isr = rules(&self.image, &topic.name).min_insync_replicas;
-        let mut facts = Facts::of(self.id, partition, min_isr, replica.partition.loss().is_some());
+        let has_loss = replica.partition.loss().is_some();
+        let mut facts = Facts::of(self.id, partition, min_isr, has_loss, log.found_damage().next().is_some());
         facts.is_withdrawn |= env.has(PlantedFault::StartOverInSync) && case.repair.withdraws();
         let step = case.repair.next(env.now, &facts);
         if !matches!(step, Step::Wait(_)) {
-            case.has_read = matches!(step, Step::ReadSource(_));
             env.trace_line(|| format!("repair of {}: {step:?}, {facts:?}", short(tp)));
         }
         match step {

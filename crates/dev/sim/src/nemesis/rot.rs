@@ -47,13 +47,9 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
             // A replica that is about to start over does not count. Neither does a log that a start may cut:
             // after a power cut, it can have a gap until the broker opens it.
-            let broker = world.nodes[*node].broker.as_ref();
-            let stays = !broker.is_some_and(|it| it.relies_on_source(tp))
-                && log
-                    .damage
-                    .iter()
-                    .all(|(at, damage)| *at != last && (damage.is_copyable || !damage.is_found));
-            let is_open = broker.is_some_and(|it| it.replicas.contains_key(&tp));
+            let stays =
+                log.damage.iter().all(|(at, damage)| *at != last && (damage.is_copyable || !damage.is_found));
+            let is_open = world.nodes[*node].broker.as_ref().is_some_and(|it| it.replicas.contains_key(&tp));
             let is_kept = if counts_absent { log.is_whole_to(last) } else { is_open };
             stays && is_kept && log.entry(last) == Some(entry) && log.durable_end() > last
         })
