@@ -136,7 +136,7 @@ impl Tiers {
                 tier.deleted = tier.deleted.max(log.first_offset());
             }
             Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
-            Note::Tiers { event, .. } => return self.happened(node, *tp, event, log),
+            Note::Tiers { event, .. } => return self.happened(node, *tp, event, log, histories.get(tp)),
             _ if !(tier.deleted..log.start()).all(is_empty) => {
                 let start = log.start();
                 let deleted = tier.deleted;
@@ -154,6 +154,7 @@ impl Tiers {
         tp: TopicPartitionId,
         event: &TierEvent,
         log: &Log,
+        history: Option<&History>,
     ) -> Result<(), Violation> {
         let tier = self.partitions.entry(tp).or_default();
         match event {
@@ -177,7 +178,7 @@ impl Tiers {
             }
             TierEvent::Served(batches) => {
                 self.counts.reads += batches.len();
-                batches.iter().try_for_each(|batch| check_served(node, tp, batch, log))
+                batches.iter().try_for_each(|batch| check_served(node, tp, batch, log, history))
             }
             TierEvent::Missing(offset) if *offset >= tier.deleted && log.entry(*offset).is_some() => {
                 wrong("offloaded-are-found", format!("{tp:?}: node {node} finds no segment for {offset}"))
@@ -267,12 +268,20 @@ impl Tiers {
     }
 }
 
-/// Checks that a batch from the bucket is the one that the replica's log had at its offsets.
-fn check_served(node: NodeId, tp: TopicPartitionId, batch: &Batch, log: &Log) -> Result<(), Violation> {
+/// Checks that a batch from the bucket is the one that the replica's log had at its offsets. Only in the
+/// gap of an elected log may it be the substitute for a marker.
+fn check_served(
+    node: NodeId,
+    tp: TopicPartitionId,
+    batch: &Batch,
+    log: &Log,
+    history: Option<&History>,
+) -> Result<(), Violation> {
     let offset = batch.facts.last_offset;
     let served = batch.entry(offset);
     let own = log.entry(offset);
-    if own.is_some() && served != own && !batch.facts.is_substitute() {
+    let is_from_gap = batch.facts.is_substitute() && history.is_some_and(|it| it.was_in_gap(offset));
+    if own.is_some() && served != own && !is_from_gap {
         let what = format!("{tp:?}: node {node} serves {served:?} at {offset}; its log had {own:?}");
         return wrong("remote-reads-keep-lineage", what);
     }
