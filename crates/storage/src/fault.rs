@@ -57,6 +57,14 @@ pub enum Fault {
         /// Description of the damage, and the remedy.
         what: &'static str,
     },
+    /// A restored segment file overlaps another file. The log stays closed until the operator removes one.
+    #[error("{} {what}", path.display())]
+    Overlap {
+        /// The later of the two files.
+        path: PathBuf,
+        /// Description of the overlap, and the remedy.
+        what: &'static str,
+    },
     /// RocksDB failed.
     #[error("index store {} failed: {source}", path.display())]
     Store {
@@ -104,7 +112,7 @@ impl Fault {
         const DAMAGED: [rustix::io::Errno; 3] =
             [rustix::io::Errno::IO, rustix::io::Errno::BADMSG, rustix::io::Errno::UCLEAN];
         match self {
-            Self::Damaged { .. } | Self::Segment { .. } => true,
+            Self::Damaged { .. } | Self::Segment { .. } | Self::Overlap { .. } => true,
             Self::Io { source, .. } => {
                 source.kind() == io::ErrorKind::UnexpectedEof
                     || DAMAGED.iter().any(|errno| source.raw_os_error() == Some(errno.raw_os_error()))

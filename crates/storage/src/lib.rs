@@ -58,6 +58,7 @@ mod recent;
 mod recover;
 mod registry;
 mod repair;
+mod restored;
 mod rewrite;
 mod scan;
 mod scrub;

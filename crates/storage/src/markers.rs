@@ -16,6 +16,7 @@ use crate::{
     log::Log,
     producers::{replay_verified, valid_snapshots},
     reader::LogReader,
+    restored::Restored,
     scan::{At, HEADERS, Scanner},
     state::Damage,
 };
@@ -27,6 +28,7 @@ impl Log {
         &mut self,
         checkpoint: Option<&Checkpoint>,
         holes: &[Range<Offset>],
+        restored: &Restored,
     ) -> Result<bool, Fault> {
         // Only remote records can precede lost first files. Their markers come with the head.
         let holes = &holes[holes.partition_point(|hole| hole.start < self.log_start())..];
@@ -38,7 +40,7 @@ impl Log {
         let known = outcomes(stored.and_then(|snapshots| snapshots.latest));
         let stored_end = checkpoint.map_or(0, |it| it.aborted_end.min(it.recovery_point));
         let has_transactions = has_transactions(&known, stored_end);
-        let by_hole = self.substitutes(holes, known, stored_end)?;
+        let by_hole = self.substitutes(holes, known, stored_end, restored)?;
         by_hole.iter().try_for_each(|markers| self.insert_segment(markers))?;
         Ok(has_transactions || !by_hole.is_empty())
     }
@@ -46,7 +48,8 @@ impl Log {
     /// Returns the markers for damaged ranges that are to be cut out.
     pub(crate) fn markers_for(&self, ranges: &[Damage]) -> Result<Vec<Stamped>, Fault> {
         let holes: Vec<_> = ranges.iter().map(|damage| damage.offsets.clone()).collect();
-        Ok(self.substitutes(&holes, outcomes(self.producer_snapshot()), self.reader.aborted_end())?.concat())
+        let known = outcomes(self.producer_snapshot());
+        Ok(self.substitutes(&holes, known, self.reader.aborted_end(), &Restored::default())?.concat())
     }
 
     /// Reads the log, and returns the markers of each hole that needs some. The store has the aborted
@@ -56,11 +59,13 @@ impl Log {
         holes: &[Range<Offset>],
         mut known: Outcomes,
         stored_end: Offset,
+        restored: &Restored,
     ) -> Result<Vec<Vec<Stamped>>, Fault> {
         let reader = &self.reader;
         let Some(last) = holes.last() else { return Ok(Vec::new()) };
         let at_start = reader.producers_at_start()?.and_then(|bytes| decode(&bytes));
         let mut lost = LostMarkers::new(&at_start.unwrap_or_default(), holes.iter().cloned());
+        restored.note_in(&mut lost);
         scan(reader, self.log_start()..last.start, &mut lost)?;
         // The caller must know all damage before it drops the snapshots.
         if !lost.offsets().is_empty() || has_transactions(&known, stored_end) {
@@ -99,7 +104,7 @@ impl Log {
 /// True if a segment file that overlaps the one before consists of substitutes.
 ///
 /// # Errors
-/// [`Fault::Damaged`] if other batches follow them. The start would remove these with the file.
+/// [`Fault::Overlap`] if other batches follow them. The start would remove these with the file.
 pub(crate) fn has_only_substitutes(path: &Path) -> Result<bool, Fault> {
     let file = File::open(path).map_err(Fault::io("open", path))?;
     let size = file.metadata().map_err(Fault::io("read the size of", path))?.len();
@@ -112,8 +117,8 @@ pub(crate) fn has_only_substitutes(path: &Path) -> Result<bool, Fault> {
         position += header.size_in_bytes() as u64;
     }
     if 0 < position && position < size {
-        let what = "it overlaps a restored file before it. Stop the broker, and remove the restored file";
-        return Err(Fault::Damaged { path: path.to_owned(), what: what.into() });
+        let what = "overlaps a restored file before it. Stop the broker, and remove the restored file";
+        return Err(Fault::Overlap { path: path.to_owned(), what });
     }
     Ok(position > 0)
 }

@@ -13,6 +13,7 @@ use crate::{
     load::PartitionLoader,
     log::Log,
     reader::LogReader,
+    restored::Restored,
     scan::{HEADERS, Scanner},
     state::Snapshots,
     verify::SKIP_ALL,
@@ -33,8 +34,7 @@ pub(crate) struct Findings {
     pub(crate) quiet_from: Offset,
     /// True if a damaged batch was kept.
     pub(crate) has_damage: bool,
-    /// True if lost files are back. The snapshots lack their transactions.
-    pub(crate) has_restored: bool,
+    pub(crate) restored: Restored,
     /// True if a start was killed between its substitutes and its checkpoint. The stored outcomes still hold.
     pub(crate) has_substitutes: bool,
     /// The lost offsets before the log end.
@@ -48,7 +48,8 @@ pub(crate) fn restore(
     findings: &Findings,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
-    let Findings { mut quiet_from, has_damage, has_restored, has_substitutes, ref holes } = *findings;
+    let Findings { mut quiet_from, has_damage, ref restored, has_substitutes, ref holes } = *findings;
+    let has_restored = restored.has_files();
     let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
@@ -56,7 +57,7 @@ pub(crate) fn restore(
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
     };
-    if log.replace_lost_markers(if has_restored { None } else { known }, holes)?
+    if log.replace_lost_markers(if has_restored { None } else { known }, holes, restored)?
         || has_restored
         || has_substitutes
     {

@@ -25,6 +25,7 @@ use crate::{
     producers::Findings,
     reader::SharedDir,
     recent::Recent,
+    restored,
     scan::{At, HEADERS, Scanner, WHOLE},
     start::Start,
     state::{NONE, Segment, State, Stored},
@@ -98,6 +99,7 @@ impl<'a> Rebuild<'a> {
     /// Verifies the files, and cuts or removes those behind the end of the log. Takes removed files out of
     /// `listing`. Returns the loss if synced records are missing.
     pub(crate) fn run(&mut self, listing: &mut Listing, expected: &Expected) -> Result<Option<Loss>, Fault> {
+        let has_known_files = self.has_known_files(listing);
         let found = self.verify(listing)?;
         let Judgement { keep, loss } = judge(expected, &found);
         // Newest first: after a crash, the remaining files still show the same damage.
@@ -119,7 +121,9 @@ impl<'a> Rebuild<'a> {
         if keep < found.len() {
             // Another segment is the active one now.
             let report = self.report;
+            let replaced = std::mem::take(&mut self.findings.restored.replaced);
             *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
+            self.findings.restored.replaced = replaced;
             self.verify(listing)?;
             self.report = LoadReport { recovered: 1, ..report };
             self.stale = true;
@@ -131,7 +135,20 @@ impl<'a> Rebuild<'a> {
             // A cleaner notes its offset only later. An abort in its gap would destroy committed records.
             self.findings.holes.retain(|hole| hole.end <= expected.synced);
         }
+        self.findings.restored.may_be_compacted = may_be_compacted;
+        self.findings.restored.has_known_files = has_known_files;
         Ok(loss)
+    }
+
+    /// True if there is a checkpoint, and none of its synced segments is missing or shorter.
+    fn has_known_files(&self, listing: &Listing) -> bool {
+        let Some(checkpoint) = self.checkpoint else { return false };
+        let size_of = |base| {
+            let place = listing.segments.binary_search_by_key(&base, |&(base, _)| base);
+            place.map_or(0, |place| listing.segments[place].1)
+        };
+        let mut synced = checkpoint.segments.iter().filter(|known| known.base < checkpoint.recovery_point);
+        synced.all(|known| known.size <= size_of(known.base))
     }
 
     /// Adds the segments, oldest first. Removes files that were deleted before, and takes them out of
@@ -142,24 +159,26 @@ impl<'a> Rebuild<'a> {
         let files = std::mem::take(&mut listing.segments);
         let mut found = Vec::new();
         for (place, &(base, size)) in files.iter().enumerate() {
+            let next_base = files.get(place + 1).map(|&(base, _)| base);
             if base < first {
                 self.remove(base, "it lies before the log start")?;
             } else if self.is_replaced(base) {
                 self.remove(base, "compaction has replaced it")?;
                 // The next checkpoint forgets the replacement, so the file must not come back again.
                 text::sync_path(self.dir)?;
-            } else if base < self.log_end && markers::has_only_substitutes(&self.path(base))? {
-                self.remove(base, "a restored file has the markers that it stood for")?;
+            } else if self.has_replaced_substitutes(base, next_base)? {
+                let path = self.path(base);
+                self.findings.restored.replaced.add(base, &path)?;
                 self.stale = true;
-                self.findings.has_restored = true;
             } else {
-                let next_base = files.get(place + 1).map(|&(base, _)| base);
-                let is_misplaced = base < self.log_end && next_base.is_some() && self.is_restored(base, size);
+                let meets_restored =
+                    self.is_restored(base, size) || self.findings.restored.ends_at(self.log_end);
+                let is_misplaced = base < self.log_end && next_base.is_some() && meets_restored;
                 let segment = self.add_segment(base, size, next_base)?;
                 if is_misplaced && segment.torn && segment.empty {
                     // The log would end here, and lose all later files.
-                    let what = "it overlaps the file before it. Stop the broker, and remove this file";
-                    return Err(Fault::Damaged { path: self.path(base), what: what.into() });
+                    let what = "overlaps the file before it. Stop the broker, and remove this file";
+                    return Err(Fault::Overlap { path: self.path(base), what });
                 }
                 found.push(segment);
                 listing.segments.push((base, size));
@@ -174,6 +193,16 @@ impl<'a> Rebuild<'a> {
         let sealed = self.checkpoint.and_then(|checkpoint| checkpoint.segments.split_last());
         let is_marked = |segment: &SegmentRecord| segment.base == base && segment.size == UNVERIFIED;
         base < self.log_end && sealed.is_some_and(|(_, sealed)| sealed.iter().any(is_marked))
+    }
+
+    /// True if a file consists of substitutes, and follows a restored file. Even without an overlap, they
+    /// could end a transaction that begins in that file.
+    fn has_replaced_substitutes(&self, base: Offset, next_base: Option<Offset>) -> Result<bool, Fault> {
+        if base < self.log_end {
+            return markers::has_only_substitutes(&self.path(base));
+        }
+        let follows = next_base.is_some() && self.findings.restored.ends_at(self.log_end);
+        Ok(follows && matches!(markers::has_only_substitutes(&self.path(base)), Ok(true)))
     }
 
     /// True if a file has batches before the recovery point that the checkpoint does not know.
@@ -195,13 +224,6 @@ impl<'a> Rebuild<'a> {
         size: u64,
         next_base: Option<Offset>,
     ) -> Result<recovery::Segment, Fault> {
-        if self.is_restored(base, size) {
-            // The verification below reports a file that cannot be read.
-            match markers::has_only_substitutes(&self.path(base)) {
-                Ok(true) => self.findings.has_substitutes = true,
-                _ => self.findings.has_restored = true,
-            }
-        }
         let from = self.start_of_check(base, size, next_base)?;
         let mut segment = Segment::new(base, self.created(base));
         segment.size = from.position;
@@ -221,6 +243,9 @@ impl<'a> Rebuild<'a> {
                 None => self.index = index,
             }
         }
+        if self.is_restored(base, size) {
+            self.note_restored(base, size)?;
+        }
         let empty = segment.size == 0;
         let torn = segment.size < size;
         self.segments.push(segment);
@@ -228,6 +253,22 @@ impl<'a> Rebuild<'a> {
         let is_filled = next_base.zip(self.known(base)).is_some_and(|(next, (_, end))| next < end);
         let known_end = if torn || is_filled { None } else { self.known_end(base, size) };
         Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
+    }
+
+    /// Notes the batches that the checkpoint does not know in the file that was just verified.
+    fn note_restored(&mut self, base: Offset, size: u64) -> Result<(), Fault> {
+        let path = self.path(base);
+        if matches!(markers::has_only_substitutes(&path), Ok(true)) {
+            self.findings.has_substitutes = true;
+            return Ok(());
+        }
+        let known = self.checkpoint.zip(self.known(base));
+        let start = match known.map_or(0, |(checkpoint, (place, _))| checkpoint.segments[place].size) {
+            0 => base,
+            known_size => restored::offset_at(&path, known_size, size)?.unwrap_or(base),
+        };
+        self.findings.restored.offsets.push(start..self.log_end);
+        Ok(())
     }
 
     /// Returns the offset at which the checkpoint expects the next file, if it knows this file as it is.

@@ -111,7 +111,12 @@ fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Re
     });
     loaded.or_else(|fault| {
         if future.is_none() {
+            // Only the checkpoint tells a restored file from the remains of a truncation, which end the log.
+            let needs_checkpoint = matches!(fault, Fault::Overlap { .. }) && shared.start.ours();
             loader.failed(partition, fault)?;
+            if needs_checkpoint {
+                return Ok(LoadReport::default());
+            }
         } else if fault.is_damage() {
             tracing::warn!("A copy of {partition} is damaged. It is renamed and kept: {fault}");
             let stray = names::aside(partition, shared.unique(TopicId::ZERO), names::Aside::Stray);
@@ -232,6 +237,7 @@ pub(crate) fn load_one(
         shared.sync_store()?;
     }
     producers::restore(&mut log, checkpoint.as_ref(), &findings, &mut *loader)?;
+    findings.restored.replaced.remove(&log)?;
     if let Some(stale) = stale {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.

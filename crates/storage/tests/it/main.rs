@@ -9,6 +9,7 @@ mod foreign_files;
 mod gaps;
 mod holes;
 mod loss;
+mod markers;
 mod model;
 mod other_rocksdb;
 mod power_cut;

@@ -2,6 +2,8 @@
 //!
 //! Without its marker, a transaction would get the outcome of the producer's next one.
 
+mod restored;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -10,6 +12,7 @@ use std::{
 use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, Producer, Stamped};
 use ottla_types::{LeaderEpoch, Millis, NO_PRODUCER_ID, Offset, ProducerEpoch, ProducerId, Sequence};
 
+use self::restored::Restored;
 use crate::{AbortedTransaction, BatchInfo, Marker, ProducerTable, TransactionEnd};
 
 /// The outcomes that a replica has stored before the loss. The default knows none.
@@ -66,6 +69,10 @@ struct Open {
     epoch: ProducerEpoch,
     offset: Offset,
     timestamp: Millis,
+    /// An offset of the transaction's first remaining batch.
+    first: Offset,
+    /// An offset of its last batch outside of restored files.
+    last_unrestored: Option<Offset>,
     /// The producer's first marker between this hole and the next one, with its epoch.
     next: Option<(Marker, ProducerEpoch)>,
 }
@@ -87,6 +94,10 @@ enum Need {
 }
 
 impl Open {
+    fn new(epoch: ProducerEpoch, offset: Offset, timestamp: Millis) -> Self {
+        Self { epoch, offset, timestamp, first: offset, last_unrestored: Some(offset), next: None }
+    }
+
     /// Returns the sequence of the substitute. By it, a later start knows that the transaction has one.
     fn sequence(&self) -> Sequence {
         Sequence::try_from(self.offset & Offset::from(Sequence::MAX)).expect("31 bits fit")
@@ -103,12 +114,7 @@ impl Open {
         }
         let start = known.producers.get(id).and_then(|producer| producer.transaction_start());
         if self.offset < known.end && start.is_none_or(|start| self.offset < start) {
-            let need = match self.next {
-                Some((Marker::Commit, _)) => Need::Precaution,
-                Some((Marker::Abort, _)) => Need::Contradicted,
-                None => Need::Committed,
-            };
-            return Some((Some(Marker::Commit), need));
+            return Some((Some(Marker::Commit), self.need_for(Marker::Commit)));
         }
         let need = match self.next {
             Some((Marker::Abort, _)) => Need::Precaution,
@@ -116,6 +122,16 @@ impl Open {
             _ => Need::Unended,
         };
         (known.end < hole_end).then_some((None, need))
+    }
+
+    /// Returns the reason for a marker with a known outcome.
+    fn need_for(&self, outcome: Marker) -> Need {
+        match (outcome, self.next) {
+            (_, Some((next, _))) if next == outcome => Need::Precaution,
+            (Marker::Abort, _) => Need::Aborted,
+            (Marker::Commit, Some(_)) => Need::Contradicted,
+            (Marker::Commit, None) => Need::Committed,
+        }
     }
 
     fn substitute(&self, producer_id: ProducerId, outcome: Option<Marker>, offset: Offset) -> Substitute {
@@ -142,6 +158,7 @@ pub struct LostMarkers {
     open: BTreeMap<ProducerId, Open>,
     /// The open transactions at each hole that the pass has reached.
     at_holes: Vec<BTreeMap<ProducerId, Open>>,
+    restored: Restored,
 }
 
 impl LostMarkers {
@@ -149,9 +166,10 @@ impl LostMarkers {
     pub fn new(producers: &ProducerTable, holes: impl IntoIterator<Item = Range<Offset>>) -> Self {
         let open = producers.iter().filter_map(|(id, one)| {
             let offset = one.transaction_start()?;
-            Some((id, Open { epoch: one.epoch(), offset, timestamp: one.last_timestamp(), next: None }))
+            Some((id, Open::new(one.epoch(), offset, one.last_timestamp())))
         });
-        Self { holes: holes.into_iter().collect(), open: open.collect(), at_holes: Vec::new() }
+        let holes = holes.into_iter().collect();
+        Self { holes, open: open.collect(), at_holes: Vec::new(), restored: Restored::default() }
     }
 
     /// Notes the next batch. `end` is present if it is a marker.
@@ -169,7 +187,12 @@ impl LostMarkers {
                 }
             }
         } else if batch.transactional && !batch.control && id != NO_PRODUCER_ID {
-            let open = Open { epoch, offset: batch.last_offset, timestamp: batch.max_timestamp, next: None };
+            let earlier = self.open.get(&id);
+            let mut open = Open::new(epoch, batch.last_offset, batch.max_timestamp);
+            open.first = earlier.map_or(open.first, |earlier| earlier.first);
+            if self.restored.contains(open.offset) {
+                open.last_unrestored = earlier.and_then(|earlier| earlier.last_unrestored);
+            }
             self.open.insert(id, open);
         }
     }
@@ -193,11 +216,20 @@ impl LostMarkers {
         let mut by_hole = Vec::new();
         let mut ended = BTreeSet::new();
         let mut undecided = BTreeMap::new();
+        // A producer's batches after a new substitute form another transaction.
+        let mut last_substitutes = BTreeMap::<ProducerId, Offset>::new();
         for (hole, all) in self.holes.iter().zip(&self.at_holes) {
             let unended = all.iter().filter(|(_, open)| !ended.contains(&open.offset));
-            let mut due: Vec<_> = unended
-                .filter_map(|(id, open)| Some((open.judge(*id, hole.end, known)?, *id, open)))
-                .collect();
+            let judge = |id: ProducerId, open: &Open| {
+                let start = last_substitutes.get(&id).map_or(open.first, |last| open.first.max(*last));
+                match self.restored.outcome(id, start..hole.start) {
+                    Some(marker) => Some((Some(marker), open.need_for(marker))),
+                    None if self.outlasts(id, open, start, hole) => None,
+                    None => open.judge(id, hole.end, known),
+                }
+            };
+            let mut due: Vec<_> =
+                unended.filter_map(|(id, open)| Some((judge(*id, open)?, *id, open))).collect();
             due.sort_by_key(|((_, need), ..)| *need);
             let mut free = hole.clone();
             let mut markers = Vec::new();
@@ -205,6 +237,7 @@ impl LostMarkers {
                 if let Some(offset) = free.next_back() {
                     markers.push(open.substitute(id, outcome, offset));
                     ended.insert(open.offset);
+                    last_substitutes.insert(id, offset);
                     undecided.remove(&open.offset);
                 } else if need < Need::Precaution {
                     undecided.insert(open.offset, id);
