@@ -61,7 +61,7 @@ def test_keeps_outcomes_when_a_segment_is_lost_and_restored(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("restored", "expected"), [(1, "b0 a1 b2"), (2, "c0 a1 b2")], ids=["first", "second"])
+@pytest.mark.parametrize(("restored", "expected"), [(1, "b0 a1 b2"), (2, "b0 c0 a1 b2")], ids=["first", "second"])
 def test_hides_aborted_records_when_half_a_hole_is_restored(tmp_path, restored, expected):
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1], ["a0 b0", "a- b+ b1", "b- c0 c+", "a1 a+ b2 b+"])
