@@ -403,6 +403,10 @@ pub(super) fn is_reverted_uncleanly(old: &Partition, after: &Partition) -> bool 
 
 /// True if the new leader was eligible, or if a member of the old in-sync set remains. Then the leader has
 /// all records.
+///
+/// A withdrawn replica can start over while it is still listed as eligible. Only a recovery may elect it.
 fn is_clean(old: &Partition, after: &Partition) -> bool {
-    old.elr.contains(&after.leader) || after.isr.iter().any(|member| old.is_in_sync(*member))
+    let is_withdrawn = after.directory_of(after.leader) == Some(directory::WITHDRAWN);
+    let is_eligible = old.elr.contains(&after.leader) && !is_withdrawn;
+    is_eligible || after.isr.iter().any(|member| old.is_in_sync(*member))
 }
