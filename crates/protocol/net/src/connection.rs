@@ -132,7 +132,7 @@ struct ActiveConnection<'a> {
     closing: bool,
     /// Time until which no more requests are served, because the client has exceeded a quota.
     paused: Option<Instant>,
-    /// Gets the time of writes, if the last request counts against quotas.
+    /// Gets the time of writes, if the last request or an unsent response counts against quotas.
     meter: Option<Arc<dyn SendMeter>>,
 }
 
@@ -271,7 +271,11 @@ impl<'a> ActiveConnection<'a> {
             }
             let outcome = self.shared.call(session, frame, work);
             drop(turn);
-            self.meter = session.send_meter();
+            // Otherwise a client could avoid the charge for a response, with a request that has no quotas.
+            let meter = session.send_meter();
+            if meter.is_some() || (outbox.is_empty() && self.answers.is_empty()) {
+                self.meter = meter;
+            }
             if let Some(answer) = self.queue(outcome, permit) {
                 outbox.push(answer);
                 if outbox.is_full() {

@@ -80,6 +80,11 @@ impl Outbox {
         self.held.push((permit, ready));
     }
 
+    /// True if there is nothing to write.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.frame.is_empty()
+    }
+
     /// True if the responses should be written before others are added.
     pub(crate) fn is_full(&self) -> bool {
         self.last || self.bytes >= GATHERED

@@ -130,3 +130,23 @@ async fn measures_writes_when_session_has_a_meter() {
         assert_eq!(world.service.writes.swap(0, Ordering::SeqCst) > 0, is_measured);
     }
 }
+
+#[tokio::test]
+async fn measures_unsent_response_when_exempt_request_follows() {
+    let world = world(Limits::default(), ConnectionLimits::default()).await;
+    let mut client = TcpStream::connect(world.addr).await.expect("connected");
+    send(&mut client, b"1").await;
+    assert_eq!(receive(&mut client).await, b"1");
+    // The response to `w` is unfinished when the exempt request is served.
+    client.write_all(&together(&[b"w", b"e"])).await.expect("sent");
+    while world.service.calls.load(Ordering::SeqCst) < 3 {
+        tokio::task::yield_now().await;
+    }
+    world.service.go.add_permits(1);
+    assert_eq!(receive(&mut client).await, b"w");
+    assert_eq!(receive(&mut client).await, b"e");
+    assert!(world.service.writes.swap(0, Ordering::SeqCst) > 0);
+    send(&mut client, b"e").await;
+    assert_eq!(receive(&mut client).await, b"e");
+    assert_eq!(world.service.writes.load(Ordering::SeqCst), 0, "an exempt request alone is not measured");
+}

@@ -130,7 +130,7 @@ pub trait FrameService: Send + Sync + 'static {
     }
 
     /// Returns the meter for the writes from the session's last call until its next one. Without a meter,
-    /// nothing is measured.
+    /// nothing is measured, unless earlier responses are unsent: the earlier meter then stays.
     fn send_meter(&self, session: &Self::Session) -> Option<Arc<dyn SendMeter>> {
         let _ = session;
         None

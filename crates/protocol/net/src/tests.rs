@@ -47,6 +47,7 @@ pub(crate) const LARGE: usize = 24 << 20;
 /// - `L` is long work, with a response of [`LARGE`] bytes. `W` is the same, but waits for a later `g`.
 /// - `G` is large work with such a response.
 /// - `H` is long work that blocks its thread until a later `g`. `K` is the same as large work.
+/// - `e` is exempt from quotas, so it has no meter.
 /// - `N` is work of another node.
 /// - `R` is answered with [`LARGE`] bytes of records.
 pub(crate) struct Echo {
@@ -75,6 +76,7 @@ pub(crate) struct Session {
     connection: u64,
     calls: usize,
     blocks: bool,
+    is_exempt: bool,
 }
 
 impl FrameService for Echo {
@@ -82,7 +84,7 @@ impl FrameService for Echo {
 
     fn open(&self, connection: ConnectionInfo) -> Session {
         self.certified.lock().push(connection.certified);
-        Session { connection: connection.id, calls: 0, blocks: false }
+        Session { connection: connection.id, calls: 0, blocks: false, is_exempt: false }
     }
 
     fn pause(&self, session: &Session) -> Option<Duration> {
@@ -91,7 +93,7 @@ impl FrameService for Echo {
     }
 
     fn send_meter(&self, session: &Session) -> Option<Arc<dyn SendMeter>> {
-        if session.calls > 1 { Some(self.writes.clone()) } else { None }
+        if session.calls > 1 && !session.is_exempt { Some(self.writes.clone()) } else { None }
     }
 
     fn is_authenticated(&self, session: &Session) -> bool {
@@ -117,6 +119,7 @@ impl FrameService for Echo {
             Handle::current().block_on(self.go.acquire()).expect("never closed").forget();
         }
         session.blocks = frame.first() == Some(&b'B');
+        session.is_exempt = frame.first() == Some(&b'e');
         let reply = framed(&frame);
         match frame.first() {
             Some(b'w') => {
