@@ -112,8 +112,9 @@ class Asked:
         code, message = result["ErrorCode"], result["ErrorMessage"]
         if (code, message or "") == (0, ""):
             return ["ok"]
-        # Kafka lists keys in the order of its hash table.
-        return [re.sub(r"\[(.*)\]$", lambda keys: f"[{', '.join(sorted(keys[1].split(', ')))}]", f"{code} {message}")]
+        # Kafka lists keys in the order of its hash table. Lists of listeners have slashes, and keep their order.
+        keys = r"\[([^/]*)\]$"
+        return [re.sub(keys, lambda found: f"[{', '.join(sorted(found[1].split(', ')))}]", f"{code} {message}")]
 
     @staticmethod
     def _describe(connection: Connection, entity: str, *keys: str) -> list[str]:
@@ -176,31 +177,6 @@ def _answers(port: int) -> bool:
             return client.receive() is not None
     except OSError:
         return False
-
-
-@pytest.mark.parametrize(
-    "change, code",
-    [
-        ("listeners=PLAINTEXT://127.0.0.1:0", 42),
-        ("listeners=CONTROLLER://127.0.0.1:0", 42),
-        ("listeners=", 42),
-        ("listeners=nonsense", 42),
-        ("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0,NEW://127.0.0.1:0", 42),
-        ("listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:1", 42),
-        ("listeners=PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", 42),
-        ("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", 0),
-        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT", 42),
-        ("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", 42),
-        ("listener.security.protocol.map=PLAINTEXT:x,CONTROLLER:PLAINTEXT", 42),
-        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,NEW:PLAINTEXT", 0),
-    ],
-)
-def test_checks_listeners(broker, change, code):
-    """Ottla's messages about listeners are its own."""
-    asked = Asked(broker)
-    (response,) = asked.run(f"alter broker:1 validate set {change}")
-    asked.close()
-    assert response == "ok" if code == 0 else response.startswith(f"{code} ")
 
 
 def test_listeners_open_and_close_at_once(new_broker):

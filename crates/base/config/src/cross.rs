@@ -1,6 +1,11 @@
 //! Checks keys that depend on each other. Kafka has the same rules and error messages.
 
-use crate::{broker::BrokerConfig, refused, rule::Rule, settings::Layers};
+use crate::{
+    broker::BrokerConfig,
+    refused,
+    rule::{Prefix, Rule},
+    settings::Layers,
+};
 
 mod groups;
 mod listeners;
@@ -52,7 +57,7 @@ fn not_empty(layers: &Layers, rules: &mut Vec<Rule>) {
     for (key, valid, remedy) in values {
         if layers.set_text(key).is_some() && layers.list(key).is_empty() {
             let problem = format!("Configuration '{key}' must not be empty. Valid values include: {valid}");
-            rules.push(Rule::new(key, problem, remedy));
+            rules.push(Rule::new(key, problem, remedy).with_prefix(Prefix::None));
         }
     }
     let required = [

@@ -2,7 +2,11 @@
 
 use std::fmt;
 
-use crate::{reader::Reader, rule::Rule, settings::Layers};
+use crate::{
+    reader::Reader,
+    rule::{Prefix, Rule},
+    settings::Layers,
+};
 
 /// The security protocols of listeners, in the order of their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -169,11 +173,9 @@ impl Listeners {
         let mut listeners = Vec::new();
         for endpoint in &endpoints {
             let Some(protocol) = protocol(&endpoint.name) else {
-                rules.push(Rule::new(
-                    "listeners",
-                    format!("No security protocol defined for listener {}", endpoint.name),
-                    format!("add {}:PLAINTEXT to listener.security.protocol.map", endpoint.name),
-                ));
+                let problem = format!("No security protocol defined for listener {}", endpoint.name);
+                let remedy = format!("add {}:PLAINTEXT to listener.security.protocol.map", endpoint.name);
+                rules.push(Rule::new("listeners", problem, remedy).with_prefix(Prefix::Listeners));
                 continue;
             };
             listeners.push(Listener {
@@ -212,11 +214,11 @@ fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<Rule>) -> 
     for text in layers.list(key) {
         match Endpoint::parse(&text) {
             Some(endpoint) => endpoints.push(endpoint),
-            None => rules.push(Rule::new(
-                key,
-                format!("Unable to parse {text} to a broker endpoint"),
-                "write it as NAME://host:port, for example PLAINTEXT://localhost:9092",
-            )),
+            None => {
+                let problem = format!("Unable to parse {text} to a broker endpoint");
+                let remedy = "write it as NAME://host:port, for example PLAINTEXT://localhost:9092";
+                rules.push(Rule::new(key, problem, remedy).with_prefix(Prefix::Listeners));
+            }
         }
     }
     endpoints
@@ -233,16 +235,17 @@ fn read_protocols(
     let mut protocols = Vec::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let Some((name, protocol)) = entry.rsplit_once(':') else {
-            rules.push(Rule::new(KEY, format!("Unable to parse {entry}"), "write entries as NAME:PROTOCOL"));
+            let problem = format!("Unable to parse {entry} in {KEY}");
+            rules.push(Rule::new(KEY, problem, "write entries as NAME:PROTOCOL").with_prefix(Prefix::None));
             continue;
         };
         match SecurityProtocol::parse(protocol.trim()) {
             Some(protocol) => protocols.push((name.trim().to_uppercase(), protocol)),
-            None => rules.push(Rule::new(
-                KEY,
-                format!("Invalid security protocol `{protocol}` defined in {KEY}"),
-                "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
-            )),
+            None => {
+                let problem = format!("Invalid security protocol `{protocol}` defined in {KEY}");
+                let remedy = "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+                rules.push(Rule::new(KEY, problem, remedy).with_prefix(Prefix::None));
+            }
         }
     }
     let mut names = controllers.iter().chain(endpoints.iter().map(|endpoint| &endpoint.name));

@@ -5,7 +5,7 @@ use crate::{
     broker::BrokerConfig,
     key::Scope,
     placeholders::dynamic,
-    rule::Rule,
+    rule::{Prefix, Rule},
     settings::{Layers, Overrides},
     stored, table,
     validate::{BrokerResource, tiering, validate_broker_overrides},
@@ -69,7 +69,14 @@ fn required(now: &Layers, next: &Layers) -> Result<(), String> {
         Some(rule) if rule.key == "max.connections.per.ip.overrides" || rule.key.starts_with("group.") => {
             Err(rule.problem)
         }
-        Some(rule) => failed(rule.problem),
+        Some(Rule { key, problem, prefix, .. }) => match prefix {
+            Prefix::Requirement => failed(problem),
+            Prefix::Listeners => Err(format!(
+                "Error creating broker listeners from '[{}]': {problem}",
+                next.list(key).join(", ")
+            )),
+            Prefix::None => Err(problem),
+        },
         None => cleaner_buffer(next).map_or(Ok(()), failed),
     }
 }
@@ -228,6 +235,13 @@ mod tests {
                 "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
                 "cannot be updated for existing",
             ),
+            ("listener.security.protocol.map", "x", "Unable to parse x in listener.security.protocol.map"),
+            (
+                "listeners",
+                "A://:70000",
+                "from '[A://:70000]': Unable to parse A://:70000 to a broker endpoint",
+            ),
+            ("listeners", "CONTROLLER://:9093", "at least one broker advertised listener. Perhaps all"),
             ("cordoned.log.dirs", "/a,/c", "Missing entries : /c"),
             ("cordoned.log.dirs", "/a,*", "must not contain other values"),
             ("log.cleaner.threads", "0", "at least 1"),

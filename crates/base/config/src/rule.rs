@@ -9,11 +9,27 @@ pub struct Rule {
     pub problem: String,
     /// Advice for the operator.
     pub remedy: String,
+    pub(crate) prefix: Prefix,
+}
+
+/// The words before the problem when a dynamic value is refused. They depend on where Kafka finds the error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Prefix {
+    /// `requirement failed`.
+    Requirement,
+    /// `Error creating broker listeners from`, and the value of the rule's key.
+    Listeners,
+    /// No words.
+    None,
 }
 
 impl Rule {
     /// Describes a broken rule.
     pub fn new(key: &'static str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { key, problem: problem.into(), remedy: remedy.into() }
+        Self { key, problem: problem.into(), remedy: remedy.into(), prefix: Prefix::Requirement }
+    }
+
+    pub(crate) fn with_prefix(self, prefix: Prefix) -> Self {
+        Self { prefix, ..self }
     }
 }

@@ -1,6 +1,13 @@
 //! Rules for `listeners`, `advertised.listeners` and the listeners of controllers.
 
-use crate::{broker::BrokerConfig, listeners::Endpoint, rule::Rule, settings::Layers};
+use std::net::Ipv4Addr;
+
+use crate::{
+    broker::BrokerConfig,
+    listeners::Endpoint,
+    rule::{Prefix, Rule},
+    settings::Layers,
+};
 
 pub(super) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
     // Malformed listeners are missing in `config`. Further checks would only report consequences of the first
@@ -8,11 +15,11 @@ pub(super) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     let is_whole = !rules.iter().any(|rule| {
         matches!(rule.key, "listeners" | "advertised.listeners" | "listener.security.protocol.map")
     });
+    distinct_listeners(config, layers, rules);
     if is_whole {
         controller_listeners(config, rules);
     }
     inter_broker_differs_from_controllers(config, layers, rules);
-    distinct_listeners(config, rules);
     advertised(config, rules);
     if is_whole && config.is_broker {
         advertised_is_served(config, rules);
@@ -47,7 +54,7 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     if config.is_broker && !config.is_controller && any {
         rules.push(Rule::new(
             "listeners",
-            "The controller.listener.names config must not contain a value appearing in the 'listeners' configuration \
+            "controller.listener.names must not contain a value appearing in the 'listeners' configuration \
              when running KRaft with just the broker role",
             format!("remove {first} from listeners, or set process.roles=broker,controller"),
         ));
@@ -66,33 +73,51 @@ fn inter_broker_differs_from_controllers(config: &BrokerConfig, layers: &Layers,
     }
 }
 
-fn distinct_listeners(config: &BrokerConfig, rules: &mut Vec<Rule>) {
+fn distinct_listeners(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
     let endpoints: Vec<&Endpoint> =
         config.listeners.listeners.iter().map(|listener| &listener.endpoint).collect();
-    let shown = || endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let shown = format!("listeners: [{}]", layers.list("listeners").join(", "));
+    let mut refuse = |problem: String, remedy: String| {
+        rules.push(Rule::new("listeners", problem, remedy).with_prefix(Prefix::Listeners));
+    };
     for (index, one) in endpoints.iter().enumerate() {
-        for other in &endpoints[..index] {
-            if one.name == other.name {
-                rules.push(Rule::new(
-                    "listeners",
-                    format!("Each listener must have a different name, listeners: {}", shown()),
-                    format!("rename one of the listeners {}", one.name),
-                ));
-            }
-            // An IPv4 and an IPv6 listener may share a port.
-            if one.port == other.port && one.port != 0 && one.host.contains(':') == other.host.contains(':') {
-                rules.push(Rule::new(
-                    "listeners",
-                    format!(
-                        "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, \
-                         listeners: {}, port: {}",
-                        shown(),
-                        one.port
-                    ),
-                    "give one of the listeners another port",
-                ));
-            }
+        if endpoints[..index].iter().any(|other| other.name == one.name) {
+            let problem = format!("Each listener must have a different name, {shown}");
+            refuse(problem, format!("rename one of the listeners {}", one.name));
         }
+    }
+    for (index, one) in endpoints.iter().enumerate() {
+        let port = one.port;
+        if port == 0 || endpoints[..index].iter().any(|other| other.port == port) {
+            continue;
+        }
+        let hosts: Vec<&str> =
+            endpoints.iter().filter(|it| it.port == port).map(|it| it.host.as_str()).collect();
+        if let Some(problem) = shared_port(&hosts, port, &shown) {
+            refuse(problem, format!("give one of the listeners on port {port} another port"));
+        }
+    }
+}
+
+/// Returns the problem if these hosts cannot share a port. Only one IPv4 and one IPv6 address can.
+fn shared_port(hosts: &[&str], port: u16, shown: &str) -> Option<String> {
+    let ipv4 = hosts.iter().filter(|host| host.parse::<Ipv4Addr>().is_ok()).count();
+    let ipv6 = hosts.iter().filter(|host| host.contains(':')).count();
+    let names = hosts.len() - ipv4 - ipv6;
+    if hosts.len() == 1 || (ipv4 == 1 && ipv6 == 1 && names == 0) {
+        None
+    } else if names > 1 {
+        Some(format!("Each listener must have a different port, {shown}"))
+    } else if ipv4 + ipv6 == 2 {
+        Some(format!(
+            "If you have two listeners on the same port then one needs to be IPv4 and the other IPv6, {shown}, \
+             port: {port}"
+        ))
+    } else {
+        Some(format!(
+            "Each listener must have a different port unless exactly one listener has an IPv4 address and the \
+             other IPv6 address, {shown}, port: {port}"
+        ))
     }
 }
 
@@ -121,16 +146,18 @@ fn advertised(config: &BrokerConfig, rules: &mut Vec<Rule>) {
 /// Checks that `listeners` contains every advertised listener.
 fn advertised_is_served(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     let listeners = &config.listeners;
-    for endpoint in &listeners.advertised {
-        if listeners.listeners.iter().all(|listener| listener.endpoint.name != endpoint.name)
-            && !listeners.controllers.contains(&endpoint.name)
-        {
+    let served: Vec<&str> = listeners.listeners.iter().map(|it| it.endpoint.name.as_str()).collect();
+    let of_brokers = || listeners.advertised.iter().filter(|it| !listeners.controllers.contains(&it.name));
+    let found: Vec<&str> = of_brokers().map(|endpoint| endpoint.name.as_str()).collect();
+    for endpoint in of_brokers() {
+        if !served.contains(&endpoint.name.as_str()) {
             rules.push(Rule::new(
                 "advertised.listeners",
                 format!(
                     "advertised.listeners listener names must be equal to or a subset of the ones defined in \
-                     listeners, but {} is not one of them",
-                    endpoint.name
+                     listeners. Found {}. The valid options based on the current configuration are {}",
+                    found.join(","),
+                    served.join(",")
                 ),
                 format!(
                     "add {}://:{} to listeners, or advertise another listener",
@@ -148,13 +175,23 @@ fn inter_broker_is_advertised(config: &BrokerConfig, rules: &mut Vec<Rule>) {
         && listeners.advertised.iter().all(|endpoint| endpoint.name != *name)
     {
         let options: Vec<&str> = listeners.advertised.iter().map(|endpoint| endpoint.name.as_str()).collect();
-        rules.push(Rule::new(
-            "inter.broker.listener.name",
+        let problem = if options.is_empty() {
+            let hint = if config.is_controller {
+                " Perhaps all listeners appear in controller.listener.names?"
+            } else {
+                ""
+            };
+            format!("There must be at least one broker advertised listener.{hint}")
+        } else {
             format!(
                 "inter.broker.listener.name must be a listener name defined in advertised.listeners. The valid \
                  options based on currently configured listeners are {}",
                 options.join(",")
-            ),
+            )
+        };
+        rules.push(Rule::new(
+            "inter.broker.listener.name",
+            problem,
             match options.first() {
                 Some(option) => format!("set inter.broker.listener.name={option}"),
                 None => format!("add {name}://:9092 to listeners"),
