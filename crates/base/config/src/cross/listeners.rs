@@ -18,6 +18,7 @@ pub(super) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     distinct_listeners(config, layers, rules);
     if is_whole {
         controller_listeners(config, rules);
+        controller_names_are_served(config, rules);
     }
     inter_broker_differs_from_controllers(config, layers, rules);
     advertised(config, rules);
@@ -61,10 +62,28 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     }
 }
 
+/// Checks that a controller serves each of `controller.listener.names`. If it serves none, another rule fails.
+fn controller_names_are_served(config: &BrokerConfig, rules: &mut Vec<Rule>) {
+    let listeners = &config.listeners;
+    let is_served = |name: &&String| listeners.listeners.iter().any(|it| it.endpoint.name == **name);
+    let (served, missing): (Vec<_>, Vec<_>) = listeners.controllers.iter().partition(is_served);
+    if config.is_controller
+        && !served.is_empty()
+        && let Some(name) = missing.first()
+    {
+        rules.push(Rule::new(
+            "listeners",
+            "controller.listener.names must only contain values appearing in the 'listeners' configuration \
+             when running the KRaft controller role",
+            format!("add {name} to listeners, or remove it from controller.listener.names"),
+        ));
+    }
+}
+
 fn inter_broker_differs_from_controllers(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
     let listeners = &config.listeners;
     let named = layers.text("inter.broker.listener.name").map(|name| name.to_uppercase());
-    if let Some(name) = named.filter(|name| config.is_broker && listeners.controllers.contains(name)) {
+    if let Some(name) = named.filter(|name| listeners.controllers.contains(name)) {
         rules.push(Rule::new(
             "inter.broker.listener.name",
             format!("inter.broker.listener.name must not be a listener of the controller, but it is {name}"),

@@ -314,6 +314,11 @@ const RULES: &[(&str, &str)] = &[
     ("controller.quorum.voters=1@host", "Failed to parse entry 1@host"),
     ("controller.quorum.bootstrap.servers=host", "Failed to parse host name from host"),
     ("controller.listener.names=OTHER", "must contain at least one value appearing in the 'listeners'"),
+    ("controller.listener.names=CONTROLLER,SSL", "must only contain values appearing in the 'listeners'"),
+    (
+        "process.roles=controller\nlisteners=CONTROLLER://:9093\ninter.broker.listener.name=CONTROLLER",
+        "inter.broker.listener.name must not be a listener of the controller",
+    ),
     ("listeners=PLAINTEXT://:9092,CONTROLLER://:9092", "Each listener must have a different port, listeners"),
     ("listeners=PLAINTEXT://[::1]:1,CONTROLLER://[::2]:1", "If you have two listeners on the same port"),
     ("listeners=PLAINTEXT://localhost:1,CONTROLLER://[::1]:1", "unless exactly one listener has an IPv4"),
