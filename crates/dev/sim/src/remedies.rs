@@ -62,6 +62,7 @@ fn restore_last_copies(world: &mut World) {
             let is_hopeless = |last: &i64| {
                 let has_lost_copy = log.damage[last].follows_scrub
                     || world.oracle.is_destroyed_beside(*id, *tp, *last)
+                    || log.entry(*last).is_some_and(|entry| world.oracle.is_deleted_late(*tp, *last, entry))
                     || world
                         .oracle
                         .removals(*tp)

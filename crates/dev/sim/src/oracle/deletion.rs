@@ -25,6 +25,11 @@ impl Oracle {
         self.partitions.get(&tp).map_or(0, |history| history.deleted)
     }
 
+    /// True if a replica that has missed an unclean election has deleted this committed record.
+    pub(crate) fn is_deleted_late(&self, tp: TopicPartitionId, offset: Offset, entry: Entry) -> bool {
+        self.partitions.get(&tp).is_some_and(|history| history.deleted_late.contains(&(offset, entry)))
+    }
+
     /// Checks that a replica deletes only committed records.
     pub(super) fn deletes(
         &mut self,
