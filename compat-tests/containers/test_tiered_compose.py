@@ -16,7 +16,7 @@ from harness.stores import s3
 from harness.stores.server import NoStore, from_conda_forge
 from harness.waiting import until
 
-FILE = settings.CHECKOUT / "docs/tiered-storage/compose.yaml"
+FILE = settings.CHECKOUT / "deploy/tiered-storage/compose.yaml"
 COMPOSE_VERSION = "5.5.1"
 #: SeaweedFS's own image also has Busybox. Its entry point adds the same directory to the command `server`.
 STAND_IN = """

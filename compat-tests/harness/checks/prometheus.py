@@ -1,4 +1,4 @@
-"""A real Prometheus with the files of docs/monitoring. Its alerts wait a second for each minute.
+"""A real Prometheus with the files of deploy/monitoring. Its alerts wait a second for each minute.
 
 with Prometheus(directory, brokers) as prometheus:
     prometheus.until_silent("BrokerDown")
@@ -21,7 +21,7 @@ from harness.ports import free_port
 from harness.stores.server import installed
 from harness.waiting import until
 
-FILES = settings.CHECKOUT / "docs/monitoring"
+FILES = settings.CHECKOUT / "deploy/monitoring"
 #: Times in the rules are divided by this number.
 SPEED = 60
 #: The shortest range in seconds. A range needs two scrapes, and a busy machine misses some.

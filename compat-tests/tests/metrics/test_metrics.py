@@ -22,7 +22,7 @@ from harness.wire.raw import build_batch, fetch_v4, produce_v8
 from harness.wire.share import ShareGroup
 
 DASHBOARDS = Path(__file__).parent / "dashboards.txt"
-OWN = CHECKOUT / "docs/monitoring"
+OWN = CHECKOUT / "deploy/monitoring"
 
 #: Metrics of kafka_exporter, kafka-ui and Prometheus's libraries. Kafka has no MBeans for them.
 NOT_OF_KAFKA = ("kafka_topic_", "kafka_consumergroup_", "kafka_broker", "kafka_server_BrokerTopicMetrics_", "process_")

@@ -9,7 +9,7 @@ use crate::verdict;
 /// Returns the files and directories of the repository. Other directories in the root may hold a node's data.
 fn paths() -> Vec<PathBuf> {
     let mut paths = entries(&root());
-    for directory in ["compat-tests", "crates", "docs", "scripts"] {
+    for directory in ["compat-tests", "crates", "deploy", "docs", "scripts"] {
         paths.extend(tree(Path::new(directory)));
     }
     paths

@@ -1,6 +1,6 @@
 # Ottla with its graphs. Run this in the repository, then open http://localhost:3000:
 #
-#   docker compose -f docs/monitoring/compose.yaml up
+#   docker compose -f deploy/monitoring/compose.yaml up
 #
 # Prometheus has its own page at http://localhost:9090, with graphs of single queries and the state of the alerts.
 services:

@@ -1,6 +1,6 @@
 # Ottla with tiered storage on SeaweedFS, an S3-compatible server. Run this in the repository:
 #
-#   docker compose -f docs/tiered-storage/compose.yaml up
+#   docker compose -f deploy/tiered-storage/compose.yaml up
 #
 # Then create a tiered topic, as in docs/tiered-storage.md. http://localhost:8888/buckets/records/ shows the objects.
 x-credentials: &credentials
