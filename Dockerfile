@@ -1,7 +1,7 @@
 # The image has the user, paths and start scripts of apache/kafka, and those of confluentinc/cp-kafka for test containers.
 #
 #   docker build -t ottla .                             compiles Ottla, which takes some minutes
-#   docker build -t ottla --build-arg BINARY=IMAGE .    takes /ottla of another image
+#   docker build -t ottla --build-arg BINARY=IMAGE .    takes /ottla and /THIRD-PARTY-NOTICES.txt of another image
 ARG BINARY=build
 
 # The compiler runs on this machine's architecture, because an emulated one would take hours. Old versions of Docker do not set
@@ -14,6 +14,8 @@ COPY scripts/build-env scripts/
 RUN bash -c '. scripts/build-env && build_needs 0 "$TARGETARCH"'
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
+COPY scripts/package/notices scripts/package/
+RUN scripts/package/notices --arch "$TARGETARCH" > /THIRD-PARTY-NOTICES.txt
 COPY scripts/build scripts/
 RUN mv "$(scripts/build --arch "$TARGETARCH")" /ottla
 
@@ -26,6 +28,8 @@ RUN /image-root /root.fs
 FROM scratch
 COPY --from=root /root.fs /
 COPY --from=binary /ottla /usr/local/bin/
+# The pattern lets tests use an image that has only the binary.
+COPY --from=binary /THIRD-PARTY-NOTICES.* /usr/share/doc/ottla/
 COPY scripts/image /etc/kafka/docker
 COPY scripts/image /etc/confluent/docker
 # Some platforms run the image with any user of the group root, so this group may write.
