@@ -56,7 +56,10 @@ fn restore_last_copies(world: &mut World) {
                     let serves = other.loss.is_some()
                         || other.end() <= last
                         || (other.entry(last) == log.entry(last) && !other.damage.contains_key(&last));
-                    serves && other.unconfirmed(last).and_then(|batch| batch.entry(last)) == log.entry(last)
+                    // A simulated log remembers its deleted batches, but serves none.
+                    serves
+                        && other.start() <= last
+                        && other.unconfirmed(last).and_then(|batch| batch.entry(last)) == log.entry(last)
                 })
             };
             let is_hopeless = |last: &i64| {
