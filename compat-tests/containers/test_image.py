@@ -26,6 +26,7 @@ def test_image_is_small_and_has_kafkas_interface(figure):
     size = int(docker("image", "inspect", "--format", "{{.Size}}", IMAGE))
     figure(f"size of the image: {size / 1e6:.0f} MB")
     assert size < 100e6
+    assert "RocksDB" in docker("run", "--rm", IMAGE, "cat", "/usr/share/doc/ottla/THIRD-PARTY-NOTICES.txt")
     assert "CERTIFICATE" in docker("run", "--rm", IMAGE, "head", "-1", "/etc/ssl/certs/ca-certificates.crt")
     config = docker("image", "inspect", "--format", "{{json .Config}}", IMAGE)
     for part in (

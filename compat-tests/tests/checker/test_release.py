@@ -132,8 +132,13 @@ def test_notices_fail_when_a_library_has_no_text(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
+@pytest.mark.skipif(
+    not (shutil.which("helm") or shutil.which("micromamba")), reason="not applicable: needs helm or micromamba"
+)
 def test_trial_makes_packages_with_notices_and_checksums(tmp_path):
     variables = {"OTTLA_BIN": str(settings.OTTLA_BIN), "CARGO_TARGET_DIR": str(tmp_path)}
+    # Compression would take a minute.
+    variables["DPKG_DEB_COMPRESSOR_TYPE"] = "none"
     done = shell(settings.CHECKOUT, "scripts/release --trial", DOCKER_HOST=f"unix://{tmp_path}/none", **variables)
     assert done.returncode == 0, done.stderr
     out = Path(done.stdout.strip())
