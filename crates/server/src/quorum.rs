@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_config::BrokerConfig;
 use ottla_controller_core::{Controller, Settings, State};
 use ottla_membership::{
@@ -18,9 +19,10 @@ use ottla_raft::{
 };
 use ottla_storage::LogConfig;
 use ottla_types::{METADATA_TOPIC, TopicPartition, millis};
+use rand::{SeedableRng, rngs::StdRng};
 use tracing::warn;
 
-use crate::{log_dirs::OpenDirs, node::NodeParts, random::random};
+use crate::{log_dirs::OpenDirs, node::NodeParts, random::random, storage_tool::scram};
 
 pub(crate) mod initial_voters;
 
@@ -47,7 +49,11 @@ pub(crate) fn start(
     if log.end() > 0 {
         ottla_raft::set_aside_damaged_bootstrap(&dir)?;
     }
-    let first = initial_voters::first_records(&dir)?;
+    let mut first = initial_voters::first_records(&dir)?;
+    for user in config.layers.fixed.first_users() {
+        let credential = scram::credential_of(user, &mut StdRng::from_os_rng());
+        first.others.push(MetadataRecord::UserScramCredential(credential));
+    }
     let settings = Settings {
         node_id: config.node_id,
         cluster_id: cluster_id.clone(),

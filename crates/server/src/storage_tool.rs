@@ -7,7 +7,7 @@ mod identity;
 mod info;
 pub(crate) mod joining;
 pub mod restore;
-mod scram;
+pub(crate) mod scram;
 
 use std::path::Path;
 

@@ -3,7 +3,7 @@
 use crate::{fields::fields, reader::Reader, refused::foreign_class, rule::Rule, value::java_trim};
 
 /// Kafka's own authorizer, the only one that this program has.
-const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(crate) const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 fields! {
     /// `authorizer.class.name` and the keys of Kafka's `StandardAuthorizer`.

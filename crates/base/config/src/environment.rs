@@ -1,38 +1,144 @@
-//! Maps `KAFKA_*` variables to keys, as the `apache/kafka` image does.
+//! Maps `KAFKA_*` variables to keys, as the images of Apache, Confluent, Bitnami and wurstmeister do.
+//!
+//! `tables` has the variables. `bitnami` makes keys for logins and TLS. `zookeeper` serves a single broker
+//! with ZooKeeper, and refuses several. ADR 0072 has the reasons.
 
-use crate::jvm;
+pub(crate) mod bitnami;
+mod tables;
+pub(crate) mod zookeeper;
 
-/// Variables for Kafka's scripts and images. They do not set configuration keys.
-const NOT_KEYS: &[&str] = &[
-    "KAFKA_VERSION",
-    "KAFKA_HEAP_OPTS",
-    "KAFKA_LOG4J_OPTS",
-    "KAFKA_OPTS",
-    "KAFKA_JMX_OPTS",
-    "KAFKA_JMX_PORT",
-    "KAFKA_JMX_HOSTNAME",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_GC_LOG_OPTS",
-    "KAFKA_LOG4J_ROOT_LOGLEVEL",
-    "KAFKA_LOG4J_LOGGERS",
-    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
-    "KAFKA_URL",
-    "KAFKA_HOME",
-    "KAFKA_CLUSTER_ID",
-    "KAFKA_SSL_KEYSTORE_FILENAME",
-    "KAFKA_SSL_KEYSTORE_CREDENTIALS",
-    "KAFKA_SSL_KEY_CREDENTIALS",
-    "KAFKA_SSL_TRUSTSTORE_FILENAME",
-    "KAFKA_SSL_TRUSTSTORE_CREDENTIALS",
-];
+use self::tables::{GUARDED, NOT_KEYS, OF_OTHERS, OF_SERVICES, OLD_AUTHORIZERS, REFUSED, RENAMED};
+use crate::{
+    authorizer::STANDARD,
+    error::{ConfigError, ConfigErrors},
+    jvm,
+    key::Scope,
+    listeners::Endpoint,
+    provider::Flat,
+    remote,
+    settings::{Origin, Settings},
+    table,
+};
+
+/// Beginning of Bitnami's variables for keys.
+const CFG: &str = "KAFKA_CFG_";
 
 /// Returns the key that a variable sets, if any. `_` means `.`, `__` means `_`, and `___` means `-`.
 pub fn key_of(variable: &str) -> Option<String> {
-    let rest = variable.strip_prefix("KAFKA_").filter(|rest| !rest.is_empty())?;
-    if NOT_KEYS.contains(&variable) {
+    let of_service = OF_SERVICES.iter().any(|part| variable.contains(part));
+    if of_service || NOT_KEYS.contains(&variable) || bitnami::reads(variable) {
         return None;
     }
-    Some(rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"))
+    if let Some((_, key)) = RENAMED.iter().find(|(name, _)| *name == variable) {
+        return Some((*key).to_owned());
+    }
+    let listener = variable.strip_prefix("KAFKA_TLS_").and_then(|rest| rest.strip_suffix("_CLIENT_AUTH"));
+    if let Some(listener) = listener {
+        return Some(format!("listener.name.{}.ssl.client.auth", listener.to_lowercase()));
+    }
+    let rest = variable.strip_prefix(CFG).or_else(|| variable.strip_prefix("KAFKA_"))?;
+    let mut key = rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_");
+    if variable.starts_with(CFG) {
+        // Bitnami's image knows the two usual listener names with an underscore.
+        key = key.replace("name.sasl.ssl.", "name.sasl_ssl.");
+        key = key.replace("name.sasl.plaintext.", "name.sasl_plaintext.");
+    }
+    (!key.is_empty()).then_some(key)
+}
+
+/// Sets the keys that the variables name. Bitnami's names override the plain ones.
+pub(crate) fn read(environment: &[(String, String)], into: &mut Flat) {
+    let is_renamed = |variable: &str| RENAMED.iter().any(|(name, _)| *name == variable);
+    let mut ranked: Vec<_> = environment.iter().collect();
+    ranked.sort_by_key(|(variable, _)| (is_renamed(variable), variable.starts_with(CFG)));
+    for (variable, text) in ranked {
+        let Some(key) = key_of(variable) else { continue };
+        let text = match key.as_str() {
+            // Testcontainers for .NET adds a comma at the end, which Kafka 4.4 refuses.
+            "advertised.listeners" => text.strip_suffix(',').unwrap_or(text),
+            "authorizer.class.name" if OLD_AUTHORIZERS.contains(&text.trim()) => STANDARD,
+            // Kubernetes sets KAFKA_PORT for a service with the name kafka.
+            _ if key.ends_with("port") && text.starts_with("tcp://") => continue,
+            _ if text.is_empty() && is_renamed(variable) => continue,
+            _ => text,
+        };
+        into.set(key, text, Origin::Variable(variable.as_str().into()));
+    }
+}
+
+/// Returns an error for each variable for security, identity or storage that would have no effect.
+pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
+    let refusal = |(key, setting): (&str, &crate::Setting)| {
+        let Origin::Variable(variable) = &setting.origin else { return None };
+        if setting.text.is_empty() {
+            return None;
+        }
+        if let Some((_, remedy)) = REFUSED.iter().find(|(name, _)| **name == **variable) {
+            return Some(refuse(variable, "Ottla does not support this variable", *remedy));
+        }
+        let is_known = table::find_broker(key).is_some()
+            || table::removed(key).is_some()
+            || remote::plug_in_key(settings, key).is_some()
+            || OF_OTHERS.iter().any(|first| format!("{key}.").starts_with(&format!("{first}.")));
+        if is_known {
+            return None;
+        }
+        let meant = meant_key(settings, key);
+        if !is_guarded(key) && !meant.as_deref().is_some_and(is_guarded) {
+            return None;
+        }
+        let remedy = match meant {
+            Some(meant) => format!("write {} instead, or remove the variable", variable_of(&meant)),
+            None => "remove the variable, or write a key of docs/CONFIG.md instead".to_owned(),
+        };
+        let problem = format!("the key {key} is unknown, and seems to be for security, identity or storage");
+        Some(refuse(variable, problem, remedy))
+    };
+    settings.iter().filter_map(refusal).flat_map(|errors| errors.0).collect()
+}
+
+fn is_guarded(key: &str) -> bool {
+    let key = format!(".{key}.");
+    GUARDED.iter().any(|word| key.contains(&format!(".{word}.")))
+}
+
+/// Returns the known key that an unknown key probably stands for.
+fn meant_key(settings: &Settings, key: &str) -> Option<String> {
+    // Underscores in the name of a listener, and hyphens in that of a mechanism, have become dots.
+    let mut repaired = key.replace(".scram.sha.", ".scram-sha-");
+    for listener in
+        endpoints(settings, "listeners").iter().chain(&endpoints(settings, "advertised.listeners"))
+    {
+        let name = format!("listener.name.{}.", listener.name.to_lowercase());
+        repaired = repaired.replace(&name.replace('_', "."), &name);
+    }
+    match table::find_broker(&repaired) {
+        Some(_) => Some(repaired),
+        None => crate::closest(key, table::of(Scope::Broker).map(|known| known.name)).map(str::to_owned),
+    }
+}
+
+fn refuse(variable: &str, problem: impl Into<String>, remedy: impl Into<String>) -> ConfigErrors {
+    error(Origin::Variable(variable.into()).to_string(), problem.into(), remedy.into())
+}
+
+fn error(place: String, problem: String, remedy: String) -> ConfigErrors {
+    ConfigErrors(vec![ConfigError::Rule { place, problem, remedy }])
+}
+
+/// Returns the trimmed text of a key, unless it is missing or blank.
+fn filled<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
+    settings.text(key).map(str::trim).filter(|text| !text.is_empty())
+}
+
+/// Returns the entries of a key that has a list.
+fn entries<'a>(settings: &'a Settings, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    settings.text(key).unwrap_or_default().split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+/// Returns the valid entries of a key that has listeners.
+fn endpoints(settings: &Settings, key: &str) -> Vec<Endpoint> {
+    entries(settings, key).filter_map(Endpoint::parse).collect()
 }
 
 /// Returns the path of the login file for SASL, which `KAFKA_OPTS` gives to Kafka's JVM.
@@ -52,47 +158,4 @@ pub(crate) fn variable_of(key: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{kerberos_config, key_of, login_file, variable_of};
-
-    #[test]
-    fn finds_key_of_its_own_variable() {
-        for key in ["log.dirs", "a_b", "a-b.c", "listener.name.secure.scram-sha-256.sasl.jaas.config"] {
-            assert_eq!(key_of(&variable_of(key)).as_deref(), Some(key));
-        }
-        assert_eq!(variable_of("log.dirs"), "KAFKA_LOG_DIRS");
-    }
-
-    #[test]
-    fn finds_files_in_kafka_opts() {
-        let opts = |text: &str| [("KAFKA_OPTS".to_owned(), text.to_owned())];
-        let files =
-            "-Xmx1g  -Djava.security.auth.login.config=/etc/kafka/jaas.conf -Djava.security.krb5.conf=/k";
-        assert_eq!(login_file(&opts(files)), Some("/etc/kafka/jaas.conf"));
-        assert_eq!(kerberos_config(&opts(files)), Some("/k"));
-        assert_eq!(login_file(&opts("-Xmx1g")), None);
-    }
-
-    #[test]
-    fn maps_variables_as_kafkas_image() {
-        let cases = [
-            ("KAFKA_LOG_DIRS", Some("log.dirs")),
-            ("KAFKA_NODE_ID", Some("node.id")),
-            ("KAFKA_A__B", Some("a_b")),
-            ("KAFKA_A___B", Some("a-b")),
-            ("KAFKA_A____B", Some("a-.b")),
-            (
-                "KAFKA_LISTENER_NAME_SECURE_SCRAM-SHA-256_SASL_JAAS_CONFIG",
-                Some("listener.name.secure.scram-sha-256.sasl.jaas.config"),
-            ),
-            ("KAFKA_HEAP_OPTS", None),
-            ("KAFKA_LOG4J_LOGGERS", None),
-            ("KAFKA_", None),
-            ("CLUSTER_ID", None),
-            ("kafka_log_dirs", None),
-        ];
-        for (variable, key) in cases {
-            assert_eq!(key_of(variable).as_deref(), key, "{variable}");
-        }
-    }
-}
+mod tests;

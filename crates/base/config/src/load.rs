@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     broker::BrokerConfig,
-    environment,
+    environment::{self, bitnami::Bitnami, zookeeper},
     error::{ConfigError, ConfigErrors},
     jaas::parse_file,
     jvm::{self, Jvm},
@@ -64,12 +64,14 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     let mut sources = ["without a file", "file", "environment", "arguments"].map(Flat::new);
     read_file(inputs.file, &mut sources[1])?;
     read_arguments(inputs.overrides, &mut sources[3])?;
-    for (variable, text) in inputs.environment {
-        if let Some(key) = environment::key_of(variable) {
-            sources[2].set(key, text, Origin::Variable(variable.as_str().into()));
-        }
-    }
+    environment::read(inputs.environment, &mut sources[2]);
+    let bitnami = Bitnami::read(inputs.environment, inputs.files)?;
     if inputs.file.is_none() {
+        let given = provider::merge(&sources);
+        zookeeper::adapt(&given, &mut sources[2])?;
+        if let Some(bitnami) = &bitnami {
+            bitnami.add_defaults(&given, &mut sources[2])?;
+        }
         zero::config(&mut sources);
     }
     let mut settings = provider::merge(&sources);
@@ -80,11 +82,16 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
         let error = |problem| ConfigErrors(vec![ConfigError::LoginFile { path: file.path.into(), problem }]);
         settings.set_logins(parse_file(file.text).map_err(error)?);
     }
+    let mut warnings = match &bitnami {
+        Some(bitnami) => bitnami.secure(&mut settings)?,
+        None => Vec::new(),
+    };
     let mut errors = fill_placeholders(&mut settings, inputs);
     if errors.is_empty() {
         errors = check_values(&settings);
     }
     errors.extend(jvm::refusals(inputs.environment));
+    errors.extend(environment::refusals(&settings));
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
@@ -96,7 +103,7 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     if broker.is_broker && !rules.is_empty() {
         return Err(ConfigErrors::of_rules(rules, &layers.fixed));
     }
-    let warnings = warnings::all(&broker);
+    warnings.extend(warnings::all(&broker));
     Ok(Loaded { settings: layers.fixed, broker, warnings })
 }
 

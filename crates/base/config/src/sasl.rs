@@ -21,9 +21,9 @@ use crate::{
     value::Value,
 };
 
-const ENABLED: &str = "sasl.enabled.mechanisms";
-const BETWEEN_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
-const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+pub(crate) const ENABLED: &str = "sasl.enabled.mechanisms";
+pub(crate) const BETWEEN_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
+pub(crate) const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 
 /// SASL settings of a process.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -7,6 +7,7 @@ use crate::{
     jaas::LoginContexts,
     jvm::Jvm,
     key::{Key, Scope},
+    login::PasswordLogin,
     memory::{MemoryBudget, MemoryLimit},
     placeholders::{Providers, dynamic::Secrets},
     remote, stored, synonyms, table,
@@ -63,6 +64,7 @@ pub struct Setting {
 pub struct Settings {
     by_name: BTreeMap<String, Setting>,
     logins: LoginContexts,
+    pub(crate) first_users: Vec<PasswordLogin>,
     pub(crate) providers: Arc<Providers>,
     pub(crate) jvm: Jvm,
     pub(crate) memory: MemoryLimit,
@@ -82,6 +84,11 @@ impl Settings {
     /// Returns the contexts of the login file. Empty if there is no file.
     pub fn logins(&self) -> &LoginContexts {
         &self.logins
+    }
+
+    /// Returns the users of SCRAM that a new cluster begins with. Bitnami's variables name them.
+    pub fn first_users(&self) -> &[PasswordLogin] {
+        &self.first_users
     }
 
     /// Returns the value and origin of a key, if it was set.

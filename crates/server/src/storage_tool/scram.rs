@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_codec::persisted::metadata::UserScramCredentialRecord;
-use ottla_config::SaslMechanism;
+use ottla_config::{PasswordLogin, SaslMechanism};
 use ottla_security_core::sasl::{
     Random,
     scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS, random_text},
@@ -42,11 +42,7 @@ pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramC
     }
     let (salted, salt) = match (password, salt) {
         ((Some(password), _), salt) => {
-            let salt = salt.unwrap_or_else(|| {
-                let mut random = Random::default();
-                rng.fill_bytes(&mut random);
-                random_text(&random).into_bytes()
-            });
+            let salt = salt.unwrap_or_else(|| random_salt(rng));
             (hash.salted_password(password, &salt, iterations), salt)
         }
         ((None, Some(salted)), Some(salt)) => {
@@ -60,6 +56,20 @@ pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramC
         }
     };
     Ok(Credential::new(hash, &salted, &salt, iterations).record(hash, user))
+}
+
+/// Returns the credential of a user that Bitnami's variables name. The mechanism must be one of SCRAM.
+pub(crate) fn credential_of(user: &PasswordLogin, rng: &mut dyn RngCore) -> UserScramCredentialRecord {
+    let hash = if user.mechanism == SaslMechanism::ScramSha256 { Hash::Sha256 } else { Hash::Sha512 };
+    let salt = random_salt(rng);
+    let salted = hash.salted_password(&user.password.0, &salt, MIN_ITERATIONS);
+    Credential::new(hash, &salted, &salt, MIN_ITERATIONS).record(hash, &user.username)
+}
+
+fn random_salt(rng: &mut dyn RngCore) -> Vec<u8> {
+    let mut random = Random::default();
+    rng.fill_bytes(&mut random);
+    random_text(&random).into_bytes()
 }
 
 /// Splits `name=value,...`. Quotes around a value are removed.

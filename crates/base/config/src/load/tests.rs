@@ -107,14 +107,14 @@ fn accepts_environment_of_testcontainers() {
         ("KAFKA_INTER_BROKER_LISTENER_NAME", "BROKER"),
         ("KAFKA_PROCESS_ROLES", "broker,controller"),
         ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
-        ("KAFKA_BROKER_ID", "7"),
+        ("KAFKA_BROKER_ID", "1001"),
         ("KAFKA_LOG_FLUSH_INTERVAL_MESSAGES", "9223372036854775807"),
         ("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
         ("KAFKA_ZOOKEEPER_CONNECT", "localhost:2181"),
         ("KAFKA_REST_BOOTSTRAP_SERVERS", "x"),
     ];
     let loaded = bare(&environment, &[]).unwrap();
-    assert_eq!(loaded.broker.node_id, 7);
+    assert_eq!(loaded.broker.node_id, 1001);
     assert_eq!(loaded.broker.listeners.inter_broker.as_deref(), Some("BROKER"));
     assert_eq!(loaded.broker.groups.initial_rebalance_delay_ms, 0);
     assert_eq!(

@@ -1,0 +1,330 @@
+//! Keys that Bitnami's image makes of its variables: defaults, logins, and key stores.
+//!
+//! Keys that were set stay as they are. Unlike that image, Ottla has no default passwords.
+
+use std::{collections::BTreeMap, path::Path};
+
+use super::{
+    CFG, endpoints, entries, error, filled, refuse,
+    tables::{BITNAMI, CERTIFICATES},
+};
+use crate::{
+    error::ConfigErrors,
+    jaas::JAAS,
+    login::PasswordLogin,
+    mechanism::SaslMechanism,
+    placeholders::ReadFile,
+    provider::Flat,
+    sasl::{BETWEEN_BROKERS, ENABLED, TO_CONTROLLERS},
+    settings::{Origin, Settings},
+};
+
+const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
+
+/// A name and its password.
+type User = (String, String);
+
+/// True if this module reads the variable.
+pub(super) fn reads(variable: &str) -> bool {
+    let is_named = |name: &&str| *name == variable || variable.strip_suffix("_FILE") == Some(name);
+    BITNAMI.iter().any(|names| names.iter().any(is_named))
+}
+
+/// The variables of a container for Bitnami's image.
+pub(crate) struct Bitnami {
+    /// Values of the variables in [`BITNAMI`], by their newest names.
+    values: BTreeMap<&'static str, String>,
+    files: ReadFile,
+}
+
+impl Bitnami {
+    /// Reads the variables. `None` if none of them is for Bitnami's image.
+    ///
+    /// # Errors
+    /// If the file of a variable `NAME_FILE` cannot be read.
+    pub(crate) fn read(
+        environment: &[(String, String)],
+        files: ReadFile,
+    ) -> Result<Option<Self>, ConfigErrors> {
+        let is_own = |name: &str| name.starts_with(CFG) || name == "ALLOW_PLAINTEXT_LISTENER" || reads(name);
+        if !environment.iter().any(|(name, _)| is_own(name)) {
+            return Ok(None);
+        }
+        let get = |name: &str| {
+            environment.iter().find(|(known, text)| known == name && !text.is_empty()).map(|(_, text)| text)
+        };
+        let mut values = BTreeMap::new();
+        for names in BITNAMI {
+            for name in names.iter().rev() {
+                values.extend(get(name).map(|text| (names[0], text.clone())));
+                let variable = format!("{name}_FILE");
+                let Some(path) = get(&variable) else { continue };
+                let text =
+                    files.0(Path::new(path)).map_err(|why| refuse(&variable, why, "mount the file"))?;
+                values.insert(names[0], text.trim_end_matches('\n').to_owned());
+            }
+        }
+        values.retain(|_, text| !text.is_empty());
+        Ok(Some(Self { values, files }))
+    }
+
+    fn get(&self, variable: &str) -> Option<&str> {
+        self.values.get(variable).map(String::as_str)
+    }
+
+    /// Adds the defaults of a start without a file. `given` has all keys that were set.
+    ///
+    /// # Errors
+    /// If there are passwords, but no listeners. Old images then demand a login on their default listeners.
+    pub(crate) fn add_defaults(&self, given: &Settings, variables: &mut Flat) -> Result<(), ConfigErrors> {
+        let mut default = |key: &str, text: &str| {
+            if given.get(key).is_none() && !variables.settings.contains_key(key) {
+                variables.set(key, text, Origin::ZeroConfig);
+            }
+        };
+        let roles = filled(given, "process.roles").unwrap_or_default();
+        if filled(given, "listeners").or(filled(given, "advertised.listeners")).is_none() {
+            if self.get(CLIENT_PASSWORDS).is_some() {
+                let remedy = "set KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092 and \
+                              KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT";
+                return Err(refuse(CLIENT_PASSWORDS, "no listener asks for a login", remedy));
+            }
+            let all = [("broker", "PLAINTEXT://:9092"), ("controller", "CONTROLLER://:9093")];
+            let own: Vec<_> =
+                all.iter().filter(|(role, _)| roles.contains(role)).map(|(_, own)| *own).collect();
+            if !own.is_empty() {
+                default("listeners", &own.join(","));
+            }
+        }
+        // Bitnami's internal topics have one replica. Kafka's default stays if three brokers are certain.
+        let is_combined = roles.contains("broker") && roles.contains("controller");
+        if !is_combined || entries(given, "controller.quorum.voters").count() < 3 {
+            for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
+                default(&format!("{topic}.replication.factor"), "1");
+            }
+            default("transaction.state.log.min.isr", "1");
+            default("share.coordinator.state.topic.min.isr", "1");
+        }
+        Ok(())
+    }
+
+    /// Adds the keys for TLS and SASL that the listeners need. Returns warnings.
+    ///
+    /// # Errors
+    /// If a listener lacks its key store or its passwords.
+    pub(crate) fn secure(&self, settings: &mut Settings) -> Result<Vec<String>, ConfigErrors> {
+        let listeners = protocols(settings);
+        if listeners.values().any(|protocol| protocol.ends_with("SSL")) && !has_foreign_key_store(settings) {
+            self.add_stores(settings)?;
+        }
+        let clients = self.clients()?;
+        let mut warnings = Vec::new();
+        let with_sasl: Vec<_> =
+            listeners.iter().filter(|(_, protocol)| protocol.starts_with("SASL")).collect();
+        if with_sasl.is_empty() && !clients.is_empty() {
+            warnings.push(format!(
+                "{CLIENT_PASSWORDS} protects nothing, because no listener of this node uses SASL"
+            ));
+        }
+        // A mounted login file has the users, unless variables have them.
+        let has_passwords =
+            self.values.keys().any(|name| name.contains("PASSWORD") && !name.contains("CERT"));
+        if !has_passwords && !settings.logins().is_empty() {
+            return Ok(warnings);
+        }
+        for (listener, _) in with_sasl {
+            self.add_logins(settings, listener, &clients)?;
+        }
+        // Only a controller creates users, and it may have no listener with SASL itself.
+        for mechanism in [SaslMechanism::ScramSha256, SaslMechanism::ScramSha512] {
+            let mut users: BTreeMap<_, _> = clients.iter().cloned().collect();
+            for (key, user) in [(BETWEEN_BROKERS, self.broker()), (TO_CONTROLLERS, self.controller())] {
+                if settings.text(key) == Some(mechanism.name()) {
+                    users.extend(user);
+                }
+            }
+            let logins = users.iter().map(|(name, password)| PasswordLogin::new(mechanism, name, password));
+            settings.first_users.extend(logins);
+        }
+        Ok(warnings)
+    }
+
+    fn clients(&self) -> Result<Vec<User>, ConfigErrors> {
+        let split = |text: &str| -> Vec<String> {
+            text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        };
+        let Some(passwords) = self.get(CLIENT_PASSWORDS).map(split) else { return Ok(Vec::new()) };
+        let names = split(self.get("KAFKA_CLIENT_USERS").unwrap_or("user"));
+        if names.len() != passwords.len() {
+            let problem = format!("there are {} passwords for {} users", passwords.len(), names.len());
+            return Err(refuse(CLIENT_PASSWORDS, problem, "write one for each name in KAFKA_CLIENT_USERS"));
+        }
+        Ok(names.into_iter().zip(passwords).collect())
+    }
+
+    /// Returns the user of the variables `PREFIX_USER` and `PREFIX_PASSWORD`, if it has a password.
+    fn user(&self, prefix: &str, default_name: &str) -> Option<User> {
+        let name = self.get(&format!("{prefix}_USER")).unwrap_or(default_name);
+        Some((name.to_owned(), self.get(&format!("{prefix}_PASSWORD"))?.to_owned()))
+    }
+
+    /// Adds the mechanisms and the login modules of a listener with SASL.
+    fn add_logins(
+        &self,
+        settings: &mut Settings,
+        listener: &str,
+        clients: &[User],
+    ) -> Result<(), ConfigErrors> {
+        let prefix = format!("listener.name.{}", listener.to_lowercase());
+        let own_enabled = format!("{prefix}.{ENABLED}");
+        let (variable, own, mut users) = if is_controller(settings, listener) {
+            set_default(settings, TO_CONTROLLERS, "PLAIN");
+            let mechanism = settings.text(TO_CONTROLLERS).unwrap_or_default().to_owned();
+            set_default(settings, &own_enabled, &mechanism);
+            ("KAFKA_CONTROLLER_PASSWORD", self.controller(), Vec::new())
+        } else if is_between_brokers(settings, listener) {
+            set_default(settings, BETWEEN_BROKERS, "PLAIN");
+            // Without a user of their own, brokers log in as the first client. With ACLs, that user would
+            // need the rights of a broker.
+            let may_borrow = filled(settings, "authorizer.class.name").is_none();
+            let own = self.broker().or(if may_borrow { clients.first().cloned() } else { None });
+            ("KAFKA_INTER_BROKER_PASSWORD", own, clients.to_vec())
+        } else {
+            (CLIENT_PASSWORDS, None, clients.to_vec())
+        };
+        users.extend(own.clone());
+        let is_complete = if variable == CLIENT_PASSWORDS { !users.is_empty() } else { own.is_some() };
+        set_default(settings, ENABLED, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
+        let enabled =
+            entries(settings, if settings.get(&own_enabled).is_some() { &own_enabled } else { ENABLED });
+        let mechanisms: Vec<_> =
+            enabled.filter_map(SaslMechanism::named).filter(|it| it.has_password()).collect();
+        let key_of =
+            |mechanism: SaslMechanism| format!("{prefix}.{}.{JAAS}", mechanism.name().to_lowercase());
+        let has_module = mechanisms.iter().any(|mechanism| settings.get(&key_of(*mechanism)).is_some());
+        if !is_complete && !has_module && !mechanisms.is_empty() {
+            let problem = format!("listener {listener} uses SASL, and Ottla has no default password");
+            return Err(refuse(variable, problem, format!("set {variable}")));
+        }
+        for mechanism in mechanisms {
+            set_default(settings, &key_of(mechanism), &module(mechanism, own.as_ref(), &users));
+        }
+        Ok(())
+    }
+
+    fn broker(&self) -> Option<User> {
+        self.user("KAFKA_INTER_BROKER", "user")
+    }
+
+    fn controller(&self) -> Option<User> {
+        self.user("KAFKA_CONTROLLER", "controller_user")
+    }
+
+    /// Adds the key store and the trust store that are mounted, unless keys name other stores.
+    fn add_stores(&self, settings: &mut Settings) -> Result<(), ConfigErrors> {
+        let format = self.get("KAFKA_TLS_TYPE").unwrap_or("JKS").to_uppercase();
+        let stores: &[(&str, &str)] = match format.as_str() {
+            "JKS" => {
+                &[("ssl.keystore.location", "keystore.jks"), ("ssl.truststore.location", "truststore.jks")]
+            }
+            "PEM" => &[
+                ("ssl.keystore.key", "keystore.key"),
+                ("ssl.keystore.certificate.chain", "keystore.pem"),
+                ("ssl.truststore.certificates", "truststore.pem"),
+            ],
+            _ => {
+                return Err(refuse(
+                    "KAFKA_TLS_TYPE",
+                    format!("{format} is no type of a store"),
+                    "write JKS or PEM",
+                ));
+            }
+        };
+        let names = |store: &str| {
+            let ends = ["location", "key", "certificates"].map(|end| format!("ssl.{store}.{end}"));
+            settings.iter().any(|(key, _)| ends.iter().any(|end| key.ends_with(end)))
+        };
+        let named = ["keystore", "truststore"].into_iter().filter(|store| names(store)).collect::<Vec<_>>();
+        set_default(settings, "ssl.client.auth", "required");
+        for (key, file) in stores {
+            let is_trust = file.starts_with("trust");
+            let store = if is_trust { "truststore" } else { "keystore" };
+            if named.contains(&store) {
+                continue;
+            }
+            let paths = match self.get("KAFKA_TLS_TRUSTSTORE_FILE") {
+                Some(path) if is_trust => vec![path.to_owned()],
+                _ => CERTIFICATES.iter().map(|dir| format!("{dir}/kafka.{file}")).collect(),
+            };
+            let found = paths.iter().find_map(|path| Some((path, self.files.0(Path::new(path)).ok()?)));
+            let Some((path, content)) = found else {
+                let problem = format!("a listener uses TLS, but {} cannot be read", paths[0]);
+                let remedy = format!("mount the file, or set {}", super::variable_of(key));
+                return Err(error((*key).to_owned(), problem, remedy));
+            };
+            set_default(settings, key, if format == "PEM" { &content } else { path });
+            set_default(settings, &format!("ssl.{store}.type"), &format);
+        }
+        let Some(password) = self.get("KAFKA_CERTIFICATE_PASSWORD") else { return Ok(()) };
+        set_default(settings, "ssl.key.password", password);
+        for store in ["keystore", "truststore"] {
+            let is_file = settings.get(&format!("ssl.{store}.location")).is_some();
+            if is_file && settings.text(&format!("ssl.{store}.type")) != Some("PEM") {
+                set_default(settings, &format!("ssl.{store}.password"), password);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// True if a file or a plain variable names the key store. Bitnami's defaults for TLS do not apply then.
+fn has_foreign_key_store(settings: &Settings) -> bool {
+    let is_bitnamis = |origin: &Origin| matches!(origin, Origin::Variable(name) if name.starts_with(CFG));
+    let is_store = |key: &str| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key");
+    settings.iter().any(|(key, setting)| is_store(key) && !is_bitnamis(&setting.origin))
+}
+
+fn set_default(settings: &mut Settings, key: &str, text: &str) {
+    if settings.get(key).is_none() {
+        settings.set(key, text, Origin::ZeroConfig);
+    }
+}
+
+/// Returns the security protocol of each listener that this node serves or dials, by name.
+fn protocols(settings: &Settings) -> BTreeMap<String, String> {
+    let served = endpoints(settings, "listeners").into_iter().map(|endpoint| endpoint.name);
+    let names = served.chain(entries(settings, "controller.listener.names").map(str::to_uppercase));
+    let with_protocol = |name: String| {
+        let mut map = entries(settings, "listener.security.protocol.map").filter_map(|it| it.split_once(':'));
+        let mapped = map.find(|(known, _)| known.trim().eq_ignore_ascii_case(&name));
+        let protocol = mapped.map_or(name.clone(), |(_, protocol)| protocol.trim().to_uppercase());
+        (name, protocol)
+    };
+    names.map(with_protocol).collect()
+}
+
+fn is_controller(settings: &Settings, listener: &str) -> bool {
+    entries(settings, "controller.listener.names").any(|name| name.eq_ignore_ascii_case(listener))
+}
+
+fn is_between_brokers(settings: &Settings, listener: &str) -> bool {
+    let name =
+        filled(settings, "inter.broker.listener.name").or(filled(settings, "security.inter.broker.protocol"));
+    name.unwrap_or("PLAINTEXT").eq_ignore_ascii_case(listener)
+}
+
+/// Returns the value of `sasl.jaas.config`. `own` logs in at other nodes. Only PLAIN has its `users` here.
+fn module(mechanism: SaslMechanism, own: Option<&User>, users: &[User]) -> String {
+    let quoted =
+        |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
+    let mut text = format!("{} required", mechanism.login_module());
+    if let Some((name, password)) = own {
+        text += &format!(" username={} password={}", quoted(name), quoted(password));
+    }
+    if mechanism == SaslMechanism::Plain {
+        for (name, password) in users {
+            text += &format!(" {}={}", quoted(&format!("user_{name}")), quoted(password));
+        }
+    }
+    text + ";"
+}

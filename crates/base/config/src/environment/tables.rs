@@ -1,0 +1,144 @@
+//! The variables of four images: Apache's, Confluent's, Bitnami's and wurstmeister's (ADR 0072).
+//!
+//! Each other `KAFKA_*` variable sets the key of its name.
+
+/// Variables that set no key.
+pub(super) const NOT_KEYS: &[&str] = &[
+    // Options for Java and for the log. `jvm.rs` and the server read some of them.
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JMX_HOSTNAME",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JMX_PORT",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_LOG4J_LOGGERS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_LOG4J_ROOT_LOGLEVEL",
+    "KAFKA_OPTS",
+    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
+    // The start scripts in `scripts/image` read these, because their effect depends on files.
+    "KAFKA_CFG_CLUSTER_ID",
+    "KAFKA_CFG_KRAFT_CLUSTER_ID",
+    "KAFKA_CLUSTER_ID",
+    "KAFKA_CREATE_TOPICS",
+    "KAFKA_CREATE_TOPICS_SEPARATOR",
+    "KAFKA_INITIAL_CONTROLLERS",
+    "KAFKA_KRAFT_CLUSTER_ID",
+    "KAFKA_SSL_KEYSTORE_CREDENTIALS",
+    "KAFKA_SSL_KEYSTORE_FILENAME",
+    "KAFKA_SSL_KEY_CREDENTIALS",
+    "KAFKA_SSL_TRUSTSTORE_CREDENTIALS",
+    "KAFKA_SSL_TRUSTSTORE_FILENAME",
+    // These have no effect on a node.
+    "KAFKA_CLIENT_LISTENER_NAME",
+    "KAFKA_ENABLE_KRAFT",
+    "KAFKA_HOME",
+    "KAFKA_URL",
+    "KAFKA_VERSION",
+];
+
+/// Parts of the names that Kubernetes gives to the addresses of services, such as `KAFKA_SERVICE_PORT_TLS`.
+pub(super) const OF_SERVICES: &[&str] = &["_SERVICE_HOST", "_SERVICE_PORT", "_TCP"];
+
+/// Variables whose key has another name. They override the variable with the key's own name.
+pub(super) const RENAMED: &[(&str, &str)] = &[
+    ("KAFKA_LOGS_DIRS", "log.dirs"),
+    ("KAFKA_PORT_NUMBER", "port"),
+    ("KAFKA_SEGMENT_BYTES", "log.segment.bytes"),
+    ("KAFKA_TLS_CLIENT_AUTH", "ssl.client.auth"),
+];
+
+/// Authorizers of Kafka with ZooKeeper. Kafka's standard authorizer has the same rules.
+pub(super) const OLD_AUTHORIZERS: &[&str] =
+    &["kafka.security.auth.SimpleAclAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
+
+/// Bitnami's variables for logins and TLS, each with its older names. `NAME_FILE` names a file with the
+/// value.
+pub(super) const BITNAMI: &[&[&str]] = &[
+    &["KAFKA_CERTIFICATE_PASSWORD"],
+    &["KAFKA_CLIENT_PASSWORDS", "KAFKA_CLIENT_PASSWORD", "KAFKA_BROKER_PASSWORD"],
+    &["KAFKA_CLIENT_USERS", "KAFKA_CLIENT_USER", "KAFKA_BROKER_USER"],
+    &["KAFKA_CONTROLLER_PASSWORD"],
+    &["KAFKA_CONTROLLER_USER"],
+    &["KAFKA_INTER_BROKER_PASSWORD"],
+    &["KAFKA_INTER_BROKER_USER"],
+    &["KAFKA_TLS_TRUSTSTORE_FILE"],
+    &["KAFKA_TLS_TYPE"],
+];
+
+/// Directories in which Bitnami's image looks for key stores, in this order.
+pub(super) const CERTIFICATES: &[&str] =
+    &["/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs", "/opt/bitnami/kafka/conf/certs"];
+
+/// Variables that stop the start, each with its remedy.
+pub(super) const REFUSED: &[(&str, &str)] = &[
+    (
+        "KAFKA_ADVERTISED_PROTOCOL_NAME",
+        "name the listeners in KAFKA_LISTENERS and KAFKA_ADVERTISED_LISTENERS",
+    ),
+    ("KAFKA_MOUNTED_CONF_DIR", "mount the files at /bitnami/kafka/config"),
+    ("KAFKA_OPTS_FILE", "write the options into KAFKA_OPTS"),
+    ("KAFKA_PROTOCOL_NAME", "name the listeners in KAFKA_LISTENERS and KAFKA_ADVERTISED_LISTENERS"),
+    ("KAFKA_SKIP_KRAFT_STORAGE_INIT", "remove it: only new log directories are formatted"),
+];
+
+/// Words in keys for security, identity or storage. A variable for an unknown key with such a word stops the
+/// start.
+pub(super) const GUARDED: &[&str] = &[
+    // Security.
+    "acl",
+    "acls",
+    "auth",
+    "authentication",
+    "authorization",
+    "authorizer",
+    "certificate",
+    "credentials",
+    "jaas",
+    "kerberos",
+    "keystore",
+    "ldap",
+    "oauth",
+    "password",
+    "passwords",
+    "principal",
+    "sasl",
+    "security",
+    "ssl",
+    "tls",
+    "truststore",
+    "user",
+    "username",
+    "users",
+    // Identity.
+    "broker.id",
+    "cluster.id",
+    "node.id",
+    "roles",
+    "voters",
+    // Storage.
+    "dir",
+    "directory",
+    "dirs",
+    "storage",
+    "volume",
+];
+
+/// First words of keys for clients and other programs. Kafka's broker ignores them, too, so they only cause a
+/// warning.
+pub(super) const OF_OTHERS: &[&str] = &[
+    "clusters",
+    "config.providers",
+    "connect",
+    "consumer",
+    "jmx",
+    "log4j",
+    "producer",
+    "rest",
+    // The plug-in for tiered storage has its own checks.
+    "rsm.config",
+    "sasl.mechanism",
+    "schema",
+    "security.protocol",
+    "ui",
+];

@@ -1,0 +1,152 @@
+//! Configurations for Kafka with ZooKeeper. A single broker becomes a cluster of one node. Several brokers
+//! would become several clusters, so they are refused.
+
+use super::{CFG, endpoints, error, filled};
+use crate::{
+    error::ConfigErrors,
+    listeners::Endpoint,
+    provider::Flat,
+    settings::{Origin, Settings},
+};
+
+/// Keys whose value cannot exceed 1 on a single broker.
+const REPLICAS: &[&str] = &[
+    "default.replication.factor",
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+];
+
+/// The first id that ZooKeeper gives to a broker without an id. Single brokers often keep it.
+const FIRST_GENERATED_ID: i64 = 1001;
+
+/// The controller's port in the remedy. Brokers often use 9093 for clients.
+const CONTROLLER_PORT: u16 = 9190;
+
+/// Adapts the keys of a broker with ZooKeeper that starts without a file. `given` has all keys that were set.
+///
+/// # Errors
+/// If the broker seems to be one of several. The remedy has the variables of a quorum.
+pub(crate) fn adapt(given: &Settings, variables: &mut Flat) -> Result<(), ConfigErrors> {
+    if filled(given, "process.roles").is_some() {
+        return Ok(());
+    }
+    let mut given = given.clone();
+    for (key, text) in old_addresses(&given) {
+        given.set(key, &text, Origin::ZeroConfig);
+        variables.set(key, text, Origin::ZeroConfig);
+    }
+    if is_default(&given, "advertised.listeners") {
+        variables.settings.retain(|key, _| !["advertised.host.name", "advertised.port"].contains(&&**key));
+    }
+    if is_default(&given, "listeners") {
+        variables.settings.retain(|key, _| !["host.name", "port"].contains(&&**key));
+    }
+    let Some(connect) = given.get("zookeeper.connect") else { return Ok(()) };
+    // With -1, ZooKeeper chooses the id.
+    variables.settings.retain(|key, setting| key != "broker.id" || setting.text.trim() != "-1");
+    let quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
+    if quorum.iter().any(|key| filled(&given, key).is_some()) {
+        return Ok(());
+    }
+    let Some(sign) = sign_of_cluster(&given) else { return Ok(()) };
+    let name = match &connect.origin {
+        Origin::Variable(name) => &**name,
+        _ => "zookeeper.connect",
+    };
+    let problem = format!(
+        "this broker seems to be one of several, because {sign}. Ottla does not use ZooKeeper, so each broker \
+         would become a cluster of its own"
+    );
+    Err(error(connect.origin.to_string(), problem, remedy(&given, name)))
+}
+
+fn is_default(given: &Settings, key: &str) -> bool {
+    given.get(key).is_some_and(|setting| setting.origin == Origin::ZeroConfig)
+}
+
+/// Returns the listeners that Kafka 2 made of `host.name`, `port` and their advertised forms.
+fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
+    let text = |key| filled(given, key);
+    let mut found = Vec::new();
+    if text("advertised.listeners").is_some() {
+        return found;
+    }
+    let host = text("host.name").unwrap_or_default();
+    let port = text("port").unwrap_or("9092");
+    let is_advertised = text("advertised.host.name").or(text("advertised.port")).is_some();
+    if is_advertised {
+        let host = text("advertised.host.name").unwrap_or(host);
+        let port = text("advertised.port").unwrap_or(port);
+        found.push(("advertised.listeners", format!("PLAINTEXT://{host}:{port}")));
+    }
+    // Such a broker advertises the name of its machine by default, and not localhost.
+    if text("listeners").is_none() && (is_advertised || text("zookeeper.connect").is_some()) {
+        found.push(("listeners", format!("PLAINTEXT://{host}:{port}")));
+    }
+    found
+}
+
+fn broker_id(given: &Settings) -> Option<i64> {
+    filled(given, "broker.id").or(filled(given, "node.id"))?.parse().ok().filter(|id| *id >= 0)
+}
+
+/// Returns the advertised host under which other containers probably reach this broker.
+fn own_host(given: &Settings) -> Option<String> {
+    let between_brokers = filled(given, "inter.broker.listener.name").unwrap_or("PLAINTEXT");
+    let mut advertised = endpoints(given, "advertised.listeners");
+    advertised.sort_by_key(|endpoint| !endpoint.name.eq_ignore_ascii_case(between_brokers));
+    let is_name = |host: &String| host.starts_with(char::is_alphabetic) && host != "localhost";
+    advertised.into_iter().map(|endpoint| endpoint.host).find(is_name)
+}
+
+/// Returns the reason to believe that there are other brokers. One refused broker is enough to show the
+/// fault.
+fn sign_of_cluster(given: &Settings) -> Option<String> {
+    for key in REPLICAS {
+        if let Some(count) = filled(given, key).and_then(|text| text.parse::<i64>().ok()).filter(|n| *n > 1) {
+            return Some(format!("{key} is {count}"));
+        }
+    }
+    let host = own_host(given).unwrap_or_default();
+    let number = host.strip_prefix(host.trim_end_matches(|c: char| c.is_ascii_digit())).unwrap_or_default();
+    match (broker_id(given), number.parse::<u8>()) {
+        (Some(id), _) if id > 1 && id != FIRST_GENERATED_ID => Some(format!("its id is {id}")),
+        // Brokers 0 and 1 have no other sign, and neither have brokers without ids.
+        (Some(0), Ok(0)) | (None, Ok(2..10)) => Some(format!("its host name {host} has a number")),
+        _ => None,
+    }
+}
+
+/// Returns the variables that make this broker a voter. `connect` is the variable that names ZooKeeper.
+fn remedy(given: &Settings, connect: &str) -> String {
+    const MAP: &str = "listener.security.protocol.map";
+    let prefix = if connect.starts_with(CFG) { CFG } else { "KAFKA_" };
+    let id = broker_id(given).map_or("ID".to_owned(), |id| id.to_string());
+    let host = own_host(given).unwrap_or("HOST".to_owned());
+    let mut listeners = endpoints(given, "listeners");
+    if listeners.is_empty() {
+        let on_all = |endpoint| Endpoint { host: "0.0.0.0".into(), ..endpoint };
+        listeners.extend(endpoints(given, "advertised.listeners").into_iter().map(on_all));
+    }
+    let own_map: Vec<_> = listeners.iter().map(|listener| format!("{0}:{0}", listener.name)).collect();
+    let map = filled(given, MAP).map_or(own_map.join(","), str::to_owned);
+    let listeners = listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let advertised = match given.get("advertised.listeners") {
+        Some(made) if made.origin == Origin::ZeroConfig => {
+            format!("  {prefix}ADVERTISED_LISTENERS={}\n", made.text)
+        }
+        _ => String::new(),
+    };
+    format!(
+        "remove {connect} from each broker, and set these variables. The values are for this broker:\n  \
+         {prefix}PROCESS_ROLES=broker,controller\n  \
+         {prefix}NODE_ID={id}\n  \
+         {prefix}CONTROLLER_QUORUM_VOTERS={id}@{host}:{CONTROLLER_PORT},OTHERS\n  \
+         {prefix}CONTROLLER_LISTENER_NAMES=CONTROLLER\n  \
+         {prefix}LISTENERS={listeners},CONTROLLER://:{CONTROLLER_PORT}\n{advertised}  \
+         {prefix}LISTENER_SECURITY_PROTOCOL_MAP={map},CONTROLLER:PLAINTEXT\n\
+         OTHERS stands for ID@HOST:{CONTROLLER_PORT} of each other broker. If this is the only broker, just \
+         remove {connect}. To keep the data of a cluster, see docs/migration.md"
+    )
+}
