@@ -69,9 +69,11 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
     Ok(OpenDirs { all, offline, metadata })
 }
 
-/// True if the error is not a disk failure: the dir is locked, or this process is out of file descriptors.
+/// True if the error is not a disk failure: the dir is locked or too new, or this process is out of file
+/// descriptors.
 fn is_fatal(fault: &Fault) -> bool {
-    matches!(fault, Fault::Locked { .. }) || fault.is_out_of_descriptors()
+    matches!(fault, Fault::Locked { .. } | Fault::NewerFormat { .. } | Fault::UnknownFamily { .. })
+        || fault.is_out_of_descriptors()
 }
 
 /// Returns the absolute path, as Kafka's tools show it.

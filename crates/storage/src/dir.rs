@@ -19,6 +19,7 @@ use crate::{
     delete::Deleter,
     fault::Fault,
     files::Files,
+    format,
     load::{LoadReport, Loader},
     loss,
     meta::MetaProperties,
@@ -54,14 +55,17 @@ impl LogDir {
     /// Opens a formatted directory and locks it against other processes of Ottla and Kafka.
     ///
     /// # Errors
-    /// [`Fault::NotFormatted`], [`Fault::Locked`], or another [`Fault`] if the disk fails.
+    /// [`Fault::NotFormatted`], [`Fault::Locked`], an error of [`check_format`](crate::check_format), or
+    /// another [`Fault`] if the disk fails.
     pub fn open(path: impl Into<PathBuf>, options: DirOptions, clock: Arc<dyn Clock>) -> Result<Self, Fault> {
         let path = path.into();
         let meta = MetaProperties::read(&path)?.ok_or_else(|| Fault::NotFormatted { path: path.clone() })?;
         let lock = start::lock(&path)?;
+        format::check_format(&path)?;
         reserve::free(&path)?;
         let store = damaged::open_or_replace(&path, clock.wall().0)?;
         let Beginning { start, broker_epoch } = start::begin(&path, &store)?;
+        format::record(&path);
         let losses = loss::read_all(&store)?;
         let texts = shared::read_texts(&path)?;
         let dont_cache = options.write_mode == ottla_types::WriteMode::DontCache;

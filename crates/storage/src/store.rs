@@ -49,6 +49,9 @@ const VERIFIED_INDEX_BYTES: usize = 32 << 20;
 /// stores of other builds, because raft's log is in them.
 const TABLE_FORMAT: i32 = 5;
 
+/// Names of all column families. A new one needs a new format number (ADR 0073).
+const FAMILIES: [&str; 2] = ["default", "raft"];
+
 /// A separate set of keys, stored as a column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
@@ -273,12 +276,19 @@ fn is_full(message: &str) -> bool {
     ["No space left on device", "Disk quota exceeded"].iter().any(|reason| message.contains(reason))
 }
 
+/// Returns a column family of the store at `path` that this version does not know. Only reads the manifest,
+/// which has checksums. Returns `None` if that fails, because opening the store then finds the reason.
+pub(crate) fn unknown_family(path: &Path) -> Option<String> {
+    let families = DB::list_cf(&Options::default(), path).ok()?;
+    families.into_iter().find(|name| !FAMILIES.contains(&name.as_str()))
+}
+
 fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB, rocksdb::Error> {
     let cache = Cache::new_lru_cache(BLOCK_CACHE);
     let open = |options: &Options| {
         let mut family = family_options(&cache);
         family.set_disable_auto_compactions(is_cramped);
-        let families = ["default", "raft"].map(|name| ColumnFamilyDescriptor::new(name, family.clone()));
+        let families = FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, family.clone()));
         DB::open_cf_descriptors(options, path, families)
     };
     let mut options = options.clone();
@@ -441,7 +451,7 @@ fn family_options(cache: &Cache) -> Options {
 pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
     match error.kind() {
         // RocksDB says "Invalid argument" if the column families or the comparator differ from ours. The
-        // manifest is then damaged.
+        // manifest is then damaged: a store with further families was refused before.
         ErrorKind::Corruption | ErrorKind::InvalidArgument | ErrorKind::NotFound => true,
         ErrorKind::IOError => error.to_string().contains("No such file or directory"),
         _ => false,

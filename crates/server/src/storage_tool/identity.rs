@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_config::BrokerConfig;
-use ottla_storage::MetaProperties;
+use ottla_storage::{MetaProperties, check_format};
 use rand::RngCore;
 use uuid::Uuid;
 
@@ -40,7 +40,7 @@ pub struct Identity {
 /// # Errors
 /// One line. A directory is not formatted, belongs to another cluster or node, or is listed twice, or the
 /// metadata directory cannot be read. Or a restore is unfinished, the cluster id is unknown, or a new node
-/// would guard a restored cluster less.
+/// would guard a restored cluster less. Or a newer version of Ottla has written a directory.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
@@ -49,6 +49,8 @@ pub fn ensure_formatted(
 ) -> Result<Identity, String> {
     let mut dirs = directories(config);
     check_distinct(&dirs)?;
+    // All directories are checked before the first one is changed.
+    dirs.iter().try_for_each(|dir| check_format(Path::new(dir))).map_err(|fault| fault.to_string())?;
     super::restore::check_finished(&dirs)?;
     let mut found = read_all(&mut dirs)?;
     let known = common_cluster_id(&dirs, &found, config.node_id, None)?;
