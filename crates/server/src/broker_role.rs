@@ -195,6 +195,7 @@ impl BrokerRole {
         );
         metrics.memory.add(MemoryPart::Queues.name(), &coordinators.deliveries, Deliveries::queue_bytes);
         exporter.show_broker(Broker {
+            epoch: self.registration.epoch(),
             replicas: replicas.clone(),
             groups: coordinators.all.groups.clone(),
             transactions: coordinators.all.transactions.clone(),

@@ -42,6 +42,7 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
         bound.iter().find(|bound| **bound.name() == *listener).and_then(|bound| bound.local_addr().ok());
     let random = Mutex::new(random());
     Some(ConsoleParts {
+        build: node.build.clone(),
         cluster_id: cluster_id.clone(),
         configs: applier.config(),
         image: image.clone(),

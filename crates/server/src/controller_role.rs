@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use ottla_controller_core::Controller;
-use ottla_membership::{presence::Presence, quorum::transport::Sender};
+use ottla_membership::{controller_registration, presence::Presence, quorum::transport::Sender};
 use ottla_net::{Bound, Server};
-use ottla_raft::Running;
+use ottla_raft::{Running, Status};
 use ottla_router::{ControllerServices, Router, controller_table};
+use tokio::sync::watch;
 use tracing::info;
 
 use crate::{
@@ -72,6 +73,7 @@ impl ControllerRole {
         exporter.show_controller(ottla_exporter::Controller {
             quorum: quorum.handle.status(),
             members: Box::new(move || handle.quorum()),
+            has_caught_up: has_caught_up(node, quorum.handle.status()),
             connections: admission.clone(),
         });
         let server = node.server(router, admission, listeners::controller_limits(&config), Pool::Controller);
@@ -87,4 +89,15 @@ impl ControllerRole {
         self.server.stop().await;
         Ok(())
     }
+}
+
+/// Returns the test whether this controller's metadata is newer than its start.
+fn has_caught_up(node: &NodeParts, status: watch::Receiver<Status>) -> Box<dyn Fn() -> bool + Send + Sync> {
+    let id = node.config.node_id;
+    let incarnation = node.applier.incarnation;
+    let image = node.applier.newest.clone();
+    Box::new(move || {
+        let has_leader = status.borrow().leader.is_some();
+        controller_registration::has_caught_up(&image.get(), id, incarnation, has_leader)
+    })
 }

@@ -2,6 +2,8 @@
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
+use clap::error::ErrorKind;
+use ottla_report::Build;
 use ottla_server::{
     Server,
     cli::{self, Command, Storage},
@@ -21,6 +23,12 @@ fn main() -> ExitCode {
     code
 }
 
+/// Returns the version and the commit. `scripts/build` sets the variable for release builds. Read it nowhere
+/// else, or each commit compiles a library again.
+fn build() -> Build {
+    Build::new(env!("CARGO_PKG_VERSION"), option_env!("OTTLA_COMMIT"))
+}
+
 fn run_command() -> ExitCode {
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -32,6 +40,7 @@ fn run_command() -> ExitCode {
         Ok(cli) => cli,
         // Kafka's scripts exit with 1 after wrong arguments, too.
         Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 1),
+        Err(asked) if asked.kind() == ErrorKind::DisplayVersion => return show_version(),
         Err(help) => return print(&help.to_string(), "", 0),
     };
     let Some(command) = cli.command else { return serve(&cli.serve, &environment) };
@@ -53,8 +62,13 @@ fn run_command() -> ExitCode {
             let names: Vec<_> = TOOLS.iter().map(|tool| tool.name).chain(["kafka-storage"]).collect();
             show(&names.join("\n"))
         }
-        Command::Version => show(concat!("ottla ", env!("CARGO_PKG_VERSION"))),
+        Command::Version => show_version(),
     }
+}
+
+/// Prints a line such as `ottla 0.1.0 (abc1234)`. Scripts take its second word.
+fn show_version() -> ExitCode {
+    show(&format!("ottla {}", build()))
 }
 
 /// Prints a text to standard output.
@@ -101,6 +115,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     if let Err(problem) = logging::start(environment, clock.clone()) {
         return refuse(problem);
     }
+    info!("Starting Ottla {}", build());
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
@@ -119,7 +134,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         let runtime = ottla_net::blocking::runtime(&mut runtime, memory::max_threads(&config.memory))?;
         let result = runtime.block_on(async {
             let stop = cli::stop()?;
-            Server::run(&loaded, clock, std::pin::pin!(stop)).await
+            Server::run(&loaded, build(), clock, std::pin::pin!(stop)).await
         });
         ottla_service::shut_down(runtime);
         result

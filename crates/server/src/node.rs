@@ -11,6 +11,7 @@ use ottla_net::{
     Admission, BufferPool, Limits, Server,
     peer::{Network, PeerOptions},
 };
+use ottla_report::Build;
 use ottla_router::{Authenticator, ConfirmBackup, Router};
 use ottla_types::Clock;
 
@@ -25,6 +26,7 @@ use crate::{
 /// The parts that exist before the node has any metadata.
 #[derive(Clone)]
 pub(crate) struct NodeParts {
+    pub(crate) build: Build,
     /// The configuration at the start. The applier has the current one.
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) settings: Arc<Settings>,

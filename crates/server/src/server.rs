@@ -23,6 +23,7 @@ use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
 use ottla_net::{Bound, peer::Network};
 use ottla_raft::SegmentLog;
+use ottla_report::Build;
 use ottla_service::{Task, abort_on_panic, halt, spawn_job};
 use ottla_types::Clock;
 use tracing::{info, warn};
@@ -76,12 +77,13 @@ impl Server {
     /// The reason why the node cannot start, or why a log could not be closed cleanly.
     pub fn run<'a>(
         loaded: &'a Loaded,
+        build: Build,
         clock: Arc<dyn Clock>,
         mut stop: Stop<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
         abort_on_panic();
         Box::pin(async move {
-            match Self::start(loaded, clock, stop.as_mut()).await? {
+            match Self::start(loaded, build, clock, stop.as_mut()).await? {
                 Some(server) => server.serve(stop).await,
                 None => Ok(()),
             }
@@ -95,7 +97,12 @@ impl Server {
     /// # Errors
     /// The reason why the node cannot start, for the operator. Examples are a dir that is not formatted, a
     /// used port, damaged files, and a cluster that refuses this node.
-    async fn start(loaded: &Loaded, machine: Arc<dyn Clock>, stop: Stop<'_>) -> Result<Option<Self>> {
+    async fn start(
+        loaded: &Loaded,
+        build: Build,
+        machine: Arc<dyn Clock>,
+        stop: Stop<'_>,
+    ) -> Result<Option<Self>> {
         let node_clock = Arc::new(NodeClock::new(machine));
         let clock: Arc<dyn Clock> = node_clock.clone();
         let image = Arc::new(ImageCell::default());
@@ -111,17 +118,14 @@ impl Server {
         let (security, bound) = listeners.await.inspect_err(|_| dirs.give_back())?;
         let exporter = Exporter::new(Node {
             id: config.node_id,
+            build: build.clone(),
             metrics: metrics.clone(),
             image: image.clone(),
             clock: clock.clone(),
         });
         start_exporter(&config, &exporter).await;
         let cluster_id: Arc<str> = dirs.cluster_id().into();
-        info!(
-            "Starting Ottla {}, node {} of cluster {cluster_id}",
-            env!("CARGO_PKG_VERSION"),
-            config.node_id
-        );
+        info!("This is node {} of cluster {cluster_id}", config.node_id);
         info!("The memory budget is {}", config.memory);
         let network = Arc::new(Network::new(cluster_id.clone(), image.clone()));
         exporter.show(network.clone());
@@ -137,6 +141,7 @@ impl Server {
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
         let network_watch = NetworkWatch::new(NetworkParts {
+            build: build.clone(),
             config: config.clone(),
             image: applier.newest.clone(),
             clock: node_clock,
@@ -145,6 +150,7 @@ impl Server {
         });
         let settings = loaded.settings.clone();
         let node = NodeParts {
+            build,
             config,
             settings,
             cluster_id,

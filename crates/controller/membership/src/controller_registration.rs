@@ -34,9 +34,7 @@ pub fn register(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let request = request(node_id, incarnation, &endpoints);
-        let is_registered = |image: &Image| {
-            image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
-        };
+        let is_registered = |image: &Image| has_registration(image, node_id, incarnation);
         let mut backoff = BACKOFF;
         loop {
             match controller.send(request.clone()).await {
@@ -66,6 +64,17 @@ pub fn register(
             tokio::time::sleep(backoff.next_wait()).await;
         }
     })
+}
+
+fn has_registration(image: &Image, node_id: i32, incarnation: Uuid) -> bool {
+    image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
+}
+
+/// True if the image is newer than the start of this controller. An old `metadata.version` has no
+/// registrations of controllers, so it is then enough to know a leader.
+pub fn has_caught_up(image: &Image, node_id: i32, incarnation: Uuid, has_leader: bool) -> bool {
+    let is_old = (1..DIRECT_CLIENTS_NEED.level).contains(&image.feature_level(feature::METADATA_VERSION));
+    if is_old { has_leader } else { has_registration(image, node_id, incarnation) }
 }
 
 /// Registers this controller without an incarnation id, so that no node reports it as unreachable (ADR 0046).

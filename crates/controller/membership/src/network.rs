@@ -13,6 +13,7 @@ use ottla_clock::{Company, NodeClock, Origin, Reading, Round};
 use ottla_config::BrokerConfig;
 use ottla_metadata::ImageCell;
 use ottla_net::peer::{Connections, PeerId, PeerOptions};
+use ottla_report::Build;
 use ottla_service::Task;
 use ottla_types::{Backoff, Clock as _, Millis, NodeId};
 use parking_lot::Mutex;
@@ -36,6 +37,8 @@ const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// The parts of a node that [`NetworkWatch`] needs.
 pub struct NetworkParts {
+    /// Version and commit of this node.
+    pub build: Build,
     /// The configuration at the start.
     pub config: Arc<BrokerConfig>,
     /// The latest metadata image, also before the broker applies it.

@@ -205,10 +205,17 @@ impl<M: Machine> Core<M> {
             leader: self.leader(),
             epoch: epoch_of(self.raw.raft.term),
             is_active: self.machine.is_active(),
+            awaits_vote: self.awaits_vote(),
             high_watermark: self.log.end(),
             kraft_version: self.quorum.kraft_version,
             fault: None,
         }
+    }
+
+    /// True if this member rejoins, or has no vote although the voters have its node id.
+    fn awaits_vote(&self) -> bool {
+        let is_named = self.quorum.voters.iter().any(|voter| voter.id == self.options.node_id);
+        self.is_rejoining() || (is_named && !self.conf().voters.contains(&self.raft_id))
     }
 
     /// Returns the leader's node id, if this member knows a leader.

@@ -44,6 +44,8 @@ pub struct Status {
     pub epoch: LeaderEpoch,
     /// True if this node is the active controller and accepts commands.
     pub is_active: bool,
+    /// True while this node rejoins, or waits for the vote that it had with another directory (ADR 0025).
+    pub awaits_vote: bool,
     /// First offset that is not committed.
     pub high_watermark: Offset,
     /// `kraft.version`.

@@ -21,21 +21,31 @@ pub(crate) const MAX_SCRAPES: usize = 64;
 
 /// Returns all pages.
 pub(crate) fn routes(exporter: Arc<Exporter>) -> Router {
-    let pages = "Pages: /metrics, /metrics/clients, /health/live, /health/ready\n";
+    let pages = "Pages: /metrics, /metrics/clients, /health/live, /health/ready, /health/in-sync\n";
     Router::new()
         .route("/metrics", get(metrics))
         .route("/metrics/clients", get(clients))
         .route("/health/live", get(async || "live\n"))
         .route("/health/ready", get(ready))
+        .route("/health/in-sync", get(in_sync))
         .fallback(async move || (StatusCode::NOT_FOUND, pages))
         .with_state(exporter)
 }
 
 async fn ready(State(exporter): State<Arc<Exporter>>) -> (StatusCode, &'static str) {
-    if exporter.is_ready() {
+    if exporter.why_unready().is_none() {
         (StatusCode::OK, "ready\n")
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
+    }
+}
+
+async fn in_sync(State(exporter): State<Arc<Exporter>>) -> (StatusCode, String) {
+    let waits = exporter.in_sync_waits().await;
+    if waits.is_empty() {
+        (StatusCode::OK, "in sync\n".to_owned())
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, format!("not in sync\n{}\n", waits.join("\n")))
     }
 }
 
@@ -77,6 +87,7 @@ fn detail(query: &str) -> Option<Detail> {
 #[cfg(test)]
 mod tests {
     use ottla_metadata::ImageCell;
+    use ottla_report::Build;
     use ottla_types::SystemClock;
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
@@ -103,6 +114,7 @@ mod tests {
     fn exporter() -> Arc<Exporter> {
         Exporter::new(Node {
             id: 1,
+            build: Build::new("1.2.3", Some("abc1234")),
             metrics: Arc::default(),
             image: Arc::new(ImageCell::default()),
             clock: Arc::new(SystemClock::new()),
@@ -127,8 +139,18 @@ mod tests {
         assert_eq!(status(&exporter, "GET /metrics?detail=x").await, "HTTP/1.1 400 Bad Request");
         let page = ask(&exporter, b"GET /metrics?a=b HTTP/1.0\r\n\r\n").await;
         assert!(page.contains("\nprocess_open_fds "), "{page}");
+        assert!(page.contains("\nottla_build_info{version=\"1.2.3\",commit=\"abc1234\"} 1\n"), "{page}");
         let head = ask(&exporter, b"HEAD /metrics HTTP/1.0\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n") && !head.contains("process_open_fds"), "{head}");
+    }
+
+    #[tokio::test]
+    async fn is_in_sync_only_while_the_node_is_ready() {
+        let exporter = exporter();
+        for (state, code) in [(State::Starting, "503"), (State::Running, "200"), (State::Stopping, "503")] {
+            exporter.set_state(state);
+            assert!(status(&exporter, "GET /health/in-sync").await.contains(code), "{state:?}");
+        }
     }
 
     #[tokio::test]

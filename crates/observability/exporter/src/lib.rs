@@ -21,7 +21,7 @@
 //! | `cluster` | the controller, the metadata quorum |
 //! | `process` | CPU, memory, files, disk, background services |
 //!
-//! `history` and `report` give similar facts to the console.
+//! `history` and `report` give similar facts to the console. `in_sync` has the rule of `/health/in-sync`.
 
 mod clients;
 mod cluster;
@@ -30,6 +30,7 @@ mod ends;
 mod groups;
 mod history;
 mod http;
+mod in_sync;
 mod logs;
 mod partitions;
 mod process;
@@ -56,10 +57,11 @@ use ottla_client_metrics::Telemetry;
 use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
 use ottla_membership::controller::ControllerAddress;
 use ottla_metadata::ImageCell;
-use ottla_metrics::{Metrics, Rates, Source, Text};
+use ottla_metrics::{Labels, Metrics, Rates, Source, Text};
 use ottla_net::Admission;
 use ottla_raft::{QuorumView, Status};
 use ottla_replica_manager::ReplicaManager;
+use ottla_report::Build;
 use ottla_security_core::quotas::Quotas;
 use ottla_service::Task;
 use ottla_share_core::state::ShareStates;
@@ -90,6 +92,8 @@ const MAX_PAGES: usize = 4;
 pub struct Exporter {
     node: Node,
     state: AtomicU8,
+    /// True once `/health/in-sync` has found nothing to wait for. The lock allows one look at a time.
+    was_in_sync: Arc<tokio::sync::Mutex<bool>>,
     broker: OnceLock<Broker>,
     controller: OnceLock<Controller>,
     /// Address of the active controller, on a node without the controller role.
@@ -113,6 +117,8 @@ pub struct Exporter {
 pub struct Node {
     /// Node id.
     pub id: NodeId,
+    /// Version and commit.
+    pub build: Build,
     /// Counters of the node.
     pub metrics: Arc<Metrics>,
     /// The metadata that this node has applied.
@@ -123,6 +129,8 @@ pub struct Node {
 
 /// The parts of a broker.
 pub struct Broker {
+    /// The broker epoch of this process.
+    pub epoch: i64,
     /// This broker's replicas.
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
@@ -151,6 +159,8 @@ pub struct Controller {
     pub quorum: watch::Receiver<Status>,
     /// Returns the members of the metadata quorum.
     pub members: Box<dyn Fn() -> QuorumView + Send + Sync>,
+    /// Returns true once the metadata is newer than the start of this process.
+    pub has_caught_up: Box<dyn Fn() -> bool + Send + Sync>,
     /// Connections of the controller's listeners.
     pub connections: Arc<Admission>,
 }
@@ -184,6 +194,7 @@ impl Exporter {
         Arc::new(Self {
             node,
             state: AtomicU8::new(State::Starting as u8),
+            was_in_sync: Arc::default(),
             broker: OnceLock::new(),
             controller: OnceLock::new(),
             leader: OnceLock::new(),
@@ -249,12 +260,23 @@ impl Exporter {
         self.state.store(state as u8, Ordering::Relaxed);
     }
 
-    /// True if the node serves clients. A lost quorum alone does not count: it would make all nodes unready
-    /// at once, and Kubernetes would keep clients from the partitions that still work.
-    fn is_ready(&self) -> bool {
-        let hangs = |broker: &Broker| broker.replicas.dir_status().iter().any(|dir| dir.hangs);
-        let refuses = |broker: &Broker| broker.replicas.is_aside() || hangs(broker);
-        self.state.load(Ordering::Relaxed) == State::Running as u8 && !self.broker.get().is_some_and(refuses)
+    /// Returns the reason why the node serves no clients. A lost quorum alone is none: it would make all
+    /// nodes unready at once, and Kubernetes would keep clients from the partitions that still work.
+    fn why_unready(&self) -> Option<&'static str> {
+        match self.state.load(Ordering::Relaxed) {
+            state if state == State::Starting as u8 => {
+                return Some(
+                    "The node still starts: it recovers its logs, or waits for an active controller.",
+                );
+            }
+            state if state == State::Stopping as u8 => return Some("The node stops."),
+            _ => {}
+        }
+        let replicas = &self.broker.get()?.replicas;
+        if replicas.is_aside() {
+            return Some("This broker is cut off from the cluster.");
+        }
+        replicas.dir_status().iter().any(|dir| dir.hangs).then_some("A disk of this broker hangs.")
     }
 
     /// Starts to update rates and quantiles.
@@ -358,8 +380,11 @@ impl Exporter {
         queues: &[QueueStatus],
         running: &Running,
     ) {
-        let Node { id, metrics, image, clock } = &self.node;
+        let Node { id, build, metrics, image, clock } = &self.node;
         let image = image.get();
+        let commit = build.commit.as_deref().unwrap_or("unknown");
+        text.gauge("ottla_build_info", "Always 1; the labels name the version and the commit of the binary")
+            .sample(&Labels::new(&[("version", &build.version), ("commit", &commit)]), 1);
         process::write(&mut text, &**clock);
         let sources = self.sources.lock().clone();
         sources.iter().for_each(|source| source.write(&mut text));

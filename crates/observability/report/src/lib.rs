@@ -1,10 +1,12 @@
 //! The report of a node for the console (ADR 0034). It travels as JSON, and missing fields are empty.
 
+mod build;
 pub mod network;
 pub mod progress;
 
 use std::collections::BTreeMap;
 
+pub use build::Build;
 pub use ottla_metrics::Decision;
 use progress::{Log, Motion, Place};
 use serde::{Deserialize, Serialize};

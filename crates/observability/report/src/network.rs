@@ -2,12 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Build;
+
 /// The view of one node. All times are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeView {
     /// Node id.
     pub id: i32,
+    /// Version and commit. Older nodes tell none.
+    pub build: Option<Build>,
     /// The wall clock of the node's machine.
     pub machine_ms: i64,
     /// The time that the node keeps, if it was ever confirmed.

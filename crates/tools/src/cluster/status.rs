@@ -1,12 +1,14 @@
 //! `ottla cluster status`: the health of a cluster on one screen.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use ottla_balancer_core::{Broker, Dir, Load, Partition, Quorum};
 use ottla_balancer_manager::Survey;
 use ottla_client::Client;
 use ottla_diagnosis::{BrokerState, Controllers, Diagnosis, Facts};
 use ottla_gatherer::{CLUSTER, GROUPS, add_foreign, gather};
-use ottla_report::{Condition, network};
+use ottla_report::{Build, Condition, network};
 use ottla_types::{NodeId, TopicPartition, is_protected_topic};
 use serde_json::{Value, json};
 
@@ -64,6 +66,26 @@ impl Status {
         moving.map(|(topic, partition)| (topic.name_of(partition), partition))
     }
 
+    /// Returns the build of each broker and controller. Kafka, older versions and silent nodes tell none.
+    fn builds(&self) -> BTreeMap<NodeId, Option<&Build>> {
+        let brokers = self.survey.cluster.brokers.iter().map(|broker| broker.id);
+        let voters = self.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.id);
+        let mut builds = BTreeMap::new();
+        builds.extend(brokers.chain(voters).map(|id| (id, None)));
+        builds.extend(self.facts.network.iter().map(|view| (view.id, view.build.as_ref())));
+        builds
+    }
+
+    fn print_versions(&self, output: &mut Output) {
+        let mut nodes = BTreeMap::<String, Vec<NodeId>>::new();
+        for (id, build) in self.builds() {
+            nodes.entry(build.map_or_else(|| "unknown".to_owned(), Build::to_string)).or_default().push(id);
+        }
+        let parts: Vec<_> =
+            nodes.iter().map(|(build, ids)| format!("{build} on {}", join(ids, ", "))).collect();
+        output.line(format_args!("Versions:   {}", parts.join("; ")));
+    }
+
     fn print(&self, output: &mut Output) {
         let Survey { id, cluster, .. } = &self.survey;
         findings::print(id, &self.diagnosis, output);
@@ -89,6 +111,7 @@ impl Status {
             }));
             output.line(format_args!("Quorum:     leader {leader}, voters {voters}"));
         }
+        self.print_versions(output);
         let [own, internal] = [false, true].map(|wanted| {
             let topics = cluster.topics.iter().filter(|topic| is_protected_topic(&topic.name) == wanted);
             (topics.clone().map(|topic| topic.partitions.len()).sum::<usize>(), topics.count())
@@ -162,13 +185,17 @@ impl Status {
         let network = self.facts.network.iter().map(
             |view| json!({ "id": view.id, "clock_skew_ms": view.skew_ms, "unreachable": view.unreachable }),
         );
+        let versions = self.builds().into_iter().map(|(id, build)| {
+            let version = build.map(|build| &build.version);
+            json!({ "id": id, "version": version, "commit": build.and_then(|build| build.commit.as_ref()) })
+        });
         json!({
             "cluster_id": self.survey.id, "healthy": self.diagnosis.is_healthy(),
             "problems": findings::problems(&self.diagnosis, program),
             "findings": findings::objects(&self.diagnosis.cluster, program),
             "groups": Value::from_iter(self.diagnosis.groups.iter().map(|it| findings::group_object(it, program))),
             "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
-            "network": Value::from_iter(network),
+            "network": Value::from_iter(network), "versions": Value::from_iter(versions),
             "partitions": {
                 "total": self.survey.cluster.partitions().count(),
                 "offline": self.partitions_with(Condition::Offline),

@@ -38,6 +38,7 @@ use ottla_http::{Entrance, Gate, Site};
 use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
+use ottla_report::Build;
 use ottla_security_core::acl::Authorizer;
 use ottla_service::{Task, TaskThread};
 use ottla_types::Clock;
@@ -57,6 +58,8 @@ pub fn site(config: &BrokerConfig) -> Site {
 
 /// Parts of a node that the console uses.
 pub struct ConsoleParts {
+    /// Version and commit of this node.
+    pub build: Build,
     /// Id of the cluster.
     pub cluster_id: Arc<str>,
     /// The configuration, with its dynamic values.

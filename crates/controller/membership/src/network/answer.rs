@@ -46,6 +46,7 @@ impl NetworkWatch {
         let peers = self.parts.controllers.network.peers();
         NodeView {
             id: self.parts.config.node_id,
+            build: Some(self.parts.build.clone()),
             machine_ms: clock.machine().at(now).0,
             confirmed_ms: keeper.confirmed().map(|confirmed| confirmed.at(now).0),
             monotonic_ms: self.needs_clocks().then_some(now.0),

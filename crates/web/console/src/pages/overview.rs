@@ -42,7 +42,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         @if !lagging.is_empty() { h2 { "Groups with lag" } (groups::table(&lagging)) }
         @if let Some(report) = decisions.ok().filter(|report| report.denied == 0) { (super::decisions::latest(&report, request.now())) }
     };
-    let about = format!("Cluster {} · Ottla {}", request.shared.parts.cluster_id, env!("CARGO_PKG_VERSION"));
+    let about = format!("Cluster {} · Ottla {}", request.shared.parts.cluster_id, request.shared.parts.build);
     Reply::page(
         "Overview",
         html! { (html::heading("Overview", &html! { span.hint { (about) } })) (html::live(&live)) },

@@ -1,0 +1,75 @@
+"""A node shows its version, and refuses the log dirs of a newer one."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import crc32c
+import pytest
+
+from harness import balancing, settings
+from harness.checks import diagnosis, metrics
+from harness.clients.browser import ADDRESS
+from harness.clients.rdkafka import create_topic, produce, read_all
+from harness.ports import free_port
+
+pytestmark = pytest.mark.only("ottla", reason="the versions and formats are Ottla's own")
+
+NUMBER = "__cluster_metadata-2147483647/FORMAT"
+
+
+def own_build() -> tuple[str, str, str | None]:
+    """Returns the binary's text for people, its version and its commit. Only a release binary has a commit."""
+    printed = subprocess.run([settings.OTTLA_BIN, "--version"], check=True, capture_output=True, text=True).stdout
+    return re.fullmatch(r"ottla ((\d+\.\d+\.\d+\S*)(?: \((\S+)\))?)\n", printed).groups()
+
+
+def state(directory: Path) -> dict[Path, tuple[int, int, int]]:
+    """Returns the inode, the size and the time of the last change of everything below a directory."""
+    found = {path: path.stat() for path in [directory, *directory.rglob("*")]}
+    return {path: (status.st_ino, status.st_size, status.st_ctime_ns) for path, status in found.items()}
+
+
+def test_version_shows_in_log_metric_console_and_status(new_cluster):
+    text, version, commit = own_build()
+    cluster = new_cluster("1+1")
+    node = cluster.nodes[2]
+    node.overrides |= {key: f"127.0.0.1:{free_port()}" for key in ("ottla.http.address", ADDRESS)}
+    node.overrides["no.such.key"] = "causes a warning"
+    node.configure()
+    cluster.start()
+    assert f"Starting Ottla {text}" in node.log.splitlines()[0]
+    assert metrics.of(node)[metrics.sample("ottla_build_info", version=version, commit=commit or "unknown")] == 1
+    assert f"Ottla {text}<" in diagnosis.page(node, "/")
+    assert f"Versions:   {text} on 1, 2\n" in balancing.run(cluster, "status").text
+    shown = balancing.run(cluster, "status", "--json").json["versions"]
+    assert shown == [{"id": number, "version": version, "commit": commit} for number in (1, 2)]
+
+
+@pytest.mark.long
+def test_status_shows_no_version_when_a_broker_is_kafka(new_cluster):
+    cluster = new_cluster("1+2", kinds={3: ("kafka", settings.KAFKA_BROKER_VERSION)}).start()
+    assert f"Versions:   {own_build()[0]} on 1, 2; unknown on 3\n" in balancing.run(cluster, "status").text
+
+
+def test_no_log_dir_changes_when_one_has_a_newer_format(new_broker, tmp_path):
+    first, newer, added = (tmp_path / "dirs" / name for name in ("first", "newer", "added"))
+    broker = new_broker({"log.dirs": f"{first},{newer}"})
+    broker.data = first
+    broker.start()
+    create_topic(broker.bootstrap, "kept")
+    produce(broker.bootstrap, "kept", [{"value": "record"}])
+    assert broker.terminate() == 0
+    (newer / NUMBER).write_text(f"2 {crc32c.crc32c(b'2'):08x}\n")
+    broker.properties["log.dirs"] = f"{first},{added},{newer}"
+    broker.write_config()
+    before = state(first.parent)
+    assert broker.spawn().wait(settings.PATIENCE) == 1
+    assert f"log dir {newer} has format 2, but this version of Ottla reads formats up to 1: start" in broker.log
+    assert state(first.parent) == before
+
+    # A flipped bit has made a 3 of the 1, so the checksum does not fit.
+    (newer / NUMBER).write_text((first / NUMBER).read_text().replace("1", "3", 1))
+    broker.start()
+    assert [message.value() for message in read_all(broker.bootstrap, "kept")] == [b"record"]
+    assert (newer / NUMBER).read_text() == (first / NUMBER).read_text() and "is damaged" not in broker.log

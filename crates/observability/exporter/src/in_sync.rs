@@ -1,0 +1,240 @@
+//! The rule of `/health/in-sync`: has this node caught up since its start, so that the next one may stop?
+//!
+//! The rule looks only at this node's own replicas and vote. A leader that waited for its followers would
+//! stay unready for as long as another broker is down.
+
+use std::sync::Arc;
+
+use ottla_metadata::{BrokerRegistration, Partition, directory::WITHDRAWN};
+
+use crate::Exporter;
+
+/// Maximum number of partitions that a sentence names. Further ones are only counted.
+const SHOWN_PARTITIONS: usize = 5;
+
+/// A partition with the name of its topic and its index.
+type Named<'a> = (&'a str, i32, &'a Partition);
+
+impl Exporter {
+    /// Returns one sentence for each thing that `/health/in-sync` waits for.
+    pub(crate) async fn in_sync_waits(self: Arc<Self>) -> Vec<String> {
+        if let Some(reason) = self.why_unready() {
+            return vec![reason.to_owned()];
+        }
+        let mut was_in_sync = self.was_in_sync.clone().lock_owned().await;
+        if *was_in_sync {
+            return Vec::new();
+        }
+        // A look at each of many partitions would block a worker.
+        let looked = tokio::task::spawn_blocking(move || {
+            let waits = self.present_waits();
+            *was_in_sync = waits.is_empty();
+            waits
+        });
+        looked.await.unwrap_or_else(|_| vec!["The node stops.".to_owned()])
+    }
+
+    fn present_waits(&self) -> Vec<String> {
+        let mut waits = Vec::new();
+        if let Some(controller) = self.controller.get() {
+            // The registration of a broker shows that its process has caught up.
+            let has_caught_up = self.broker.get().is_some() || (controller.has_caught_up)();
+            let awaits_vote = controller.quorum.borrow().awaits_vote;
+            waits.extend(of_controller(has_caught_up, awaits_vote).map(str::to_owned));
+        }
+        if let Some(broker) = self.broker.get() {
+            let image = self.node.image.get();
+            let mut partitions = image
+                .topics
+                .iter()
+                .flat_map(|topic| topic.iter().map(|(index, partition)| (&*topic.name, index, &**partition)));
+            let own = image.broker(self.node.id).map(|own| &**own);
+            waits.extend(of_broker(own, broker.epoch, &mut partitions));
+        }
+        waits
+    }
+}
+
+/// Returns the thing that a controller waits for.
+fn of_controller(has_caught_up: bool, awaits_vote: bool) -> Option<&'static str> {
+    if awaits_vote {
+        Some("This controller may not vote yet. It needs an answer from every voter, and their metadata.")
+    } else if !has_caught_up {
+        Some("This controller waits for the metadata of an active controller.")
+    } else {
+        None
+    }
+}
+
+/// Returns the things that a broker waits for. `epoch` is the broker epoch of this process. `own` and
+/// `partitions` come from one image of the metadata.
+fn of_broker(
+    own: Option<&BrokerRegistration>,
+    epoch: i64,
+    partitions: &mut dyn Iterator<Item = Named<'_>>,
+) -> Vec<String> {
+    // Older metadata shows the in-sync sets from before the restart. A fenced broker leads no partition, so
+    // even the partitions that it could lead have no leader.
+    let Some(own) = own.filter(|own| own.epoch >= epoch && own.is_active()) else {
+        return vec!["This broker waits until the active controller has registered and unfenced it.".into()];
+    };
+    let mut behind = Tally::default();
+    let mut withdrawn = Tally::default();
+    let mut offline = Tally::default();
+    for (topic, index, partition) in partitions {
+        let Some(dir) = partition.directory_of(own.id) else { continue };
+        // A replica cannot catch up without a leader. A move may take days, and its new replica was no copy
+        // before the restart.
+        let is_awaited = partition.has_leader() && !partition.adding_replicas.contains(&own.id);
+        if !is_awaited || partition.is_in_sync(own.id) {
+            continue;
+        }
+        let tally = match dir {
+            WITHDRAWN => &mut withdrawn,
+            dir if own.has_online_dir(dir) => &mut behind,
+            _ => &mut offline,
+        };
+        tally.add(topic, index);
+    }
+    let sentences = [
+        behind.sentence("Replicas that still catch up with their leaders"),
+        withdrawn.sentence("Replicas that are being repaired"),
+        offline.sentence("Replicas in an offline log directory, which need a new disk or another broker"),
+    ];
+    sentences.into_iter().flatten().collect()
+}
+
+/// The replicas that are out of sync for one reason.
+#[derive(Default)]
+struct Tally {
+    count: usize,
+    names: Vec<String>,
+}
+
+impl Tally {
+    fn add(&mut self, topic: &str, index: i32) {
+        self.count += 1;
+        if self.names.len() < SHOWN_PARTITIONS {
+            self.names.push(format!("{topic}-{index}"));
+        }
+    }
+
+    fn sentence(&self, subject: &str) -> Option<String> {
+        let names = self.names.join(", ");
+        match self.count - self.names.len() {
+            0 if names.is_empty() => None,
+            0 => Some(format!("{subject}: {names}.")),
+            more => Some(format!("{subject}: {names}, and {more} more.")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::{
+        LeaderRecoveryState,
+        directory::{LOST, UNASSIGNED},
+    };
+    use ottla_types::NO_LEADER;
+
+    use super::*;
+
+    const EPOCH: i64 = 70;
+    const BEHIND: &str = "Replicas that still catch up with their leaders: t-0.";
+
+    /// Returns the registration of broker 1.
+    fn registered() -> BrokerRegistration {
+        BrokerRegistration {
+            id: 1,
+            epoch: EPOCH,
+            incarnation_id: Default::default(),
+            listeners: Vec::new(),
+            features: Vec::new(),
+            rack: None,
+            fenced: false,
+            in_controlled_shutdown: false,
+            log_dirs: Vec::new(),
+            cordoned_log_dirs: None,
+        }
+    }
+
+    /// Returns a partition whose replica on broker 1 is out of sync.
+    fn lagging() -> Partition {
+        Partition {
+            replicas: vec![1, 2, 3],
+            directories: vec![UNASSIGNED; 3],
+            isr: vec![2, 3],
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            elr: Vec::new(),
+            last_known_elr: Vec::new(),
+            leader: 2,
+            leader_recovery_state: LeaderRecoveryState::Recovered,
+            leader_epoch: 0,
+            partition_epoch: 0,
+        }
+    }
+
+    fn waits(partitions: &[Partition]) -> Vec<String> {
+        let mut named = partitions.iter().zip(0..).map(|(partition, index)| ("t", index, partition));
+        of_broker(Some(&registered()), EPOCH, &mut named)
+    }
+
+    #[test]
+    fn waits_when_an_own_replica_is_out_of_sync() {
+        assert_eq!(waits(&[lagging()]), [BEHIND]);
+        assert_eq!(waits(&[Partition { elr: vec![1], ..lagging() }]), [BEHIND]);
+        assert_eq!(waits(&[Partition { removing_replicas: vec![1], ..lagging() }]), [BEHIND]);
+        assert_eq!(waits(&[Partition { adding_replicas: vec![3], ..lagging() }]), [BEHIND]);
+    }
+
+    #[test]
+    fn does_not_wait_for_the_replicas_of_other_brokers() {
+        let follows = Partition { isr: vec![2, 1], ..lagging() };
+        let leads = Partition { leader: 1, isr: vec![1], ..lagging() };
+        let foreign = Partition { replicas: vec![2, 3, 4], ..lagging() };
+        assert_eq!(waits(&[follows, leads, foreign]), [""; 0]);
+    }
+
+    #[test]
+    fn does_not_wait_without_a_leader_or_for_a_move() {
+        let leaderless = Partition { leader: NO_LEADER, isr: Vec::new(), ..lagging() };
+        let added = Partition { adding_replicas: vec![1], ..lagging() };
+        assert_eq!(waits(&[leaderless, added]), [""; 0]);
+    }
+
+    #[test]
+    fn names_repairs_and_offline_log_dirs() {
+        let [withdrawn, lost] =
+            [WITHDRAWN, LOST].map(|dir| Partition { directories: vec![dir; 3], ..lagging() });
+        let expected = [
+            BEHIND,
+            "Replicas that are being repaired: t-1.",
+            "Replicas in an offline log directory, which need a new disk or another broker: t-2.",
+        ];
+        assert_eq!(waits(&[lagging(), withdrawn, lost]), expected);
+    }
+
+    #[test]
+    fn names_only_a_few_partitions() {
+        let expected =
+            "Replicas that still catch up with their leaders: t-0, t-1, t-2, t-3, t-4, and 3 more.";
+        assert_eq!(waits(&vec![lagging(); 8]), [expected]);
+    }
+
+    #[test]
+    fn waits_when_the_metadata_is_old_or_the_broker_is_fenced() {
+        let waits = |own: Option<&BrokerRegistration>| of_broker(own, EPOCH, &mut std::iter::empty()).len();
+        assert_eq!(waits(Some(&registered())), 0);
+        assert_eq!(waits(None), 1);
+        assert_eq!(waits(Some(&BrokerRegistration { epoch: EPOCH - 1, ..registered() })), 1);
+        assert_eq!(waits(Some(&BrokerRegistration { fenced: true, ..registered() })), 1);
+    }
+
+    #[test]
+    fn waits_until_a_controller_has_caught_up_and_may_vote() {
+        assert_eq!(of_controller(true, false), None);
+        assert!(of_controller(true, true).is_some_and(|text| text.contains("may not vote")));
+        assert!(of_controller(false, false).is_some_and(|text| text.contains("waits for the metadata")));
+    }
+}
