@@ -1,6 +1,6 @@
 //! Rules for `listeners`, `advertised.listeners` and the listeners of controllers.
 
-use std::net::Ipv4Addr;
+use core::net::Ipv4Addr;
 
 use crate::{
     broker::BrokerConfig,
@@ -62,7 +62,7 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     }
 }
 
-/// Checks that a controller serves each of `controller.listener.names`. If it serves none, another rule fails.
+/// Checks that a controller serves each of `controller.listener.names`. Another rule fails if it serves none.
 fn controller_names_are_served(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     let listeners = &config.listeners;
     let is_served = |name: &&String| listeners.listeners.iter().any(|it| it.endpoint.name == **name);
