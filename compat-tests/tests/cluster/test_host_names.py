@@ -34,7 +34,7 @@ def check_forms(cluster) -> None:
 
 @in_pods
 def test_forms_cluster_when_controllers_are_not_advertised(new_cluster):
-    """The listeners are those of the Kubernetes manifest."""
+    """The listeners have no host, as is usual on Kubernetes."""
     cluster = new_cluster("3")
     for node in cluster.controllers:
         put_in_pod(node, f"pod-{node.number}")

@@ -1,0 +1,1 @@
+"""Drives the Helm chart on the Kubernetes of kubernetes/cluster."""

@@ -1,0 +1,122 @@
+"""The life of a cluster on Kubernetes, under load from another namespace."""
+
+import pytest
+
+from harness.kubernetes.release import Failed, Release, slowly
+
+pytestmark = pytest.mark.timeout(3600)
+
+
+def roll(release: Release) -> None:
+    before = release.pods()
+    release.deploy(config={"log.retention.ms": 604800001})
+    assert not set(before.values()) & set(release.pods().values())
+    settings = release.admin("kafka-configs", "--describe", "--all", "--entity-type", "brokers", "--entity-name", "1")
+    assert "log.retention.ms=604800001 " in settings
+
+
+def evict(release: Release) -> None:
+    before = release.pods()
+    slowly("a budget for one pod", lambda: release.get("pdb")["ottla"]["status"]["disruptionsAllowed"] == 1)
+    release.evict("ottla-1")
+    with pytest.raises(Failed, match="disruption budget"):
+        release.evict("ottla-2")
+    release.replaced("ottla-1", before["ottla-1"])
+
+
+def lose_volume(release: Release) -> None:
+    pod, volume = release.pods()["ottla-0"], release.get("pvc")["data-ottla-0"]["spec"]["volumeName"]
+    release.kubectl("delete", "pvc/data-ottla-0", "--wait=false")
+    release.kubectl("delete", "pod/ottla-0", "--grace-period", "1", "--wait=false")
+    release.replaced("ottla-0", pod)
+    assert release.get("pvc")["data-ottla-0"]["spec"]["volumeName"] != volume
+
+
+def test_loses_nothing_when_pods_and_volumes_are_replaced(release, clients):
+    config = {"bootstrap.servers": release.bootstrap}
+    release.deploy()
+    release.helm("test", "ottla")
+    with clients.load(config, "events"):
+        roll(release)
+        evict(release)
+        lose_volume(release)
+        # The other two pods stop in turn, so the new volume must have all records.
+        release.kubectl("rollout", "restart", "statefulset/ottla")
+        release.settle()
+    assert release.crashes() == {}
+
+
+def test_load_fails_when_a_write_is_refused(release, clients):
+    """The producer would retry such a write until it succeeds. The other tests must still notice it."""
+    release.deploy(config={"min.insync.replicas": 3})
+    with pytest.raises(AssertionError, match="in-sync replicas"):
+        with clients.load({"bootstrap.servers": release.bootstrap}, "events"):
+            evict(release)
+
+
+def test_keeps_all_copies_when_scaled_up_and_down(release, clients):
+    config = {"bootstrap.servers": release.bootstrap}
+    replicas = lambda: clients.ask("describe", config, "events")["replicas"]
+    release.deploy()
+    first = release.pods()
+
+    def grow() -> None:
+        release.deploy(replicas=5)
+        slowly("replicas on the new brokers", lambda: {3, 4} <= {broker for one in replicas() for broker in one})
+
+    def check_three() -> None:
+        assert release.registered() == [0, 1, 2]
+        assert all(sorted(one) == [0, 1, 2] for one in replicas())
+
+    with clients.load(config, "events"):
+        grow()
+        release.admin("kafka-topics", "--create", "--topic", "wide", "--replication-factor", "4")
+        with pytest.raises(Failed, match="pre-upgrade hooks failed"):
+            release.deploy(replicas=3)
+        assert "wide" in release.kubectl("logs", "job/ottla-before-change")
+        assert len(release.pods()) == 5
+        release.admin("kafka-topics", "--delete", "--topic", "wide")
+        release.deploy(replicas=3)
+        check_three()
+        # The brokers 3 and 4 return with their old claims, and a rollback removes them again.
+        grow()
+        release.helm("rollback", "ottla")
+        release.settle()
+        check_three()
+    assert release.pods() == first
+    assert release.crashes() == {}
+
+
+def test_keeps_its_identity_when_installed_again(release, clients):
+    config = {"bootstrap.servers": release.bootstrap}
+    release.deploy(replicas=1, replicationFactor=1, controllers={"count": 1})
+    with clients.load(config, "events"):
+        for change in ({"clusterId": "other"}, {"controllers": {"separate": True}}):
+            with pytest.raises(Failed, match="these values are fixed"):
+                release.deploy(**change)
+        with pytest.raises(Failed, match="could not reach nodes with SSL"):
+            release.deploy(tls={"secretName": "tls"})
+    state = lambda: [clients.ask(command, config, "events") for command in ("describe", "count")]
+    before = state()
+
+    def uninstall() -> None:
+        release.helm("uninstall", "ottla")
+        slowly("the end of the pods", lambda: not release.pods())
+
+    uninstall()
+    release.install(clusterId="other")
+    slowly("the refusal of the volume", lambda: "This volume was made with" in str(release.get("pods")))
+    uninstall()
+    release.deploy()
+    assert state() == before
+
+
+def test_allows_only_a_repair_when_no_broker_answers(release):
+    small = {"replicationFactor": 1, "controllers": {"count": 1}}
+    release.install(replicas=2, config={"num.partitions": "many"}, **small)
+    slowly("a refused start", release.crashes)
+    with pytest.raises(Failed, match="pre-upgrade hooks failed"):
+        release.install(replicas=1, **small)
+    assert "none can be drained" in release.kubectl("logs", "job/ottla-before-change")
+    release.deploy(replicas=2, **small)
+    assert release.registered() == [0, 1]

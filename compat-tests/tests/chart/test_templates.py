@@ -1,0 +1,123 @@
+"""The Helm chart's templates and schema. The tests in kubernetes/ run the chart."""
+
+import json
+import re
+import tomllib
+
+import pytest
+
+from harness import settings
+from harness.kubernetes.release import CHART, Failed, run
+from harness.kubernetes.rendered import Renderer
+from harness.stores.server import NoStore
+
+pytestmark = pytest.mark.only("ottla", reason="the chart is Ottla's")
+
+MONITORING = settings.CHECKOUT / "deploy/monitoring"
+
+
+@pytest.fixture(scope="module")
+def render():
+    try:
+        return Renderer()
+    except NoStore as reason:
+        pytest.skip(f"not applicable: {reason}")
+
+
+def pod(objects: dict, name: str = "ottla") -> dict:
+    return objects[f"StatefulSet/{name}"]["spec"]["template"]
+
+
+def properties(objects: dict) -> dict[str, str]:
+    return dict(line.split("=", 1) for line in objects["ConfigMap/ottla"]["data"]["server.properties"].splitlines())
+
+
+def test_is_safe_when_no_value_is_set(render):
+    objects = render()
+    version = tomllib.loads((settings.CHECKOUT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    assert f"\nversion: {version}\n" in (CHART / "Chart.yaml").read_text()
+    (container,) = pod(objects)["spec"]["containers"]
+    assert container["image"] == f"ottla:{version}"
+    assert container["readinessProbe"]["httpGet"]["path"] == "/health/in-sync"
+    assert container["securityContext"]["readOnlyRootFilesystem"]
+    keys = properties(objects)
+    assert (keys["default.replication.factor"], keys["min.insync.replicas"]) == ("3", "2")
+    assert keys["controller.quorum.voters"].split(",")[2] == "2@ottla-2.ottla-nodes.shop.svc:9093"
+    rules = objects["NetworkPolicy/ottla"]["spec"]["ingress"]
+    assert [rule["ports"] for rule in rules if "from" not in rule] == [[{"port": 9092}], [{"port": 9404}]]
+
+
+def test_keeps_the_pods_when_only_replicas_change(render):
+    external = {"type": "NodePort"}
+    three = pod(render(external=external))
+    assert pod(render(external=external, replicas=5)) == three
+    assert pod(render(external=external, config={"num.partitions": 2})) != three
+
+
+def test_has_another_cluster_id_when_the_namespace_differs(render):
+    # Volumes keep this id, so no later version of the chart may compute another one.
+    quorum = "clusterId=95b5988e4c37c988a9d7dA controllers.count=3 controllers.separate=false"
+    assert render()["ConfigMap/ottla"]["data"]["quorum"] == quorum
+    assert render("other")["ConfigMap/ottla"]["data"]["quorum"] != quorum
+
+
+def test_selects_each_pod_once_when_controllers_are_separate(render):
+    objects = render(controllers={"separate": True}, podLabels={"app.kubernetes.io/component": "mine"})
+    templates = {name: one["spec"]["template"] for name, one in objects.items() if "template" in one.get("spec", {})}
+
+    def selected(selector: dict) -> list[str]:
+        return sorted(name for name, one in templates.items() if selector.items() <= one["metadata"]["labels"].items())
+
+    for name in ("ottla", "ottla-controller"):
+        for kind in ("StatefulSet", "PodDisruptionBudget"):
+            assert selected(objects[f"{kind}/{name}"]["spec"]["selector"]["matchLabels"]) == [f"StatefulSet/{name}"]
+    assert selected(objects["Service/ottla"]["spec"]["selector"]) == ["StatefulSet/ottla"]
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"replica": 5}, "'replica' not allowed"),
+        ({"tls": {"enabled": True}}, "'enabled' not allowed"),
+        ({"controllers": {"count": 2}}, "/controllers/count"),
+        ({"replicas": 2, "controllers": {"separate": True}}, "each partition needs 3 brokers"),
+        ({"controllers": {"count": 5}}, "the first 5 brokers are the voters"),
+        ({"config": {"min.insync.replicas": 4}}, "above replicationFactor"),
+        ({"config": {"log.dirs": "/tmp"}}, "sets log.dirs itself"),
+        ({"config": {"a": "b\nlog.dirs=/tmp"}}, "/config/a"),
+        ({"sasl": {"usersSecretName": "users"}}, "SASL needs both"),
+        ({"acls": {"enabled": True}}, "needs logins"),
+        ({"tls": {"requireClientCertificates": True}}, "needs TLS"),
+        ({"external": {"type": "LoadBalancer"}}, "Set external.host"),
+        ({"external": {"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}}, "protects only load balancers"),
+        ({"monitoring": {"prometheusRule": True}}, "Set monitoring.podMonitor"),
+    ],
+)
+def test_refuses_values_when_they_are_unsafe(render, values, message):
+    with pytest.raises(Failed, match=re.escape(message)):
+        render(**values)
+
+
+def test_gives_valid_settings_when_tiering_is_on(render, tmp_path):
+    config = {"log.retention.ms": 604800000, "log.cleaner.min.cleanable.ratio": 0.25, "ssl.key.password": "a\\b"}
+    tiering = {"url": "s3://bucket/prefix", "secretName": "keys"}
+    objects = render(config=config, tiering=tiering, console={"service": True})
+    keys = properties(objects)
+    assert [keys[key] for key in config] == ["604800000", "0.25", "a\\\\b"]
+    assert pod(objects)["spec"]["containers"][0]["envFrom"] == [{"secretRef": {"name": "keys"}}]
+    file = tmp_path / "server.properties"
+    own = "node.id=3\nprocess.roles=broker\nlisteners=INTERNAL://:9091,CLIENTS://:9092\n"
+    file.write_text(f"{objects['ConfigMap/ottla']['data']['server.properties']}{own}")
+    assert "ottla.remote.storage.url=s3://bucket/prefix" in run(str(settings.OTTLA_BIN), "--print-config", str(file))
+
+
+def test_has_all_alerts_when_monitoring_is_on(render):
+    objects = render(monitoring={"podMonitor": True, "prometheusRule": True, "dashboard": True})
+    rules = {
+        rule["alert"]: rule for group in objects["PrometheusRule/ottla"]["spec"]["groups"] for rule in group["rules"]
+    }
+    assert set(rules) == set(re.findall(r"- alert: (\w+)", (MONITORING / "alerts.yml").read_text()))
+    job = objects["PodMonitor/ottla"]["spec"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
+    assert rules["BrokerDown"]["expr"] == f'up{{job="{job}"}} == 0'
+    dashboard = objects["ConfigMap/ottla-dashboard"]["data"]["ottla.json"]
+    assert json.loads(dashboard) == json.loads((MONITORING / "grafana-dashboard.json").read_text())
