@@ -1,7 +1,9 @@
-# The image has the user, paths and start scripts of apache/kafka, and those of confluentinc/cp-kafka for test containers.
+# The image has the paths and start scripts of Kafka's four usual images (docs/containers.md).
 #
 #   docker build -t ottla .                             compiles Ottla, which takes some minutes
 #   docker build -t ottla --build-arg BINARY=IMAGE .    takes /ottla and /THIRD-PARTY-NOTICES.txt of another image
+#
+# With --build-arg COMMIT=$(scripts/build --print-commit), the compiled binary shows its commit.
 ARG BINARY=build
 
 # The compiler runs on this machine's architecture, because an emulated one would take hours. Old versions of Docker do not set
@@ -17,7 +19,9 @@ COPY crates crates
 COPY scripts/package/notices scripts/package/
 RUN scripts/package/notices --arch "$TARGETARCH" > /THIRD-PARTY-NOTICES.txt
 COPY scripts/build scripts/
-RUN mv "$(scripts/build --arch "$TARGETARCH")" /ottla
+# The sources come without git, so the binary knows its commit only from this argument.
+ARG COMMIT
+RUN mv "$(OTTLA_COMMIT=$COMMIT scripts/build --arch "$TARGETARCH")" /ottla
 
 FROM ${BINARY} AS binary
 
@@ -32,18 +36,10 @@ COPY --from=binary /ottla /usr/local/bin/
 COPY --from=binary /THIRD-PARTY-NOTICES.* /usr/share/doc/ottla/
 COPY scripts/image /etc/kafka/docker
 COPY scripts/image /etc/confluent/docker
-# Some platforms run the image with any user of the group root, so this group may write.
-RUN mkdir -p /etc/kafka/secrets /home/appuser /mnt/shared/config /opt/kafka/bin /opt/kafka/config /var/lib/kafka/data \
-    && ln -s docker/kafka.properties /etc/kafka/kafka.properties \
-    && for tool in $(ottla tools); do \
-        ln -s ottla "/usr/local/bin/$tool" && ln -s ottla "/usr/local/bin/$tool.sh" \
-        && ln -s /usr/local/bin/ottla "/opt/kafka/bin/$tool.sh" || exit; done \
-    && ln -sf /etc/kafka/docker/kafka-configs /etc/kafka/docker/zookeeper-server-start /usr/local/bin/ \
-    && chown -R appuser:root /etc/kafka /etc/confluent /home/appuser /mnt/shared /opt/kafka /var/lib/kafka \
-    && chmod -R g=u /etc/kafka /etc/confluent /home/appuser /mnt/shared /opt/kafka /var/lib/kafka
+RUN /etc/kafka/docker/install
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER appuser
-WORKDIR /var/lib/kafka
+WORKDIR /home/appuser
 VOLUME /var/lib/kafka/data
 EXPOSE 9092
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s CMD ["/etc/kafka/docker/healthcheck"]

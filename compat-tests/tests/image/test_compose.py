@@ -18,7 +18,7 @@ pytestmark = pytest.mark.only("ottla", reason="the expected values come from Kaf
 ENVIRONMENTS = sorted((Path(__file__).parent / "compose").glob("*.env"))
 
 #: Directories in the image that the start scripts name.
-PLACES = ("/etc/kafka", "/mnt/shared", "/var/lib/kafka")
+PLACES = ("/etc/kafka", "/mnt/shared", "/var/lib/kafka", "/opt/kafka")
 
 #: The start script of Kafka's image turns the names of files into these variables.
 SECRETS = {

@@ -17,7 +17,7 @@ use crate::support::{
 };
 
 /// Directories in the image that the scripts name.
-const PLACES: [&str; 4] = ["/etc/kafka", "/etc/confluent", "/var/lib/kafka", "/mnt/shared"];
+const PLACES: [&str; 5] = ["/etc/kafka", "/etc/confluent", "/var/lib/kafka", "/mnt/shared", "/opt/kafka"];
 
 /// The files of the image, as the Dockerfile places them.
 struct Image(Home);
