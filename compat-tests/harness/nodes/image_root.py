@@ -9,6 +9,9 @@ from pathlib import Path
 from harness import settings
 from harness.waiting import until
 
+#: Stands for a new file system in memory, instead of a directory of this machine.
+TMPFS = Path("tmpfs")
+
 #: Takes a directory, the scripts, the binary, and pairs of a source and its mount point.
 _SETUP = """
 root=$1/root
@@ -28,8 +31,10 @@ echo '127.0.0.1 localhost kafka' > "$root/etc/hosts"
 ip link set lo up
 shift 3
 while [ $# -gt 0 ]; do
-    mkdir -p "$root$2"
-    mount --bind "$1" "$root$2"
+    point=$root${2%:ro}
+    mkdir -p "$point"
+    if [ "$1" = tmpfs ]; then mount -t tmpfs tmpfs "$point"; else mount --bind "$1" "$point"; fi
+    [[ $2 != *:ro ]] || mount -o remount,bind,ro "$point"
     shift 2
 done
 exec chroot "$root" sh -c 'echo ready && exec sleep infinity'
@@ -37,7 +42,7 @@ exec chroot "$root" sh -c 'echo ready && exec sleep infinity'
 
 
 class Container:
-    """`volumes` has the directory of this machine for each mount point."""
+    """`volumes` has the directory of this machine for each mount point. A point with `:ro` is read-only."""
 
     def __init__(self, directory: Path, variables: dict[str, str], volumes: dict[str, Path], user: int):
         self.variables, self.user = variables, user
@@ -62,13 +67,17 @@ class Container:
     def log(self) -> str:
         return self._log.read_text()
 
-    def start(self, script: str = "/etc/kafka/docker/run") -> "Container":
-        """Runs the container's command until the broker serves."""
+    def _launch(self, script: str) -> int | None:
+        """Returns the exit code of a script, or None as soon as its broker serves."""
         with self._log.open("w") as log:
             process = subprocess.Popen(self._command(script), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self._started.append(process)
         until("the broker", lambda: "Kafka Server started" in self.log or process.poll() is not None)
-        assert process.poll() is None, self.log
+        return process.poll()
+
+    def start(self, script: str = "/etc/kafka/docker/run") -> "Container":
+        """Runs the container's command until the broker serves."""
+        assert self._launch(script) is None, self.log
         return self
 
     def attempt(self, script: str) -> subprocess.CompletedProcess:
@@ -84,9 +93,8 @@ class Container:
 
     def refusal(self) -> str:
         """Returns the output of a start that must fail."""
-        done = self.attempt("/etc/kafka/docker/run")
-        assert done.returncode == 1, done.stdout
-        return done.stdout
+        assert self._launch("/etc/kafka/docker/run") == 1, self.log
+        return self.log
 
     def remove(self) -> None:
         """Kills all processes."""

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.nodes.certificates import CA
-from harness.nodes.image_root import Container
+from harness.nodes.image_root import TMPFS, Container
 from harness.waiting import until
 
 pytestmark = [
@@ -141,6 +141,76 @@ def test_refuses_when_data_is_beside_the_volume(container, volume):
     container(BITNAMI, old).start().remove()
     refused = container(BITNAMI, old | {"/bitnami/kafka": volume()}).refusal()
     assert "the data is in /var/lib/kafka/data" in refused and "KAFKA_LOG_DIRS=/bitnami/kafka/data" in refused
+
+
+@pytest.mark.long
+def test_finds_data_in_a_relative_log_directory(container, volume):
+    mounts = {"/var/lib/kafka": volume()} | unnamed(volume, "/var/lib/kafka", "first")
+    first = container(APACHE | {"KAFKA_LOG_DIRS": "/var/lib/kafka/logs"}, mounts).start()
+    first.run(WRITE)
+    first.remove()
+    second = container(APACHE | {"KAFKA_LOG_DIRS": "logs"}, mounts).start()
+    assert 'topic "kept"' in second.run(LIST) and second.run(READ) == "record\n"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("metadata", [{}, {"KAFKA_METADATA_LOG_DIR": "/own"}], ids=["together", "apart"])
+def test_refuses_when_an_edited_file_would_hide_data(container, volume, metadata):
+    old = {"/var/lib/kafka/data": volume(UNNAMED), "/own": volume()}
+    first = container(APACHE | metadata, old).start()
+    first.run(WRITE)
+    first.remove()
+    second = container(APACHE | metadata, old)
+    second.run("echo num.partitions=2 >> /opt/kafka/config/server.properties")
+    assert "KAFKA_LOG_DIRS=/var/lib/kafka/data" in second.refusal()
+    assert second.start("KAFKA_LOG_DIRS=/var/lib/kafka/data /etc/kafka/docker/run").run(READ) == "record\n"
+
+
+@pytest.mark.long
+def test_refuses_when_only_metadata_is_in_the_volume(container, volume):
+    dirs = {"KAFKA_METADATA_LOG_DIR": "/var/lib/kafka/data/metadata", "KAFKA_LOG_DIRS": "/tmp/kafka-logs"}
+    node = container(APACHE | dirs, {"/var/lib/kafka/data": volume()})
+    assert "the data is in /tmp/kafka-logs" in node.refusal()
+    node.start("KAFKA_LOG_DIRS=/var/lib/kafka/data /etc/kafka/docker/run").run(WRITE)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("memory", ["/tmp", "/tmp/kafka-logs"])
+def test_prefers_a_volume_to_a_tmpfs(container, volume, memory):
+    data = volume()
+    container(APACHE | {"KAFKA_LOG_DIRS": "/tmp/kafka-logs"}, {memory: TMPFS, "/kafka": data}).start().run(WRITE)
+    assert (data / "kafka-logs/kept-0").is_dir()
+
+
+@pytest.mark.long
+def test_names_the_cluster_id_of_older_data(container, volume):
+    old = {"/var/lib/kafka/data": volume()}
+    first = container(APACHE, old).start()
+    first.run(WRITE)
+    first.remove()
+    second = container(APACHE | {"KAFKA_CLUSTER_ID": "chosen"}, old).start()
+    assert second.run(READ) == "record\n"
+    assert "set CLUSTER_ID=5L6g3nShT-eMCtK--X86sw" in second.log
+
+
+@pytest.mark.long
+def test_skips_a_read_only_mount_without_data(container, volume):
+    mounts = {"/kafka:ro": volume(owner=0), "/var/lib/kafka/data": volume(UNNAMED)}
+    container(APACHE, mounts).start()
+    assert (mounts["/var/lib/kafka/data"] / "meta.properties").exists()
+
+
+@pytest.mark.long
+def test_refuses_a_read_only_mount_with_data(container, volume):
+    data = volume()
+    container(APACHE, {"/kafka": data}).start().remove()
+    assert "without :ro" in container(APACHE, {"/kafka:ro": data}).refusal()
+
+
+@pytest.mark.long
+def test_names_the_remedy_when_a_mount_is_not_for_records(container, volume):
+    refused = container(APACHE, {"/kafka": volume(owner=0)}).refusal()
+    assert "(:ro)" in refused and "KAFKA_LOG_DIRS" in refused
 
 
 @pytest.mark.long
