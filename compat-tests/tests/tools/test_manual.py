@@ -13,6 +13,9 @@ pytestmark = pytest.mark.only("ottla", reason="the manual is Ottla's")
 EXCEPTIONS = {
     ("README.md", "kafka-server-start"): "the table of Kafka's commands, beside their replacements",
     ("README.md", "kafka-python"): "a client library that the tests use",
+    ("containers.md", "kafka-server-start"): "a script of the image",
+    ("containers.md", "kafka-ready"): "a command of the image's cub",
+    ("containers.md", "kafka-0"): "a host name",
 }
 
 
