@@ -201,10 +201,15 @@ impl History {
         let first = if self.unclean.has_happened() { facts.first_sequence } else { 0 };
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
         // The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
-        // election can take all of these.
+        // election can take all of these. It need not lose a committed record for that.
         let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&facts.producer_id));
-        let skipped = lacking.map(|(offset, _)| *offset).fold(self.skipped, Offset::max);
-        let forgotten = if self.unclean.has_happened() { self.deleted.max(skipped) } else { self.deleted };
+        let mut forgotten = self.deleted;
+        if self.unclean.has_election {
+            forgotten = lacking.map(|(offset, _)| *offset).fold(forgotten, Offset::max);
+        }
+        if self.unclean.has_happened() {
+            forgotten = forgotten.max(self.skipped);
+        }
         // A batch behind a gap is committed again. It was checked against the losses of its own time.
         let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
         if *next != facts.first_sequence && *end > forgotten && !is_checked {
