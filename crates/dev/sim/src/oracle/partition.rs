@@ -178,6 +178,15 @@ impl History {
         Ok(())
     }
 
+    /// Returns the last offset at which a leader has continued from a copy that lacks this producer, or 0.
+    ///
+    /// The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
+    /// election can take all of these. It need not lose a committed record for that.
+    fn resumed_without(&self, producer: i64) -> Offset {
+        let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&producer));
+        if self.unclean.has_election { lacking.map(|(offset, _)| *offset).fold(0, Offset::max) } else { 0 }
+    }
+
     /// Notes a batch that a leader's high watermark passed for the first time.
     fn commit(&mut self, tp: TopicPartitionId, epoch: LeaderEpoch, batch: &Batch) -> Result<(), Violation> {
         let facts = &batch.facts;
@@ -199,17 +208,9 @@ impl History {
         // A leader accepts any first sequence number from an unknown producer. A producer is unknown to the
         // leader if its batches were deleted before the leader could copy them.
         let first = if self.unclean.has_happened() { facts.first_sequence } else { 0 };
+        let skipped = if self.unclean.has_happened() { self.skipped } else { 0 };
+        let forgotten = self.deleted.max(skipped).max(self.resumed_without(facts.producer_id));
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
-        // The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
-        // election can take all of these. It need not lose a committed record for that.
-        let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&facts.producer_id));
-        let mut forgotten = self.deleted;
-        if self.unclean.has_election {
-            forgotten = lacking.map(|(offset, _)| *offset).fold(forgotten, Offset::max);
-        }
-        if self.unclean.has_happened() {
-            forgotten = forgotten.max(self.skipped);
-        }
         // A batch behind a gap is committed again. It was checked against the losses of its own time.
         let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
         if *next != facts.first_sequence && *end > forgotten && !is_checked {
@@ -388,13 +389,14 @@ impl Oracle {
     ) -> Result<(), Violation> {
         let leads = self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.leader == from);
         // A new leader may not know a producer whose batches were deleted.
-        let lossless = self
-            .partitions
-            .get(&tp)
-            .is_none_or(|it| !it.unclean.has_happened() && !it.awaits_unclean() && it.deleted == 0);
+        let lossless = self.partitions.get(&tp).is_none_or(|it| {
+            let forgotten = it.deleted.max(it.resumed_without(producer));
+            !it.unclean.has_happened() && !it.awaits_unclean() && forgotten == 0
+        });
         // A loss or a deletion does not excuse a producer whose last batch is later.
         let is_next = self.partitions.get(&tp).is_some_and(|it| {
-            let excused = it.deleted.max(it.skipped).max(it.unclean.damaged_before);
+            let skipped = it.skipped.max(it.resumed_without(producer));
+            let excused = it.deleted.max(skipped).max(it.unclean.damaged_before);
             !it.awaits_unclean()
                 && it.producers.get(&producer).is_some_and(|(end, next)| *end > excused && *next == sequence)
         });
