@@ -25,7 +25,8 @@ const CFG: &str = "KAFKA_CFG_";
 
 /// Returns the key that a variable sets, if any. `_` means `.`, `__` means `_`, and `___` means `-`.
 pub fn key_of(variable: &str) -> Option<String> {
-    let of_service = OF_SERVICES.iter().any(|part| variable.contains(part));
+    let of_listener = variable.contains("_LISTENER_NAME_") || variable.ends_with("_CLIENT_AUTH");
+    let of_service = !of_listener && OF_SERVICES.iter().any(|part| variable.contains(part));
     if of_service || NOT_KEYS.contains(&variable) || bitnami::reads(variable) {
         return None;
     }

@@ -126,10 +126,11 @@ impl Bitnami {
                 "{CLIENT_PASSWORDS} protects nothing, because no listener of this node uses SASL"
             ));
         }
-        // A mounted login file has the users, unless variables have them.
-        let has_passwords =
-            self.values.keys().any(|name| name.contains("PASSWORD") && !name.contains("CERT"));
-        if !has_passwords && !settings.logins().is_empty() {
+        // A stray variable must not replace the users of a login file.
+        if settings.logins().keys().any(|context| context.ends_with("KafkaServer")) {
+            let unused =
+                self.values.keys().filter(|name| name.contains("PASSWORD") && !name.contains("CERT"));
+            warnings.extend(unused.map(|name| format!("{name} has no effect: the login file has the users")));
             return Ok(warnings);
         }
         for (listener, _) in with_sasl {

@@ -38,6 +38,7 @@ pub(super) const NOT_KEYS: &[&str] = &[
 ];
 
 /// Parts of the names that Kubernetes gives to the addresses of services, such as `KAFKA_SERVICE_PORT_TLS`.
+/// The name of a listener may have them, too.
 pub(super) const OF_SERVICES: &[&str] = &["_SERVICE_HOST", "_SERVICE_PORT", "_TCP"];
 
 /// Variables whose key has another name. They override the variable with the key's own name.

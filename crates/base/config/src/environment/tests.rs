@@ -34,6 +34,10 @@ fn maps_variables_as_kafkas_image() {
             "KAFKA_LISTENER_NAME_SECURE_SCRAM-SHA-256_SASL_JAAS_CONFIG",
             Some("listener.name.secure.scram-sha-256.sasl.jaas.config"),
         ),
+        ("KAFKA_LISTENER_NAME_TCP_SSL_CLIENT_AUTH", Some("listener.name.tcp.ssl.client.auth")),
+        ("KAFKA_LISTENER_NAME_TCP_SSL_PROTOCOL", Some("listener.name.tcp.ssl.protocol")),
+        ("KAFKA_TLS_TCP_CLIENT_AUTH", Some("listener.name.tcp.ssl.client.auth")),
+        ("KAFKA_PORT_9092_TCP_ADDR", None),
         ("KAFKA_HEAP_OPTS", None),
         ("KAFKA_LOG4J_LOGGERS", None),
         ("KAFKA_", None),
@@ -106,6 +110,26 @@ fn gives_each_of_bitnamis_users_only_its_listeners() {
     let first: Vec<_> = first.map(|user| format!("{} {}", user.mechanism.name(), user.username)).collect();
     assert_eq!(first, ["SCRAM-SHA-256 a", "SCRAM-SHA-256 b@c", "SCRAM-SHA-512 a", "SCRAM-SHA-512 b@c"]);
     assert_eq!(loaded.warnings, Vec::<String>::new());
+}
+
+#[test]
+fn keeps_users_of_a_login_file_when_a_password_is_set() {
+    let text = "KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required
+                username=\"admin\" password=\"1\" user_admin=\"1\"; };";
+    let variables = [
+        ("KAFKA_LISTENERS", "SASL_PLAINTEXT://k:1"),
+        ("KAFKA_INTER_BROKER_LISTENER_NAME", "SASL_PLAINTEXT"),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        ("KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL", "PLAIN"),
+        ("KAFKA_CLIENT_PASSWORD", "stray"),
+    ];
+    let environment = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
+    let logins = Some(FileText { path: "jaas.conf", text });
+    let loaded = load(&Inputs { environment: &environment, logins, ..Inputs::default() }).unwrap();
+    assert_eq!(users(&loaded, "SASL_PLAINTEXT"), ["admin:1"]);
+    assert!(loaded.settings.first_users().is_empty());
+    let warning = "KAFKA_CLIENT_PASSWORDS has no effect: the login file has the users".to_owned();
+    assert!(loaded.warnings.contains(&warning), "{:?}", loaded.warnings);
 }
 
 #[test]
