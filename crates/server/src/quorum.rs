@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_config::BrokerConfig;
 use ottla_controller_core::{Controller, Settings, State};
 use ottla_membership::{
@@ -50,10 +49,8 @@ pub(crate) fn start(
         ottla_raft::set_aside_damaged_bootstrap(&dir)?;
     }
     let mut first = initial_voters::first_records(&dir)?;
-    for user in config.layers.fixed.first_users() {
-        let credential = scram::credential_of(user, &mut StdRng::from_os_rng());
-        first.others.push(MetadataRecord::UserScramCredential(credential));
-    }
+    let users = config.layers.fixed.first_users().iter();
+    first.add_users(users.map(|user| scram::credential_of(user, &mut StdRng::from_os_rng())));
     let settings = Settings {
         node_id: config.node_id,
         cluster_id: cluster_id.clone(),

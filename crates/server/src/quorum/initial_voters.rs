@@ -4,7 +4,7 @@
 use std::{net::IpAddr, path::Path};
 
 use anyhow::{Result, bail};
-use ottla_codec::persisted::metadata::MetadataRecord;
+use ottla_codec::persisted::metadata::{MetadataRecord, UserScramCredentialRecord};
 use ottla_config::BrokerConfig;
 use ottla_controller_core::bootstrap_features;
 use ottla_metadata::records;
@@ -81,6 +81,18 @@ pub(crate) struct FirstRecords {
     pub(crate) others: Vec<MetadataRecord>,
 }
 
+impl FirstRecords {
+    /// Adds the users that variables name. Users from formatting come later, and so replace them.
+    ///
+    /// A restored cluster gets none, because they may have been deleted or changed before its backup.
+    pub(crate) fn add_users(&mut self, users: impl Iterator<Item = UserScramCredentialRecord>) {
+        // Only a restore has handed out producer ids already.
+        if !self.others.iter().any(|record| matches!(record, MetadataRecord::ProducerIds(_))) {
+            self.others.splice(..0, users.map(MetadataRecord::UserScramCredential));
+        }
+    }
+}
+
 /// Reads the first records of a new cluster from the bootstrap snapshot. `dir` is the directory of the
 /// metadata log. Without a snapshot, the cluster gets the features of this release.
 pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
@@ -120,6 +132,17 @@ pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn adds_no_users_when_the_cluster_is_restored() {
+        let count_after = |other: MetadataRecord| {
+            let mut first = FirstRecords { features: Vec::new(), others: vec![other] };
+            first.add_users(std::iter::once(UserScramCredentialRecord::default()));
+            first.others.len()
+        };
+        assert_eq!(count_after(MetadataRecord::UserScramCredential(Default::default())), 2);
+        assert_eq!(count_after(MetadataRecord::ProducerIds(Default::default())), 1);
+    }
 
     #[test]
     fn recognizes_its_own_address() {
