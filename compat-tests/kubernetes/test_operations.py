@@ -111,6 +111,16 @@ def test_keeps_its_identity_when_installed_again(release, clients):
     assert state() == before
 
 
+def test_starts_when_a_wrong_image_is_corrected(release):
+    """Kubernetes would replace only the highest pod, which gets no quorum alone."""
+    release.install(image={"tag": "missing"})
+    slowly("three pods", lambda: len(release.pods()) == 3)
+    release.install()
+    release.kubectl("delete", "pods", "--selector", "ottla-node")
+    release.settle()
+    assert release.registered() == [0, 1, 2]
+
+
 def test_allows_only_a_repair_when_no_broker_answers(release):
     small = {"replicationFactor": 1, "controllers": {"count": 1}}
     release.install(replicas=2, config={"num.partitions": "many"}, **small)

@@ -78,6 +78,7 @@ class Release(Namespace):
     def __init__(self, namespace: str):
         super().__init__(namespace, "restricted")
         self.values = ONE_MACHINE
+        self._restarts: dict[str, int] = {}
         self.bootstrap = f"ottla.{namespace}.svc:9092"
 
     def helm(self, *arguments: str, stdin: str = "") -> str:
@@ -85,6 +86,7 @@ class Release(Namespace):
 
     def install(self, **changes) -> None:
         """Installs or upgrades the release, with changes for this call only."""
+        self.crashes()
         values = json.dumps(merged(self.values, changes))
         self.helm("upgrade", "--install", "ottla", str(CHART), "--values", "-", stdin=values)
 
@@ -103,6 +105,7 @@ class Release(Namespace):
             return is_seen and counts == {one["spec"]["replicas"]}
 
         slowly("all pods to be ready", lambda: all(map(is_settled, self.get("statefulsets").values())))
+        self.crashes()
 
     def pods(self) -> dict[str, str]:
         """Returns the unique id of each node's pod."""
@@ -129,9 +132,11 @@ class Release(Namespace):
         return sorted(int(row.split()[0]) for row in rows)
 
     def crashes(self) -> dict[str, int]:
-        """Returns the number of restarts of each container that has any."""
+        """Returns the restarts of each pod that has had any. Each call remembers them, because pods get replaced."""
         states = {name: pod["status"].get("containerStatuses", []) for name, pod in self.get("pods").items()}
-        return {name: it["restartCount"] for name, found in states.items() for it in found if it["restartCount"]}
+        counts = {name: it["restartCount"] for name, found in states.items() for it in found}
+        self._restarts |= {name: count for name, count in counts.items() if count}
+        return self._restarts
 
     def report(self) -> str:
         """Returns the pods, and the ends of their logs."""

@@ -47,6 +47,19 @@ def test_is_safe_when_no_value_is_set(render):
     assert [rule["ports"] for rule in rules if "from" not in rule] == [[{"port": 9092}], [{"port": 9404}]]
 
 
+def test_closes_the_external_port_when_peers_are_listed(render):
+    peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
+    objects = render(external={"type": "NodePort"}, networkPolicy={"external": peers})
+    assert {"ports": [{"port": 9094}], "from": peers} in objects["NetworkPolicy/ottla"]["spec"]["ingress"]
+
+
+def test_gives_hooks_the_labels_and_annotations_of_pods(render):
+    objects = render(podLabels={"mesh": "off"}, podAnnotations={"inject": "no"})
+    for hook in (objects["Job/ottla-before-change"]["spec"]["template"], objects["Pod/ottla-test"]):
+        assert hook["metadata"]["labels"]["mesh"] == "off"
+        assert hook["metadata"]["annotations"]["inject"] == "no"
+
+
 def test_keeps_the_pods_when_only_replicas_change(render):
     external = {"type": "NodePort"}
     three = pod(render(external=external))
@@ -90,6 +103,7 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"tls": {"requireClientCertificates": True}}, "needs TLS"),
         ({"external": {"type": "LoadBalancer"}}, "Set external.host"),
         ({"external": {"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}}, "protects only load balancers"),
+        ({"external": {"type": "NodePort"}, "networkPolicy": {"clients": [{}]}}, "Set networkPolicy.external"),
         ({"monitoring": {"prometheusRule": True}}, "Set monitoring.podMonitor"),
     ],
 )

@@ -64,6 +64,7 @@ external:
   # For NodePort: the port for bootstrap.servers. Broker 0 has the next port, and so on.
   nodePort: 30092
   # For LoadBalancer: the networks that may connect. An empty list allows all.
+  # Kubernetes also opens node ports for these Services, which only your firewall protects.
   sourceRanges: []
   # Annotations of these Services. {id} stands for the broker's id, or for "bootstrap".
   annotations: {}
@@ -94,6 +95,7 @@ networkPolicy:
   enabled: true
   # Peers that may reach the other ports, as in `from` of a NetworkPolicy. An empty list allows all.
   clients: []
+  external: []
   metrics: []
   console: []
 
@@ -120,6 +122,7 @@ monitoring:
 
 # Further environment variables of the nodes, as in `env` of a container.
 env: []
+# These two also apply to the pods of hooks, so that they can turn off the sidecar of a service mesh.
 podAnnotations: {}
 podLabels: {}
 # Annotations of the nodes' ServiceAccount, such as a cloud's role for the bucket. The account has no rights in Kubernetes.

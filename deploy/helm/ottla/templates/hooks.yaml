@@ -19,7 +19,8 @@ spec:
   backoffLimit: 0
   template:
     metadata:
-      labels: {{- include "ottla.selector" $ | nindent 8 }}
+      labels: {{ merge (include "ottla.selector" $ | fromYaml) $.Values.podLabels | toJson }}
+      annotations: {{ toJson $.Values.podAnnotations }}
     spec:
       {{- include "ottla.hookPod" (list $ $script) | nindent 6 }}
 {{- end }}
@@ -29,9 +30,8 @@ kind: Pod
 metadata:
   name: {{ include "ottla.name" . }}-test
   namespace: {{ quote .Release.Namespace }}
-  labels: {{- include "ottla.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+  labels: {{ merge (include "ottla.labels" . | fromYaml) .Values.podLabels | toJson }}
+  {{- $test := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+  annotations: {{ merge $test .Values.podAnnotations | toJson }}
 spec:
   {{- include "ottla.hookPod" (list . "test") | nindent 2 }}

@@ -18,7 +18,10 @@ spec:
               {{- include "ottla.selector" . | nindent 14 }}
     {{- $open := dict "9092" .Values.networkPolicy.clients "9404" .Values.networkPolicy.metrics }}
     {{- if ne .Values.external.type "None" }}
-      {{- $_ := set $open "9094" list }}
+      {{- if and .Values.networkPolicy.clients (not .Values.networkPolicy.external) }}
+        {{- fail "All pods could avoid networkPolicy.clients through the external port. Set networkPolicy.external, too." }}
+      {{- end }}
+      {{- $_ := set $open "9094" .Values.networkPolicy.external }}
     {{- end }}
     {{- if .Values.console.service }}
       {{- $_ := set $open "9405" .Values.networkPolicy.console }}
