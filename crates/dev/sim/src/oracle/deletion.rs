@@ -1,12 +1,25 @@
 //! Checks of deletions: only committed records are deleted, and all in-sync replicas delete them before the
 //! client gets its answer.
 
+use std::collections::BTreeSet;
+
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::log::{Entry, Log};
 
 impl History {
+    /// Returns the offsets of the committed records that a replica has deleted after it missed an election.
+    pub(super) fn committed_deleted_late(&self) -> BTreeSet<Offset> {
+        let is_committed = |(offset, entry): &&(Offset, Entry)| {
+            usize::try_from(*offset)
+                .ok()
+                .and_then(|at| self.committed.get(at))
+                .is_some_and(|it| it.0 == *entry)
+        };
+        self.deleted_late.iter().filter(is_committed).map(|(offset, _)| *offset).collect()
+    }
+
     /// True if `log` has the committed record at `offset`, or was allowed to delete it.
     pub(super) fn is_in(&self, log: &Log, offset: Offset) -> bool {
         let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;

@@ -25,7 +25,7 @@ use ottla_metadata::Topic;
 use ottla_share_core::ShareKey;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, partition_for_key};
 
-use super::{Oracle, Violation, transactions::Fate, wrong};
+use super::{Oracle, Violation, partition::History, transactions::Fate, wrong};
 use crate::{
     log::{Batch, Payload},
     sharing::{GROUP, LOCK_MS, Outcome, QUEUES, ShareCounts, ShareEvent, keys},
@@ -54,6 +54,8 @@ struct Queue {
     end: Offset,
     /// Records before this offset may be deleted.
     deleted: Offset,
+    /// Committed records that a replica has deleted after it missed an unclean election.
+    deleted_late: BTreeSet<Offset>,
     /// Offsets of lost records.
     lost: BTreeSet<Offset>,
     /// The offset and the leader epoch of each lost record. Another election can bring it back.
@@ -175,6 +177,8 @@ impl Oracle {
         let deleted = self.deleted_before(tp);
         let queue = self.shares.queues.entry(tp).or_default();
         queue.deleted = deleted;
+        queue.deleted_late =
+            self.partitions.get(&tp).map(History::committed_deleted_late).unwrap_or_default();
         queue.end = queue.end.max(self.partitions.get(&tp).map_or(0, |history| history.end()));
         let fate =
             &|offset| if self.variant.shares_committed { self.transactions.fate(tp, offset) } else { None };
@@ -287,6 +291,7 @@ impl Queue {
     fn is_over(&self, leader: &Leader<'_>, offset: Offset) -> bool {
         let is_gap = !self.keys.contains_key(&offset) && offset < self.end;
         offset < self.deleted
+            || self.deleted_late.contains(&offset)
             || is_gap
             || self.is_lost(leader.epoch, offset)
             || self.dead_letters.contains(&offset)
