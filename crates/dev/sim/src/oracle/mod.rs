@@ -252,7 +252,7 @@ impl Oracle {
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
             Note::Tiers { tp, event: TierEvent::Resumed(remote, producers) } => {
                 let history = self.partitions.entry(*tp).or_default();
-                history.resumed.push((remote.end, producers.clone()));
+                history.resumed.push((remote.end, producers.clone(), history.awaits_unclean()));
                 // A broker with old metadata continues after the purged copies of a deleted topic.
                 if self.image.topic_by_id(tp.topic).is_none() {
                     history.deleted = history.deleted.max(remote.start.min(history.end()));

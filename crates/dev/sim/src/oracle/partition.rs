@@ -33,7 +33,8 @@ pub(super) struct History {
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
-    pub(super) resumed: Vec<(Offset, Vec<i64>)>,
+    /// The flag is true if that leader was elected from outside the in-sync and eligible replicas.
+    pub(super) resumed: Vec<(Offset, Vec<i64>, bool)>,
     /// A replica has relied on the bucket for the records before this offset.
     pub(super) remote_end: Offset,
     /// Batches whose marker a leader has lacked or replaced, by base offset and content.
@@ -183,8 +184,9 @@ impl History {
     /// The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
     /// election can take all of these. It need not lose a committed record for that.
     fn resumed_without(&self, producer: i64) -> Offset {
-        let lacking = self.resumed.iter().filter(|(_, known)| !known.contains(&producer));
-        if self.unclean.has_election { lacking.map(|(offset, _)| *offset).fold(0, Offset::max) } else { 0 }
+        let lacking = self.resumed.iter().filter(|(_, known, _)| !known.contains(&producer));
+        let excused = lacking.filter(|(.., is_unclean)| *is_unclean || self.unclean.has_happened());
+        excused.map(|(offset, ..)| *offset).fold(0, Offset::max)
     }
 
     /// Notes a batch that a leader's high watermark passed for the first time.
