@@ -15,7 +15,7 @@ from harness import settings
 PARTS = """
 fake() { echo "$1" >> ../ran; eval "${!1:-}"; }
 part_rust() { step one fake one; }
-part_compat() { always build fake build || return 0; step two fake two; step three fake three; }
+part_SECOND() { always build fake build || return 0; step two fake two; step three fake three; }
 """
 ALL = ["one", "build", "two", "three"]
 
@@ -23,7 +23,7 @@ ALL = ["one", "build", "two", "three"]
 class Checkout:
     """A repository with the real scripts, and with `PARTS` as its only parts."""
 
-    def __init__(self, directory: Path):
+    def __init__(self, directory: Path, second: str = "compat"):
         self.root = directory / "checkout"
         self.record = self.root / "docs/last-passed.txt"
         self.record.parent.mkdir(parents=True)
@@ -32,9 +32,9 @@ class Checkout:
         scripts.mkdir()
         shutil.copy(settings.CHECKOUT / "scripts/steps", scripts)
         (scripts / "build-env").write_text("build_needs() { :; }")
-        script = re.sub(r"(?m)^all=.*", "all=(rust compat)", (settings.CHECKOUT / "scripts/test").read_text())
+        script = re.sub(r"(?m)^all=.*", f"all=(rust {second})", (settings.CHECKOUT / "scripts/test").read_text())
         before, after = script.split("# ---- the report")
-        (scripts / "test").write_text(before + PARTS + after)
+        (scripts / "test").write_text(before + PARTS.replace("SECOND", second) + after)
         self.shell("git init")
         self.commit()
 
@@ -85,6 +85,15 @@ def test_begins_anew_when_the_code_has_changed(checkout):
     checkout.commit()
     assert checkout.states() == ["NOT RUN", "NOT RUN"]
     assert checkout.test("long") == (True, ALL)
+
+
+@pytest.mark.parametrize(("changed", "ran"), [("README.md", ["one"]), ("crates/code.rs", ALL)])
+def test_repeats_a_part_only_when_its_inputs_have_changed(tmp_path, changed, ran):
+    checkout = Checkout(tmp_path, second="seeds")
+    checkout.test("long")
+    checkout.shell(f"mkdir crates && touch {changed}")
+    checkout.commit()
+    assert checkout.test("long") == (True, ran)
 
 
 def test_keeps_no_progress_when_code_changes_in_a_step(checkout):
