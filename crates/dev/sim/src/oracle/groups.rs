@@ -14,6 +14,17 @@ use crate::log::{Batch, Payload};
 /// Group, topic, partition.
 pub(super) type Key = (Arc<str>, Arc<str>, i32);
 
+/// The role of a broker that answers for a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CoordinatorRole {
+    /// It leads by the committed metadata.
+    Present,
+    /// Its successor was one of its in-sync replicas, so it can commit no barrier.
+    Replaced,
+    /// It has led before an unclean election. It can still commit barriers with its old in-sync replicas.
+    ReplacedUncleanly,
+}
+
 #[derive(Default)]
 pub(crate) struct Groups {
     /// All committed offsets in order, each with the number of all commits up to it.
@@ -88,18 +99,20 @@ impl Groups {
     /// or a later one.
     ///
     /// A former coordinator that does not know of its successor may send an older offset, but only without
-    /// `require_stable`.
+    /// `require_stable`, or after an unclean election.
     pub(super) fn fetched(
         &mut self,
         id: u64,
         (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
         offset: i64,
-        leads: bool,
+        sender: CoordinatorRole,
     ) -> Result<(), Violation> {
         let Some((asked, stable)) = self.asked.get(&id).copied() else { return Ok(()) };
         let history =
             self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
-        let oldest = if leads || stable { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
+        let knows_latest =
+            sender == CoordinatorRole::Present || (stable && sender == CoordinatorRole::Replaced);
+        let oldest = history.iter().rposition(|(at, _)| *at <= asked).filter(|_| knows_latest);
         if self.lost_at.is_some_and(|lost_at| oldest.is_none_or(|oldest| history[oldest].0 <= lost_at))
             || oldest.is_some_and(|oldest| self.doubtful.contains(&history[oldest].0))
         {
@@ -135,11 +148,21 @@ impl Groups {
 }
 
 impl Oracle {
-    /// True if this broker is the group's coordinator, by the committed metadata.
-    pub(super) fn coordinates(&self, node: NodeId, group: &str) -> bool {
-        let Some(topic) = self.image.topic(OFFSETS_TOPIC) else { return false };
+    /// Returns the role of this broker for a group.
+    pub(super) fn coordinator_role(&self, node: NodeId, group: &str) -> CoordinatorRole {
+        let Some(topic) = self.image.topic(OFFSETS_TOPIC) else { return CoordinatorRole::Replaced };
         let partition = partition_for_key(group, topic.partition_count());
         let tp = TopicPartitionId { topic: topic.id, partition };
-        self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.leader == node)
+        let has_missed_election = self.partitions.get(&tp).is_some_and(|history| {
+            let last = history.leaders.iter().rfind(|(_, leader)| **leader == node);
+            last.is_some_and(|(epoch, _)| history.unclean.is_past(*epoch))
+        });
+        if has_missed_election {
+            CoordinatorRole::ReplacedUncleanly
+        } else if self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.leader == node) {
+            CoordinatorRole::Present
+        } else {
+            CoordinatorRole::Replaced
+        }
     }
 }

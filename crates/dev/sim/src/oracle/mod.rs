@@ -208,8 +208,8 @@ impl Oracle {
                 Ok(())
             }
             Note::OffsetFetched { id, from, group, topic, partition, offset } => {
-                let leads = self.coordinates(*from, group);
-                self.groups.fetched(*id, (group, topic, *partition), *offset, leads)
+                let sender = self.coordinator_role(*from, group);
+                self.groups.fetched(*id, (group, topic, *partition), *offset, sender)
             }
             Note::TransactionBegins { transaction, producer, partition, originals } => {
                 self.transactions.begins(node, *transaction, *producer, *partition, originals);
