@@ -87,6 +87,17 @@ def test_drain_moves_the_rest_when_one_partition_is_lost(new_cluster):
 
 
 @pytest.mark.long
+def test_drain_removes_empty_broker_when_another_is_down(new_cluster):
+    cluster = new_cluster("1+3", overrides=PROPERTIES).start()
+    make_topic_at(cluster, TOPIC, {0: [2, 3]})
+    kill(cluster, 3)
+    assert run(cluster, "drain", "4", *AGREED).status == 0
+    kill(cluster, 4)
+    assert run(cluster, "drain", "4", "--unregister", *AGREED).status == 0
+    until("the registrations", lambda: balance.registered(cluster) == {2, 3})
+
+
+@pytest.mark.long
 def test_drain_makes_copies_when_another_broker_is_down(new_cluster):
     cluster = new_cluster("1+5", overrides=PROPERTIES).start()
     make_topic_at(cluster, TOPIC, {0: [2, 3, 6], 1: [2, 5, 6], 2: [2, 5, 6]}, min_insync_replicas="1")

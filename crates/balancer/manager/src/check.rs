@@ -10,7 +10,8 @@ use crate::run::{RunError, impossible};
 /// # Errors
 /// A broker is down and no move is urgent, or the goals cannot be reached.
 pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
-    if goals.factor.is_some() && is_reached(cluster, goals) {
+    // A command whose only goal is reached moves nothing, so it need not wait for other brokers.
+    if (goals.only_leaving || goals.factor.is_some()) && is_reached(cluster, goals) {
         return Ok(());
     }
     match cluster.pause(goals) {
