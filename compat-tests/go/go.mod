@@ -1,4 +1,4 @@
-module ottla.dev/member
+module ottla-compat/member
 
 go 1.26.0
 

@@ -1,4 +1,4 @@
-module ottla.dev/containers
+module ottla-compat/containers
 
 go 1.26.0
 
