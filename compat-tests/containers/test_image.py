@@ -12,7 +12,7 @@ from confluent_kafka.admin import NewTopic
 
 from harness import settings
 from harness.clients.rdkafka import admin, create_topic, produce, read_all
-from harness.nodes.containers import IMAGE, docker
+from harness.nodes.containers import IMAGE, STARTED, docker
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests
@@ -141,6 +141,19 @@ def test_starts_the_cluster_of_a_compose_file(network, container, example):
     client.create_topics([topic])["replicated"].result(settings.PATIENCE)
     produce(nodes[0].bootstrap, "replicated", [{"value": "a record"}])
     assert [message.value() for message in read_all(nodes[2].bootstrap, "replicated")] == [b"a record"]
+
+
+@pytest.mark.parametrize("pattern", ["shop-kafka-{}", "shop_kafka_{}"])
+def test_refuses_second_copy_when_it_has_zookeeper(network, container, pattern):
+    """The names are those of `docker compose up --scale`, and of its first version."""
+    copy = lambda number, *more: container("--network", network, "--name", pattern.format(number), *more)
+    zookeeper = ("-e", "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181")
+    copy(1, *zookeeper).serving()
+    second = copy(2, *zookeeper).start()
+    until("the end of the start", lambda: STARTED in second.log or not second.inspect("State.Running"))
+    assert f"because {pattern.format(2)} is named like a copy" in second.log and "KAFKA_PROCESS_ROLES=" in second.log
+    assert second.inspect("State.ExitCode") == 1
+    copy(3).serving()
 
 
 def test_tools_are_in_the_path(container):

@@ -254,12 +254,13 @@ def test_starts_with_kafkas_own_script_and_file(container, file, quorum):
     ids=["name", "command"],
 )
 def test_obeys_wurstmeisters_host_name_and_topics(container, address):
-    node = container(ZOOKEEPER | address | {"KAFKA_CREATE_TOPICS": "orders:3:1, state:1:1:compact"}).start(
-        "start-kafka.sh"
-    )
+    # wurstmeister's image ignores a fifth field.
+    topics = "orders:3:1, events:1:1:delete:500, state:1:1:compact"
+    node = container(ZOOKEEPER | address | {"KAFKA_CREATE_TOPICS": topics}).start("start-kafka.sh")
     until("the last topic", lambda: "Created topic state" in node.log)
     listed = node.run(LIST)
     assert "broker 1 at kafka:9092" in listed and 'topic "orders" with 3 partitions' in listed
+    assert 'topic "events"' in listed
     assert "cleanup.policy=compact" in node.run(f"kafka-topics {SERVER} --describe --topic state")
 
 
