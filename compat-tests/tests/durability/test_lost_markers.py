@@ -249,7 +249,7 @@ def test_keeps_the_log_when_a_file_returns_after_compaction(tmp_path):
         files = node.segments("t")
         machines.boot()
         assert node.segments("t") == files
-        machines.until_logged(node, "stays offline", file.name, "remove this file")
+        machines.until_logged(node, "stays offline", file.name, "move one of the two files away")
         machines.terminate(node)
         file.unlink()
         machines.boot()

@@ -85,7 +85,7 @@ pub enum Fault {
         /// The later of the two files.
         path: PathBuf,
         /// Description of the overlap, and the remedy.
-        what: &'static str,
+        what: String,
     },
     /// RocksDB failed.
     #[error("index store {} failed: {source}", path.display())]

@@ -118,7 +118,7 @@ pub(crate) fn has_only_substitutes(path: &Path) -> Result<bool, Fault> {
     }
     if 0 < position && position < size {
         let what = "overlaps a restored file before it. Stop the broker, and remove the restored file";
-        return Err(Fault::Overlap { path: path.to_owned(), what });
+        return Err(Fault::Overlap { path: path.to_owned(), what: what.into() });
     }
     Ok(position > 0)
 }

@@ -171,20 +171,39 @@ impl<'a> Rebuild<'a> {
                 self.findings.restored.replaced.add(base, &path)?;
                 self.stale = true;
             } else {
-                let meets_restored =
-                    self.is_restored(base, size) || self.findings.restored.ends_at(self.log_end);
-                let is_misplaced = base < self.log_end && next_base.is_some() && meets_restored;
+                // Only a checkpoint tells a restored file from the remains of a truncation.
+                let may_meet_restored = self.checkpoint.is_none()
+                    || self.is_restored(base, size)
+                    || self.findings.restored.ends_at(self.log_end);
                 let segment = self.add_segment(base, size, next_base)?;
-                if is_misplaced && segment.torn && segment.empty {
-                    // The log would end here, and lose all later files.
-                    let what = "overlaps the file before it. Stop the broker, and remove this file";
-                    return Err(Fault::Overlap { path: self.path(base), what });
+                if may_meet_restored {
+                    self.refuse_overlap(&found, &segment)?;
                 }
                 found.push(segment);
                 listing.segments.push((base, size));
             }
         }
         Ok(found)
+    }
+
+    /// Fails if `segment` overlaps an `earlier` one. The log would end there, and lose this and all later
+    /// files.
+    fn refuse_overlap(
+        &self,
+        earlier: &[recovery::Segment],
+        segment: &recovery::Segment,
+    ) -> Result<(), Fault> {
+        if segment.torn
+            && segment.empty
+            && let Some(other) = earlier.iter().find(|other| segment.base < other.end)
+        {
+            let what = format!(
+                "overlaps {}. Stop the broker, and move one of the two files away, usually the restored one",
+                self.path(other.base).display()
+            );
+            return Err(Fault::Overlap { path: self.path(segment.base), what });
+        }
+        Ok(())
     }
 
     /// True if compaction was about to replace a segment, and the segment before now has its offsets. A power

@@ -332,8 +332,8 @@ fn trusts_no_damaged_substitute_when_a_file_is_restored() {
     }
 }
 
-/// Leaves a refused log closed and goes on, as a broker does.
-struct GoesOn;
+/// Leaves a refused log closed and goes on, as a broker does. The error must name these files.
+struct GoesOn(Vec<PathBuf>);
 
 impl Loader for GoesOn {
     fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader> {
@@ -341,7 +341,9 @@ impl Loader for GoesOn {
     }
 
     fn failed(&self, _: &TopicPartition, fault: Fault) -> Result<(), Fault> {
-        assert!(fault.is_damage() && fault.to_string().contains("remove this file"), "{fault}");
+        let text = fault.to_string();
+        assert!(fault.is_damage() && text.contains("move one of the two files away"), "{fault}");
+        assert!(self.0.iter().all(|path| text.contains(&*path.to_string_lossy())), "{fault}");
         Ok(())
     }
 }
@@ -354,11 +356,46 @@ fn stays_closed_when_a_damaged_substitute_is_overlapped() {
     flip(&case, 0, FIELDS[1]);
     case.restore(1);
     case.restore(2);
-    for _ in 0..2 {
-        let dir = case.files.open(DirOptions::default());
-        assert_eq!(dir.load(&GoesOn).expect("loads").logs, 0);
-        dir.close(7).expect("closes");
-    }
+    check_refusal(&case, vec![case.substitutes().0]);
     fs::remove_file(case.substitutes().0).expect("removes");
     assert_eq!(case.run(), "b0 a1");
+}
+
+/// Checks that two starts refuse the log with an error that names `files`.
+fn check_refusal(case: &Case, files: Vec<PathBuf>) {
+    let loader = GoesOn(files);
+    for _ in 0..2 {
+        let dir = case.files.open(DirOptions::default());
+        assert_eq!(dir.load(&loader).expect("loads").logs, 0);
+        dir.close(7).expect("closes");
+    }
+}
+
+/// The restored file comes from a replica whose segments begin at other offsets. It begins in the middle of
+/// one file, which may be the last one. Or it replaces a lost file, and ends in the middle of the next one.
+#[test]
+fn keeps_all_files_when_a_restored_one_overlaps() {
+    let steps = ["a0 a+", "b0 b+", "c0 c+", "d0 d+"];
+    for (offsets, overlapped) in [(1..4, 0), (7..8, 3), (2..5, 2), (4..7, 3)] {
+        for has_store in [false, true] {
+            let case = Case::new(&steps);
+            let restored = case.files.path().join("topic-0").join(format!("{:020}.log", offsets.start));
+            let lost = case.backup.iter().position(|(path, _)| *path == restored);
+            if let Some(lost) = lost {
+                case.lose(&[lost]);
+                case.run();
+            }
+            let all = steps.iter().flat_map(|segment| segment.split(' ')).zip(0..);
+            let copied = all.filter(|(_, offset)| offsets.contains(offset));
+            let bytes: Vec<u8> = copied.flat_map(|(step, offset)| build(step, offset).to_bytes()).collect();
+            fs::write(&restored, bytes).expect("restores");
+            if !has_store {
+                fs::remove_dir_all(case.files.path().join(STORE)).expect("removes");
+            }
+            check_refusal(&case, vec![restored.clone(), case.backup[overlapped].0.clone()]);
+            fs::remove_file(restored).expect("removes");
+            lost.into_iter().for_each(|lost| case.restore(lost));
+            assert_eq!(case.run(), "a0 b0 c0 d0", "{offsets:?}, {has_store}");
+        }
+    }
 }
