@@ -3,7 +3,7 @@
 mod sources;
 
 use std::{
-    collections::{BTreeMap, HashMap, hash_map::Entry},
+    collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry},
     sync::{Arc, atomic::Ordering},
 };
 
@@ -41,8 +41,8 @@ struct Case {
     found: Vec<Damage>,
     /// Damage that is logged as having no healthy copy.
     hopeless: Vec<Damage>,
-    /// Base offset of a damaged segment without an index. Only a new log can replace it.
-    unindexed: Option<Offset>,
+    /// Base offsets of damaged segments without an index. Only a new log can replace them.
+    unindexed: BTreeSet<Offset>,
 }
 
 impl Repairs {
@@ -102,7 +102,7 @@ impl Repairs {
         if !replica.is_in_service() {
             return;
         }
-        if self.cases.entry(replica.id()).or_default().unindexed.replace(segment).is_none() {
+        if self.cases.entry(replica.id()).or_default().unindexed.insert(segment) {
             self.dir.counts.found.add(1);
             tracing::error!(
                 "{} is damaged: {fault}. The segment has no index, so none of its records can be read. The replica \
@@ -128,7 +128,7 @@ impl Repairs {
             self.log_changes(replica, case);
             let partition = image.partition_by_id(replica.topic_id, replica.name.partition)?;
             let min_isr = replica.settings.load().min_insync_replicas;
-            let has_damage = !case.found.is_empty() || case.unindexed.is_some();
+            let has_damage = !case.found.is_empty() || !case.unindexed.is_empty();
             let facts = Facts::of(registry.node, partition, min_isr, replica.has_lost_records(), has_damage);
             let step = case.repair.next(now, &facts);
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
@@ -163,7 +163,7 @@ impl Repairs {
         let reader = Arc::clone(&replica.place().reader);
         let mut copy_all = || {
             replica.with(|owned| owned.log.as_mut().map_or(Ok(()), Log::restore_files))?;
-            let worst = if case.unindexed.is_some() { Copied::OtherBytes } else { Copied::All };
+            let worst = if case.unindexed.is_empty() { Copied::All } else { Copied::OtherBytes };
             reader.damage().iter().try_fold(worst, |worst, damage| {
                 Ok::<_, Fault>(
                     worst.max(reader.repair(damage, &mut |offset, bytes| sources.copy(offset, bytes))?),
@@ -189,8 +189,7 @@ impl Repairs {
         replica.on(Event::StartOver);
         self.parts.replication.moved(replica);
         if replica.place().reader.damage().is_empty() {
-            let repaired =
-                std::mem::take(&mut case.found).len() + usize::from(case.unindexed.take().is_some());
+            let repaired = std::mem::take(&mut case.found).len() + std::mem::take(&mut case.unindexed).len();
             self.dir.counts.repaired.add(repaired as u64);
         }
     }
@@ -200,7 +199,7 @@ impl Repairs {
         let reader = Arc::clone(&replica.place().reader);
         let name = &replica.name;
         let known = reader.damage();
-        case.unindexed.take_if(|base| reader.segments().iter().all(|segment| segment.base_offset != *base));
+        case.unindexed.retain(|base| reader.segments().iter().any(|segment| segment.base_offset == *base));
         for Damage { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
             let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the damaged" };
             tracing::info!("{name}: {outcome} offsets {} to {}", offsets.start, offsets.end - 1);

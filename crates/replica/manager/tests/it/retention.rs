@@ -7,6 +7,7 @@ use ottla_replica_manager::{
     AppendOptions, FetchPosition, Isolation, OffsetQuery, Origin, ReadAs, ReadRequest, Replica,
     ReplicaManager,
 };
+use ottla_storage::Family;
 use ottla_types::{ErrorCode, Offset};
 
 use crate::support::{Node, batch_at, idempotent};
@@ -41,9 +42,13 @@ impl Broker {
     }
 
     fn set(&self, key: &str, value: &str) {
+        self.set_on("a", key, value);
+    }
+
+    fn set_on(&self, topic: &str, key: &str, value: &str) {
         let record = ConfigRecord {
             resource_type: 2,
-            resource_name: "a".to_owned().into(),
+            resource_name: topic.to_owned().into(),
             name: key.to_owned().into(),
             value: Some(value.to_owned().into()),
             ..Default::default()
@@ -96,6 +101,14 @@ fn read(replica: &Arc<Replica>, from: Offset) -> (ErrorCode, usize) {
         reader: ReadAs::Uncommitted,
     });
     (fetched.error, fetched.bytes)
+}
+
+/// True if `done` holds within 30 s.
+fn soon(done: &dyn Fn() -> bool) -> bool {
+    (0..3_000).any(|_| {
+        thread::sleep(Duration::from_millis(10));
+        done()
+    })
 }
 
 #[test]
@@ -195,12 +208,6 @@ fn accepts_appends_while_retention_waits_for_the_disk() {
     let pipe = broker.node.path().join("a-0/leader-epoch-checkpoint.tmp");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).expect("creates");
     broker.set("retention.bytes", "1");
-    let soon = |done: &dyn Fn() -> bool| {
-        (0..3_000).any(|_| {
-            thread::sleep(Duration::from_millis(10));
-            done()
-        })
-    };
     let (appended, _reader) = thread::scope(|scope| {
         scope.spawn(|| broker.manager.delete_old_segments());
         let renamed = soon(&|| broker.files().1 == 2);
@@ -209,4 +216,48 @@ fn accepts_appends_while_retention_waits_for_the_disk() {
         (appended, std::fs::File::options().read(true).write(true).open(&pipe).expect("opens"))
     });
     assert!(appended);
+}
+
+/// Both damaged segments of `a` lack their indexes, and retention deletes the one that was found last.
+#[test]
+fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
+    let broker = Broker::new();
+    let other = broker.node.create(&broker.manager, "b", 1);
+    broker.set_on("b", "segment.ms", "1");
+    for at in [10_000, 11_000, 12_000] {
+        broker.append([at]);
+        broker.manager.append(&other, &batch_at(&[at]), &ONE).expect("appended");
+    }
+    let Broker { node, manager, replica } = broker;
+    drop((replica, other));
+    manager.close(1).expect("closes");
+    node.kill(manager);
+    let dir = node.open_dir();
+    let mut changes = dir.store().changes();
+    // The keys of the indexes of sealed segments begin with this letter.
+    changes.delete_range(Family::Index, b"s", b"t");
+    changes.commit().expect("deletes");
+    let manager = node.start_on(dir, |options| {
+        let dirs = &mut Arc::make_mut(&mut options.config).dirs;
+        dirs.log_initial_task_delay_ms = 86_400_000;
+    });
+    let status = || manager.dir_status().remove(0);
+    let damage = |topic: &str, base: Offset| {
+        let found = status().damage_found;
+        let path = node.path().join(format!("{topic}-0/{base:020}.log"));
+        let size = std::fs::read(&path).expect("reads").len();
+        std::fs::write(path, vec![0; size]).expect("writes");
+        assert_ne!(read(&node.create(&manager, topic, 1), base).0, ErrorCode::NONE);
+        assert!(soon(&|| status().damage_found > found), "segment {base} of {topic} is not found");
+    };
+    damage("a", 1);
+    damage("a", 0);
+    let replica = node.create(&manager, "a", 1);
+    manager.delete_records(&[(&replica, 1)]).remove(0).map(drop).expect("deletes");
+    manager.delete_old_segments();
+    assert_eq!(replica.segment_count(), 2);
+    // The thread advances all repairs between these two findings.
+    damage("b", 0);
+    damage("b", 1);
+    assert_eq!(status().damaged_replicas, 2);
 }
