@@ -171,6 +171,7 @@ impl Reader {
         let path = format!("{dir}{name}");
         if self.last.as_ref().is_none_or(|(known, _)| *known != path) {
             let object = self.bucket.get(&path, MAX_OBJECT_BYTES).await.map_err(|error| error.to_string())?;
+            name.check_format(&path, &object)?;
             let decoded = block_in_place(|| contents::decode_metadata(&name.decode(object)?));
             let (_, image, _) = decoded.map_err(|why| format!("{path} is damaged: {why}"))?;
             self.last = Some((path, Access::of(&image)));

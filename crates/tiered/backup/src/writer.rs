@@ -77,7 +77,7 @@ async fn run(parts: BackupParts) {
         let incarnation = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(incarnation) = incarnation {
             if memory.incarnation != incarnation {
-                memory = Memory { incarnation, ..Memory::default() };
+                memory = Memory { incarnation, since: at, ..Memory::default() };
             }
             let waiting = parts.groups.first_commits().take();
             let round = Box::pin(round(&parts, &mut memory, at));
@@ -105,6 +105,8 @@ async fn run(parts: BackupParts) {
 #[derive(Default)]
 struct Memory {
     incarnation: TopicId,
+    /// Wall clock of the first round. This process has written the later objects of its epochs.
+    since: Millis,
     /// The newest object of each part, with the hash of its entries.
     written: HashMap<Part, (Name, u64)>,
     /// Log starts, also of partitions that this broker has led earlier. Their next leaders may not have
@@ -127,12 +129,9 @@ async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<O
     memory.has_metadata =
         round.listed.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
     // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
-    let replaced = round.listed.replaced(&|part| Some(memory.written.get(&part)?.0));
-    let replaced: Vec<String> = replaced.iter().map(|old| round.path(old)).collect();
-    let replaced: Vec<&str> = replaced.iter().map(String::as_str).collect();
-    let deleted = parts.bucket.delete(&replaced).await;
+    let deleted = round.delete_replaced(memory).await;
     let outcome = outcome?;
-    deleted.map_err(|error| error.to_string())?;
+    deleted?;
     if !memory.has_metadata {
         let why = format!("the backup has no metadata. Check the leader of {REMOTE_METADATA_TOPIC}-0");
         return Ok(Outcome::Incomplete(why));

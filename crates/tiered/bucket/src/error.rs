@@ -114,6 +114,13 @@ impl Cause {
 }
 
 impl BucketError {
+    /// Returns the error for an object that the caller must neither use nor replace. `text` names the object
+    /// and the remedy.
+    #[must_use]
+    pub fn refusal(text: String) -> Self {
+        Self { is_missing: false, has_wrong_size: false, text }
+    }
+
     /// Describes the failure of an action, such as `read s3://bucket/name`.
     pub(crate) fn new(action: &str, cause: &Cause, secrets: &[String]) -> Self {
         let text = describe(cause, secrets);

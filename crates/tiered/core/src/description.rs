@@ -10,7 +10,7 @@ use ottla_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{FormatError, require};
+use crate::{FormatError, format, require};
 
 /// Maximum size of a description in bytes. A larger object is damaged.
 pub const MAX_DESCRIPTION_BYTES: u64 = 4 << 20;
@@ -65,8 +65,15 @@ pub struct Description {
 impl Description {
     /// Returns the object.
     pub fn encode(&self) -> Bytes {
-        let topic = serde_json::to_string(self).expect("all keys are texts");
-        format!("{HEAD}{}{MIDDLE}{topic}}}", crc32c::crc32c(topic.as_bytes())).into()
+        with_checksum(&format::numbered_json(self))
+    }
+
+    /// Checks the number of the description `name`.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the format is newer. Damage is no error.
+    pub fn check_format(name: &str, object: &[u8]) -> Result<(), String> {
+        verified(object).map_or(Ok(()), |topic| format::check_json(name, topic.as_bytes()))
     }
 
     /// Parses the description of the topic `id`. Its names are safe to use in files.
@@ -74,9 +81,7 @@ impl Description {
     /// # Errors
     /// If the object is damaged, or describes another topic.
     pub fn decode(id: TopicId, object: &[u8]) -> Result<Self, FormatError> {
-        let split = || str::from_utf8(object).ok()?.strip_prefix(HEAD)?.strip_suffix('}')?.split_once(MIDDLE);
-        let (checksum, topic) = split().ok_or_else(|| FormatError("it is malformed".to_owned()))?;
-        require(checksum.parse() == Ok(crc32c::crc32c(topic.as_bytes())), "its checksum is wrong")?;
+        let topic = verified(object)?;
         let found: Self =
             serde_json::from_str(topic).map_err(|fault| FormatError(format!("it is malformed: {fault}")))?;
         require(found.id == id && id != found.incarnation, "it describes another topic")?;
@@ -95,6 +100,18 @@ impl Description {
         let Self { leader_epoch, metadata_offset, .. } = *self;
         *self == Self { leader_epoch, metadata_offset, ..other.clone() }
     }
+}
+
+fn with_checksum(topic: &[u8]) -> Bytes {
+    [format!("{HEAD}{}{MIDDLE}", crc32c::crc32c(topic)).as_bytes(), topic, b"}"].concat().into()
+}
+
+/// Returns the inner object, if its checksum fits.
+fn verified(object: &[u8]) -> Result<&str, FormatError> {
+    let split = || str::from_utf8(object).ok()?.strip_prefix(HEAD)?.strip_suffix('}')?.split_once(MIDDLE);
+    let (checksum, topic) = split().ok_or_else(|| FormatError("it is malformed".to_owned()))?;
+    require(checksum.parse() == Ok(crc32c::crc32c(topic.as_bytes())), "its checksum is wrong")?;
+    Ok(topic)
 }
 
 mod id_as_text {
@@ -139,7 +156,10 @@ mod tests {
             let mut changed = object.to_vec();
             changed[at] ^= 1;
             assert!(Description::decode(ID, &changed).is_err(), "byte {at}");
+            changed[at] ^= 3;
+            assert_eq!(Description::check_format("", &changed), Ok(()), "damage of byte {at} is not newer");
         }
+        assert!(Description::check_format("", &with_checksum(br#"{"format":2}"#)).is_err());
     }
 
     #[test]

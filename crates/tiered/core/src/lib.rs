@@ -9,6 +9,7 @@
 pub mod backup;
 mod catalog;
 pub mod description;
+pub mod format;
 pub mod indexes;
 pub mod manifest;
 pub mod names;

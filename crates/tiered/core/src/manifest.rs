@@ -56,6 +56,19 @@ impl Manifest {
         serde_json::to_vec(&document).expect("all keys are texts or numbers").into()
     }
 
+    /// Checks the number of the manifest `name`.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the format is newer. Damage is no error.
+    pub fn check_format(name: &str, json: &[u8]) -> Result<(), String> {
+        #[derive(serde::Deserialize)]
+        struct Number {
+            version: String,
+        }
+        let found = serde_json::from_slice(json).ok().and_then(|Number { version }| version.parse().ok());
+        found.map_or(Ok(()), |found| crate::format::check(name, found, 1))
+    }
+
     /// Parses a manifest.
     ///
     /// # Errors

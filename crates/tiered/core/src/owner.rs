@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::heartbeat::{CloneWatch, Clones, Heartbeat, heartbeat_interval_ms, silence_ms};
+use crate::format::numbered_json;
 
 /// Maximum size of a claim or a heartbeat in bytes. A larger object is damaged.
 pub const MAX_OBJECT_BYTES: u64 = 64 << 10;
@@ -119,7 +120,7 @@ impl Claim {
             incarnation: self.identity.incarnation.to_string(),
             parent: self.parent,
         };
-        serde_json::to_vec(&document).expect("all keys are texts").into()
+        numbered_json(&document)
     }
 
     /// Parses the JSON. `None` if it is damaged.

@@ -33,7 +33,7 @@ const PAUSE_MS: i64 = 500;
 /// Reads the description of a topic, or returns its damage. `None` if it does not exist.
 ///
 /// # Errors
-/// If the store fails.
+/// If the store fails, or the description has a newer format.
 #[must_use]
 pub fn read(
     bucket: &Bucket,
@@ -42,7 +42,10 @@ pub fn read(
     Box::pin(async move {
         let name = description::name(bucket.prefix(), id);
         let decoded = match bucket.get(&name, MAX_DESCRIPTION_BYTES).await {
-            Ok(object) => Description::decode(id, &object),
+            Ok(object) => {
+                Description::check_format(&name, &object).map_err(BucketError::refusal)?;
+                Description::decode(id, &object)
+            }
             Err(error) if error.is_missing => return Ok(None),
             Err(error) if error.has_wrong_size => Err(FormatError("it has a wrong size".to_owned())),
             Err(error) => return Err(error),

@@ -60,7 +60,7 @@ pub fn list<'a>(bucket: &'a Bucket, topic: &str, id: TopicPartitionId) -> Answer
 /// Reads and checks the manifests of the `chosen` segments. Skips segments that have no manifest any more.
 ///
 /// # Errors
-/// If the store fails.
+/// If the store fails, or a manifest has a newer format.
 #[must_use]
 pub fn read<'a>(bucket: &'a Bucket, chosen: &'a [SegmentObjects], history: &'a History) -> Answer<'a, Scan> {
     Box::pin(async move {
@@ -74,7 +74,10 @@ pub fn read<'a>(bucket: &'a Bucket, chosen: &'a [SegmentObjects], history: &'a H
         while let Some(read) = reads.next().await {
             let Some((objects, json)) = read else { continue };
             match json {
-                Ok(json) => scan.add(bucket.prefix(), history, objects, &json),
+                Ok(json) => {
+                    Manifest::check_format(&objects.names().manifest, &json).map_err(BucketError::refusal)?;
+                    scan.add(bucket.prefix(), history, objects, &json);
+                }
                 Err(error) if error.is_missing => {}
                 Err(_) if objects.manifest > Some(MAX_MANIFEST_BYTES) => {
                     scan.add_damaged(objects, "its manifest is too large");
@@ -135,6 +138,7 @@ pub(crate) async fn indexes(
         Err(why) => return Ok(Err(why)),
     };
     let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
+    Manifest::check_format(&names.manifest, &json).map_err(BucketError::refusal)?;
     let object = get(bucket, &names.indexes, MAX_INDEXES_BYTES).await?;
     let whole = u64::from(u32::MAX);
     let decoded =

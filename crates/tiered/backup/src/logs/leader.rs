@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_bucket::Bucket;
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::Replica;
 use ottla_tiered_core::{
@@ -12,7 +13,7 @@ use ottla_tiered_core::{
     },
     owner::Generation,
 };
-use ottla_types::{LeaderEpoch, Millis};
+use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
 use tracing::{debug, warn};
 
 use super::{CompactedParts, find_series, restore::download, source};
@@ -20,6 +21,17 @@ use super::{CompactedParts, find_series, restore::download, source};
 /// Number of rounds between two checks of the objects. The first ones come sooner, because a replaced leader
 /// may still write.
 const CHECK_ROUNDS: u64 = 64;
+
+/// Fails if a series has a newer format, or if the store cannot tell. Reads its smallest chunk.
+pub(super) async fn check_format(
+    bucket: &Bucket,
+    id: TopicPartitionId,
+    series: &Series,
+) -> Result<(), String> {
+    let Some(stored) = series.all.iter().min_by_key(|stored| stored.size) else { return Ok(()) };
+    let _memory = bucket.reserve(stored.size.min(u32::MAX.into()) as usize).await;
+    download(bucket, id, stored).await.map(drop)
+}
 
 /// The backup of a partition that this broker leads.
 pub(super) struct Leader {
@@ -182,7 +194,13 @@ impl Leader {
             return Ok(());
         }
         self.tip = Tip::of(&newest.chain);
-        self.obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
+        let obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
+        for series in &all {
+            if obsolete.iter().any(|chunk| chunk.series == series.id) {
+                check_format(bucket, self.replica.id(), series).await?;
+            }
+        }
+        self.obsolete = obsolete;
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use ottla_tiered_core::{
 use ottla_types::TopicPartitionId;
 use tracing::info;
 
-use super::{CompactedParts, find_series, task::DELETIONS};
+use super::{CompactedParts, find_series, leader::check_format, task::DELETIONS};
 
 /// Number of rounds between two searches. Unused backups wait that long.
 const SEARCH_ROUNDS: u64 = 32;
@@ -68,7 +68,13 @@ async fn unused_objects(parts: &CompactedParts, replica: &Replica) -> Result<Opt
     let directory = directory(bucket.prefix(), replica.id());
     let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
     let all = find_series(&directory, &listed);
-    Ok(series::unused_objects(&all, &directory, replica.view().log_start))
+    let Some(unused) = series::unused_objects(&all, &directory, replica.view().log_start) else {
+        return Ok(None);
+    };
+    for series in &all {
+        check_format(bucket, replica.id(), series).await?;
+    }
+    Ok(Some(unused))
 }
 
 async fn delete(parts: &CompactedParts, id: TopicPartitionId, paths: &[String]) -> Result<(), String> {

@@ -126,8 +126,9 @@ impl Stored<'_> {
 
     /// Returns the entries of an object, or its damage. `None` if a running cluster has thinned it out.
     async fn get(&self, name: Name) -> Result<Option<Result<Vec<Bytes>, String>>, String> {
-        match self.bucket.get(&format!("{}{name}", self.dir), MAX_OBJECT_BYTES).await {
-            Ok(object) => Ok(Some(name.decode(object))),
+        let path = format!("{}{name}", self.dir);
+        match self.bucket.get(&path, MAX_OBJECT_BYTES).await {
+            Ok(object) => name.check_format(&path, &object).map(|()| Some(name.decode(object))),
             Err(error) if error.is_missing => Ok(None),
             Err(error) => Err(error.to_string()),
         }

@@ -242,7 +242,8 @@ fn no_backup(bucket: &Bucket, damage: &[String]) -> String {
     }
 }
 
-/// Returns the whole name of an object, and its entries or its damage. Fails if the bucket fails.
+/// Returns the whole name of an object, and its entries or its damage. Fails if the bucket fails, or the
+/// format is newer.
 async fn get(
     bucket: &Bucket,
     incarnation: TopicId,
@@ -250,7 +251,7 @@ async fn get(
 ) -> Result<(String, Result<Vec<Bytes>, String>), String> {
     let path = format!("{}{name}", one_backup(bucket.prefix(), incarnation));
     let entries = match bucket.get(&path, MAX_OBJECT_BYTES).await {
-        Ok(object) => name.decode(object),
+        Ok(object) => name.check_format(&path, &object).map(|()| name.decode(object))?,
         Err(error) if error.is_missing => Err("it was deleted after the listing".to_owned()),
         Err(error) => return Err(error.to_string()),
     };

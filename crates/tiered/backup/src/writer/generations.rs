@@ -11,7 +11,7 @@ use ottla_tiered_core::backup::{
 use ottla_types::LeaderEpoch;
 use tracing::warn;
 
-use super::{MANY_ENTRIES, Round};
+use super::{MANY_ENTRIES, Memory, Round};
 
 /// Number of rounds for which an unchanged object is trusted. Then it is read back.
 const READ_BACK_ROUNDS: u64 = 10;
@@ -84,6 +84,7 @@ impl Round<'_> {
             Err(error) if error.is_missing => return Ok(None),
             Err(error) => return Err(error.to_string()),
         };
+        name.check_format(&path, &object)?;
         let entries = block_in_place_if(object.len() > MANY_BYTES, || name.decode(object));
         if let Err(why) = &entries {
             self.parts.counts.damaged.add(1);
@@ -92,12 +93,47 @@ impl Round<'_> {
         Ok(entries.ok())
     }
 
+    /// Fails if an object has a newer format, or if the store cannot tell.
+    async fn check_format(&self, name: Name) -> Result<(), String> {
+        let path = self.path(&name);
+        match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
+            Ok(object) => name.check_format(&path, &object),
+            Err(error) if error.is_missing || error.has_wrong_size => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Deletes the old generations of the written parts. Those with a newer format stay, and are an error.
+    pub(super) async fn delete_replaced(&self, memory: &Memory) -> Result<(), String> {
+        let written = |part| memory.written.get(&part).map(|(name, _)| *name);
+        let mut result = Ok(());
+        let mut paths = Vec::new();
+        for old in self.listed.replaced(&written) {
+            let is_own =
+                old.at >= memory.since && written(old.part).is_some_and(|new| new.epoch == old.epoch);
+            if !is_own && let Err(why) = self.check_format(old).await {
+                result = Err(why);
+            } else {
+                paths.push(self.path(&old));
+            }
+        }
+        let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+        self.parts.bucket.delete(&paths).await.map_err(|error| error.to_string())?;
+        result
+    }
+
+    /// Writes the next object of a part, unless it would hide one with a newer format.
     pub(super) async fn put(
         &self,
         part: Part,
         epoch: LeaderEpoch,
         entries: &[Bytes],
     ) -> Result<Name, String> {
+        if let Some(newest) = self.listed.newest(part)
+            && self.before.get(&part).is_none_or(|(own, _)| *own != newest)
+        {
+            self.check_format(newest).await?;
+        }
         let name = self.listed.next_name(part, epoch, self.at);
         let object = block_in_place_if(entries.len() > MANY_ENTRIES, || name.encode(entries))?;
         self.parts.bucket.put(&self.path(&name), object).await.map_err(|error| error.to_string())?;

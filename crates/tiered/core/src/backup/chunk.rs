@@ -9,7 +9,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use ottla_records::Batch;
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
-use crate::{names::compacted_prefix, owner::Generation};
+use crate::{format, names::compacted_prefix, owner::Generation};
 
 const VERSION: u8 = 1;
 /// Size in bytes of the version and the checksum.
@@ -104,7 +104,21 @@ impl Chunk {
         batches.into()
     }
 
-    /// Returns the batches of an object, or the reason why it cannot be used.
+    /// Checks the number of the object at `path`. All chunks of a series have the same format.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the format is newer. Damage is no error.
+    pub fn check_format(&self, id: TopicPartitionId, path: &str, object: &[u8]) -> Result<(), String> {
+        let Some((body @ [.., version], checksum)) = object.split_last_chunk() else { return Ok(()) };
+        let checked = format::check(path, (*version).into(), VERSION.into());
+        if checked.is_err() && u32::from_be_bytes(*checksum) == self.checksum(id, body) {
+            checked
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the batches of an object, or its damage. Call [`check_format`](Self::check_format) first.
     pub fn decode(&self, id: TopicPartitionId, mut object: Bytes) -> Result<Vec<Batch>, String> {
         let size = object.len().checked_sub(TRAILER_BYTES).ok_or("it is too short")?;
         if object.split_off(size + 1).get_u32() != self.checksum(id, &object) {
@@ -112,7 +126,7 @@ impl Chunk {
         }
         let version = object.split_off(size).get_u8();
         if version != VERSION {
-            return Err(format!("it has version {version}, which needs a newer release of Ottla"));
+            return Err(format!("it has the unknown format {version}"));
         }
         let mut batches = Vec::new();
         let mut next = 0;

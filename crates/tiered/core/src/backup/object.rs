@@ -10,6 +10,8 @@ use std::fmt;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicId};
 
+use crate::format;
+
 /// Maximum size of an object in bytes. A larger one is neither written nor read.
 pub const MAX_OBJECT_BYTES: u64 = 1 << 30;
 
@@ -107,7 +109,21 @@ impl Name {
         Ok(object.into())
     }
 
-    /// Returns the entries of an object, or the reason why it cannot be used.
+    /// Checks the number of the object at `path`.
+    ///
+    /// # Errors
+    /// A text with the remedy, if the format is newer. Damage is no error.
+    pub fn check_format(&self, path: &str, object: &[u8]) -> Result<(), String> {
+        let Some((body @ [version, ..], checksum)) = object.split_last_chunk() else { return Ok(()) };
+        let checked = format::check(path, (*version).into(), VERSION.into());
+        if checked.is_err() && u32::from_be_bytes(*checksum) == self.checksum(body) {
+            checked
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the entries of an object, or its damage. Call [`check_format`](Self::check_format) first.
     pub fn decode(&self, mut object: Bytes) -> Result<Vec<Bytes>, String> {
         let end = object.len().checked_sub(4).filter(|end| *end > 0).ok_or("it is too short")?;
         let checksum = object.split_off(end).get_u32();
@@ -116,7 +132,7 @@ impl Name {
         }
         let version = object.get_u8();
         if version != VERSION {
-            return Err(format!("it has version {version}, which needs a newer release of Ottla"));
+            return Err(format!("it has the unknown format {version}"));
         }
         let mut entries = Vec::new();
         while !object.is_empty() {
@@ -176,17 +192,18 @@ mod tests {
             changed[at] ^= 1;
             assert!(NAME.decode(changed.into()).is_err(), "byte {at}");
             assert!(NAME.decode(object.slice(..at)).is_err(), "length {at}");
+            assert_eq!(NAME.check_format("", &[b"\x03", &object[1..=at]].concat()), Ok(()), "length {at}");
         }
         assert!(Name { epoch: 4, ..NAME }.decode(object).is_err());
     }
 
     #[test]
     fn names_the_problem_when_only_the_checksum_fits() {
-        let problem = |body: &[u8]| {
-            let object = [body, &NAME.checksum(body).to_be_bytes()[..]].concat();
-            NAME.decode(object.into()).expect_err("is refused")
-        };
-        assert!(problem(b"\x02").contains("newer release"));
-        assert!(problem(b"\x01\xff\xff\xff\xff").contains("cut off"));
+        let object = |body: &[u8]| [body, &NAME.checksum(body).to_be_bytes()[..]].concat();
+        assert!(NAME.check_format("it", &object(b"\x02")).is_err_and(|why| why.contains("it has format 2")));
+        assert!(NAME.decode(object(b"\x02").into()).is_err());
+        assert!(
+            NAME.decode(object(b"\x01\xff\xff\xff\xff").into()).is_err_and(|why| why.contains("cut off"))
+        );
     }
 }

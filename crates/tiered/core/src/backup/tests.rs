@@ -49,6 +49,15 @@ fn ignores_name_when_it_is_not_that_of_a_chunk() {
 }
 
 #[test]
+fn calls_chunk_newer_only_when_its_checksum_fits() {
+    let chunk = tip(FIRST).last;
+    let checksum = crc32c::crc32c(format!("{}new\x02", chunk.path("", ID)).as_bytes());
+    let check = |sum: u32| chunk.check_format(ID, "it", &[&b"new\x02"[..], &sum.to_be_bytes()].concat());
+    assert!(check(checksum).is_err_and(|why| why.contains("it has format 2")));
+    assert_eq!(check(checksum ^ 1), Ok(()));
+}
+
+#[test]
 fn refuses_chunk_when_changed_cut_or_moved() {
     let chunk = tip(FIRST).last;
     let object = chunk.encode(ID, batch_at(9));

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use ottla_types::{Millis, Offset};
 use serde::{Deserialize, Serialize};
 
+use crate::format::numbered_json;
+
 /// Shortest time between two regular heartbeats, in ms. A shorter task interval is raised to it.
 const MIN_INTERVAL_MS: i64 = 250;
 /// Longest time between two heartbeats, in ms. A longer task interval would delay each restore.
@@ -43,7 +45,7 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// Returns the JSON.
     pub fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).expect("all keys are texts").into()
+        numbered_json(self)
     }
 
     /// Parses the JSON. `None` if it is damaged.

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError, Listed};
-use ottla_tiered_core::owner::{Claim, Claims, MAX_OBJECT_BYTES, Object};
+use ottla_tiered_core::{
+    format,
+    owner::{Claim, Claims, MAX_OBJECT_BYTES, Object},
+};
 use ottla_types::Millis;
 
 /// One listing of the directory, with the contents of its claims.
@@ -43,10 +46,13 @@ impl Directory {
 }
 
 /// Reads an object. A missing or oversized one gives no bytes, which is no valid claim or heartbeat.
+/// Fails if its format is newer.
 pub(super) async fn read(bucket: &Bucket, object: Object) -> Result<Bytes, BucketError> {
-    match bucket.get(&object.name(bucket.prefix()), MAX_OBJECT_BYTES).await {
+    let name = object.name(bucket.prefix());
+    match bucket.get(&name, MAX_OBJECT_BYTES).await {
+        Ok(json) => format::check_json(&name, &json).map(|()| json).map_err(BucketError::refusal),
         Err(error) if error.is_missing || error.has_wrong_size => Ok(Bytes::new()),
-        result => result,
+        Err(error) => Err(error),
     }
 }
 

@@ -122,6 +122,7 @@ impl Checks {
     /// True if the bucket has the topic as tiered, with newer records. Asks until the store answers.
     async fn predates_tiering(&self, held: &Held) -> bool {
         let _turn = self.turns.acquire().await;
+        let trouble = WarnEachMinute::default();
         loop {
             let answer = match untiered::is_described_as_tiered(&self.shared, held.replica.id().topic).await {
                 Ok(true) => self.has_later_segment(held).await,
@@ -129,8 +130,12 @@ impl Checks {
             };
             match answer {
                 Ok(is_outdated) => return is_outdated,
-                Err(_) => sleep(RETRY).await,
+                Err(reason) if trouble.warns(self.shared.clock.ticks()) => {
+                    warn!("{} waits for the description of its topic: {reason}", held.replica.name());
+                }
+                Err(_) => {}
             }
+            sleep(RETRY).await;
         }
     }
 

@@ -10,13 +10,15 @@ use ottla_types::{REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
 use tracing::info;
 
 use super::run_all;
-use crate::{expiry, metadata::NOT_READY, notices, scan, shared::JobContext};
+use crate::{descriptions, expiry, metadata::NOT_READY, notices, scan, shared::JobContext};
 
 /// Deletes the first segments of each partition. After the last segment, deletes all other objects.
 ///
 /// # Errors
 /// The reason with the remedy.
 pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), String> {
+    // A newer description may have a reason to keep the objects. Its read fails.
+    descriptions::read(&shared.bucket, topic).await.map_err(|error| error.to_string())?;
     let catalog = shared.image.load().topic(REMOTE_METADATA_TOPIC).map(|catalog| catalog.id);
     let is_ready = catalog.is_some_and(|id| shared.metadata.is_read(id));
     let mut partitions = shared.metadata.partitions();

@@ -18,7 +18,7 @@ use crate::logs::find_series;
 /// Maximum size of a chunk in bytes, which fits the largest batch. A larger object counts as damaged.
 const MAX_CHUNK_BYTES: u64 = 2 << 30;
 
-/// Returns the batches of a chunk, or its damage. Fails if the store fails.
+/// Returns the batches of a chunk, or its damage. Fails if the store fails, or the format is newer.
 pub(in crate::logs) async fn download(
     bucket: &Bucket,
     id: TopicPartitionId,
@@ -29,7 +29,10 @@ pub(in crate::logs) async fn download(
         return Ok(Err(format!("{path} is too large")));
     }
     match bucket.get(&path, stored.size).await {
-        Ok(object) => Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is damaged: {why}"))),
+        Ok(object) => {
+            stored.chunk.check_format(id, &path, &object)?;
+            Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is damaged: {why}")))
+        }
         Err(error) if error.is_missing => Ok(Err(format!("{path} is missing"))),
         Err(error) => Err(error.to_string()),
     }

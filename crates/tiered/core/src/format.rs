@@ -1,0 +1,60 @@
+//! Tells an object of a newer release from a damaged one (docs/adr/0073).
+//!
+//! Damage is skipped, replaced or deleted. So drivers check the number first, and take a newer object for a
+//! failure of the store.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The format of claims, heartbeats and descriptions.
+const JSON_FORMAT: u32 = 1;
+
+/// Checks that this release knows the format `found` of the object `name`.
+pub(crate) fn check(name: &str, found: u32, known: u32) -> Result<(), String> {
+    if found <= known {
+        return Ok(());
+    }
+    Err(format!(
+        "{name} has format {found}, but this version of Ottla reads formats up to {known}. Use the newer \
+         version that has written it"
+    ))
+}
+
+/// Returns the JSON of a struct, with the number of the format as its first field.
+pub(crate) fn numbered_json<T: Serialize>(fields: &T) -> Bytes {
+    #[derive(Serialize)]
+    struct Numbered<'a, T> {
+        format: u32,
+        #[serde(flatten)]
+        fields: &'a T,
+    }
+    serde_json::to_vec(&Numbered { format: JSON_FORMAT, fields }).expect("all keys are texts").into()
+}
+
+/// Checks the number of the claim or heartbeat `name`. JSON without a number has format 1.
+///
+/// # Errors
+/// A text with the remedy, if the format is newer. Damage is no error.
+pub fn check_json(name: &str, json: &[u8]) -> Result<(), String> {
+    #[derive(Deserialize)]
+    struct Number {
+        format: u32,
+    }
+    serde_json::from_slice(json).map_or(Ok(()), |Number { format }| check(name, format, JSON_FORMAT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_json_only_when_its_number_is_higher() {
+        for usable_or_damaged in [r#"{"format":1}"#, r#"{"parent":2}"#, r#"{"format":2"#, ""] {
+            assert_eq!(check_json("claim-1", usable_or_damaged.as_bytes()), Ok(()), "{usable_or_damaged}");
+        }
+        let refusal = check_json("claim-1", br#"{"owner":[],"format":2}"#).expect_err("is newer");
+        assert!(
+            refusal.starts_with("claim-1 has format 2, but this version of Ottla reads formats up to 1.")
+        );
+    }
+}
