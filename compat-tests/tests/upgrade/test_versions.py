@@ -12,6 +12,7 @@ from harness.checks import diagnosis, metrics
 from harness.clients.browser import ADDRESS
 from harness.clients.rdkafka import create_topic, produce, read_all
 from harness.ports import free_port
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="the versions and formats are Ottla's own")
 
@@ -73,3 +74,15 @@ def test_no_log_dir_changes_when_one_has_a_newer_format(new_broker, tmp_path):
     broker.start()
     assert [message.value() for message in read_all(broker.bootstrap, "kept")] == [b"record"]
     assert (newer / NUMBER).read_text() == (first / NUMBER).read_text() and "is damaged" not in broker.log
+
+
+def test_lists_private_apis_only_when_the_client_is_ottla(broker):
+    def listed(port: int, software: str) -> dict[int, tuple[int, int]]:
+        with Connection(broker, port=port) as connection:
+            body = {"ClientSoftwareName": software, "ClientSoftwareVersion": "1"}
+            apis = connection.ask("ApiVersions", 3, body)["ApiKeys"]
+        return {api["ApiKey"]: (api["MinVersion"], api["MaxVersion"]) for api in apis if api["ApiKey"] >= 30000}
+
+    for port, keys in ((broker.port, (30001, 30002, 30003)), (broker.controller_port, (30000, 30002, 30003))):
+        assert listed(port, "ottla") == dict.fromkeys(keys, (0, 0))
+        assert listed(port, "other") == {}

@@ -281,7 +281,7 @@ impl Client {
                 }
                 Error::Unreachable { call: name.to_owned(), address, reason: error.to_string() }
             }
-            PeerError::Unsupported { api } => {
+            PeerError::Unsupported { api, .. } => {
                 Error::Unsupported { address, api: api::by_key(api).map_or("the request", |api| api.name) }
             }
             PeerError::TooLong(bytes, head) => Error::TooLong { bytes, head },

@@ -67,13 +67,20 @@ pub fn controller_table(services: &ControllerServices) -> Table {
     let inner = Arc::new(Table::of(inner, services));
     let mut lines = lines();
     lines.push(envelope(inner));
-    // Private APIs, which ApiVersions does not list.
-    lines.push(line(|s| ottla_report::OttlaReport::new(s.reporter.clone())));
-    lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
-    lines.push(line(|s| {
-        ottla_raft::OttlaRaft::new(s.quorum.clone(), s.raft_sender.clone(), s.cluster_id.clone(), s.node_id)
-    }));
+    lines.extend(private_lines());
     Table::of(lines, services)
+}
+
+/// Ottla's own APIs, which ApiVersions lists only to Ottla.
+fn private_lines() -> Vec<Line<ControllerServices>> {
+    vec![
+        line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
+        line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
+        line(|s| {
+            let sender = s.raft_sender.clone();
+            ottla_raft::OttlaRaft::new(s.quorum.clone(), sender, s.cluster_id.clone(), s.node_id)
+        }),
+    ]
 }
 
 /// Returns the APIs and versions of [`controller_table`], sorted by key. Needs no running controller.
@@ -127,7 +134,8 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
             cluster_id: s.cluster_id.clone(),
         }),
         line(|s| {
-            let served = controller_served();
+            let mut served = controller_served();
+            served.extend(all_served(private_lines()));
             let status = s.quorum.status();
             let kraft_version = Arc::new(move || status.borrow().kraft_version);
             api_versions::ApiVersions::new(&served, s.image.clone(), &s.cluster_id, s.node_id, kraft_version)

@@ -265,14 +265,20 @@ impl Table {
 pub fn table(services: &Services) -> Table {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
-    // Private APIs, which ApiVersions does not list.
-    lines.push(line(|s| ottla_act_as::OttlaActAs {
-        listener: s.config.listeners.to_brokers.clone(),
-        image: s.image.clone(),
-    }));
-    lines.push(line(|s| ottla_report::OttlaReport::new(s.reporter.clone())));
-    lines.push(line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())));
+    lines.extend(private_lines());
     Table::of(lines, services)
+}
+
+/// Ottla's own APIs, which ApiVersions lists only to Ottla.
+fn private_lines() -> Vec<Line<Services>> {
+    vec![
+        line(|s| ottla_act_as::OttlaActAs {
+            listener: s.config.listeners.to_brokers.clone(),
+            image: s.image.clone(),
+        }),
+        line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
+        line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
+    ]
 }
 
 /// True if the broker serves an API. Without a page for client metrics, clients find no API to push them.
@@ -419,6 +425,7 @@ fn lines() -> Vec<Line<Services>> {
             let kraft_version = s.controllers.active.access().kraft_version.clone();
             let mut served = served();
             served.retain(|api| is_on(s, api.key));
+            served.extend(all_served(private_lines()));
             api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
         }),
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),

@@ -56,8 +56,8 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
             Ok(answer
                 .api_keys
                 .iter()
-                // Kafka's tool does not see this private API.
-                .filter(|api| api.api_key != ottla_codec::OTTLA_NETWORK)
+                // Kafka's tool does not see the private APIs.
+                .filter(|api| api.api_key < ottla_codec::OTTLA_RAFT)
                 .map(|api| (api.api_key, (api.min_version, api.max_version)))
                 .collect_tree())
         });

@@ -1,8 +1,7 @@
 //! Ottla's own messages: those of raft, over the controller listener, and those of the console.
 //!
-//! The API keys of these messages start at 30,000, and ApiVersions does not list them. There is no
-//! negotiation of versions: a node that does not know a version closes the connection.
-//! [`OTTLA_NETWORK`] is the exception.
+//! The API keys of these messages start at 30,000, and ApiVersions lists them only to Ottla's own software.
+//! Releases before 0.2.0 serve version 0 of the keys below [`OTTLA_NETWORK`] without listing them.
 
 pub(crate) mod console;
 pub(crate) mod network;

@@ -48,7 +48,7 @@ use link::Link;
 use patience::Patience;
 use target::Target;
 
-/// First API key of Ottla's own APIs. ApiVersions does not list them.
+/// First API key of Ottla's own APIs. ApiVersions lists them only to Ottla.
 const PRIVATE_KEYS: i16 = 30_000;
 /// Maximum time without progress for a request to a fenced or replaced broker. After this time, the request
 /// fails, so that its sender can turn to the successor.
@@ -144,10 +144,14 @@ pub enum PeerError {
     #[error("the request timed out")]
     TimedOut,
     /// This node and the peer have no common version of the API.
-    #[error("the peer supports no version of API key {api} that this node supports")]
+    #[error("{}", versions::describe_mismatch(*api, ours, theirs.as_ref()))]
     Unsupported {
         /// Key of the API.
         api: i16,
+        /// The versions that this node can send.
+        ours: RangeInclusive<i16>,
+        /// The versions that the peer has listed. `None` if it lacks the API.
+        theirs: Option<RangeInclusive<i16>>,
     },
     /// The response is malformed, too long, or belongs to another request. The connection was closed.
     #[error("the answer is malformed: {0}")]
@@ -264,14 +268,13 @@ impl Peer {
                     () = self.stalled(limit, None) => return Err(PeerError::TimedOut),
                 },
             };
-            let Some(version) = link.version(key, &versions) else {
+            let version = link.agree(key, versions).inspect_err(|_| {
                 // A broker may have taken a controller's address, or the other way round. The lack of a
-                // private API only shows that the peer runs Kafka.
+                // private API only shows that the peer runs Kafka, or another release.
                 if key < PRIVATE_KEYS {
                     self.doubt(&link);
                 }
-                return Err(PeerError::Unsupported { api: key });
-            };
+            })?;
             let encoded = encode(&link, version, &options.client_id)?;
             let body = tokio::select! {
                 biased;

@@ -10,7 +10,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::{
-    OTTLA_NETWORK, StrBytes, api,
+    OTTLA_RAFT, StrBytes, api,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
@@ -20,7 +20,6 @@ use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_replica_manager::STANDING_TAG;
 use ottla_types::{ErrorCode, NodeId};
 
-use super::ottla_network::OttlaNetwork;
 use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served, text::wire};
 
 /// Longest padding of a broker's probe that the response repeats, in bytes (ADR 0048).
@@ -37,7 +36,7 @@ pub(crate) struct ApiVersions {
 }
 
 impl ApiVersions {
-    /// `served` are the APIs to list, in this order, including ApiVersions.
+    /// `served` are the APIs to list, in this order, including ApiVersions. Only Ottla sees the private ones.
     pub(crate) fn new(
         served: &[Served],
         image: Arc<ImageCell>,
@@ -85,8 +84,8 @@ impl Handler for ApiVersions {
             _ => return refused(ErrorCode::REBOOTSTRAP_REQUIRED),
         }
         let mut listed = self.listed();
-        if &*request.client_software_name == "ottla" {
-            listed.push(entry(OTTLA_NETWORK, &OttlaNetwork::VERSIONS));
+        if &*request.client_software_name != "ottla" {
+            listed.retain(|one| one.api_key < OTTLA_RAFT);
         }
         let mut response = ApiVersionsResponse::default().with_api_keys(listed);
         if let Some(padding) = request.unknown_tagged_fields.get(&STANDING_TAG)

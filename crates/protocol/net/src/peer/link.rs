@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes};
 use ottla_codec::{
     DecodeError, HeaderVersion, Request, api, encode_request,
     guard::{Limits, tag_section_len},
-    messages::ApiVersionsRequest,
+    messages::{ApiVersionsRequest, OttlaActAsRequest},
 };
 use ottla_metrics::Channel;
 use ottla_service::Task;
@@ -24,7 +24,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     time::Instant,
 };
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::{
     PRIVATE_KEYS, PeerError, PeerId, PeerOptions, ResponseCheck,
@@ -90,6 +90,8 @@ pub(super) struct Link {
     outgoing: mpsc::Sender<Outgoing>,
     correlation_ids: AtomicI32,
     versions: HashMap<i16, (i16, i16)>,
+    /// The peer's name for the warning about a private API. That warning takes it, so it is logged once.
+    name: Mutex<Option<String>>,
     /// Time from which new requests need another connection, because the peer limits its lifetime.
     renew: Option<Instant>,
     closed: watch::Sender<bool>,
@@ -128,6 +130,7 @@ impl Link {
             outgoing,
             correlation_ids: AtomicI32::new(0),
             versions: HashMap::new(),
+            name: Mutex::new(Some(target.to_string())),
             renew: None,
             closed,
             metrics: options.metrics.clone(),
@@ -147,7 +150,7 @@ impl Link {
         // KIP-1242 is about brokers. Before a login, another part of Kafka answers ApiVersions.
         self.is_verified = matches!(target.id, Some(PeerId::Broker(_)))
             && options.security.login.is_none()
-            && self.version(api::API_VERSIONS, &(IDENTITY_VERSION..=i16::MAX)).is_some();
+            && self.agree(api::API_VERSIONS, IDENTITY_VERSION..=i16::MAX).is_ok();
         Ok(())
     }
 
@@ -157,9 +160,9 @@ impl Link {
             let lifetime = login.authenticate(self, target, &options.client_id).await?;
             self.renew = lifetime.map(|lifetime| Instant::now() + lifetime.mul_f64(RENEWAL));
         }
-        if let Some(user) = &options.user
-            && self.ask(0, &options.client_id, &**user).await?.error_code != 0
-        {
+        let Some(user) = &options.user else { return Ok(()) };
+        let version = self.agree(OttlaActAsRequest::KEY, 0..=0)?;
+        if self.ask(version, &options.client_id, &**user).await?.error_code != 0 {
             let why = "this node may not act for users. It needs ClusterAction and Alter on the cluster, \
                        and current metadata";
             return Err(PeerError::Refused(why.into()));
@@ -209,13 +212,23 @@ impl Link {
     }
 
     /// Returns the highest version of an API within `ours` that both sides support.
-    pub(super) fn version(&self, key: i16, ours: &RangeInclusive<i16>) -> Option<i16> {
-        if key >= PRIVATE_KEYS && key != ottla_codec::OTTLA_NETWORK {
-            return Some(*ours.end());
+    pub(super) fn agree(&self, key: i16, ours: RangeInclusive<i16>) -> Result<i16, PeerError> {
+        let listed = self.versions.get(&key).map(|(from, to)| *from..=*to);
+        // Releases before 0.2.0 serve version 0 of the first private APIs, but do not list them.
+        let unlisted = (PRIVATE_KEYS..ottla_codec::OTTLA_NETWORK).contains(&key).then_some(0..=0);
+        let theirs = listed.or(unlisted);
+        if let Some(theirs) = &theirs {
+            let version = *theirs.end().min(ours.end());
+            if theirs.contains(&version) && ours.contains(&version) {
+                return Ok(version);
+            }
         }
-        let (from, to) = *self.versions.get(&key)?;
-        let version = to.min(*ours.end());
-        (version >= from && ours.contains(&version)).then_some(version)
+        let is_other_release = key >= PRIVATE_KEYS && theirs.is_some();
+        let error = PeerError::Unsupported { api: key, ours, theirs };
+        if is_other_release && let Some(name) = self.name.lock().take() {
+            warn!("Cannot send requests to {name}: {error}. Upgrade the older one of the two");
+        }
+        Err(error)
     }
 
     /// Sends a request in a version and waits for its response.

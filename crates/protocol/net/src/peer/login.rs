@@ -142,5 +142,5 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 }
 
 fn version_of<R: Request>(link: &Link, ours: RangeInclusive<i16>) -> Result<i16, PeerError> {
-    link.version(R::KEY, &ours).ok_or(PeerError::Unsupported { api: R::KEY })
+    link.agree(R::KEY, ours)
 }

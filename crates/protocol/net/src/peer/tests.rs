@@ -6,8 +6,9 @@ use bytes::{BufMut, BytesMut};
 use ottla_codec::{
     api, encode_response, header,
     messages::{
-        ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, MetadataRequest, SaslAuthenticateResponse,
-        SaslHandshakeResponse, api_versions_response::ApiVersion,
+        ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, MetadataRequest, OttlaRaftRequest,
+        OttlaReportRequest, SaslAuthenticateResponse, SaslHandshakeResponse,
+        api_versions_response::ApiVersion,
     },
 };
 use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
@@ -39,7 +40,8 @@ pub(super) fn versions() -> ApiVersionsResponse {
     let one =
         |(key, from, to)| ApiVersion::default().with_api_key(key).with_min_version(from).with_max_version(to);
     let sasl = [(api::SASL_HANDSHAKE, 0, 1), (api::SASL_AUTHENTICATE, 0, 2)];
-    let keys = [(api::API_VERSIONS, 0, 3), (api::HEARTBEAT, 0, 2)].into_iter().chain(sasl).map(one);
+    let others = [(api::API_VERSIONS, 0, 3), (api::HEARTBEAT, 0, 2), (OttlaRaftRequest::KEY, 1, 2)];
+    let keys = others.into_iter().chain(sasl).map(one);
     ApiVersionsResponse::default().with_api_keys(keys.collect())
 }
 
@@ -100,14 +102,25 @@ pub(super) async fn heartbeat(peer: &Peer) -> Result<(i16, HeartbeatResponse), P
 }
 
 #[tokio::test]
+async fn negotiates_private_api_when_the_peer_lists_it() {
+    let (peer, _) = peer(options(), ok).await;
+    let link = peer.link().await.expect("it connects");
+    assert_eq!(link.agree(OttlaRaftRequest::KEY, 0..=3).ok(), Some(2));
+    assert_eq!(link.agree(OttlaReportRequest::KEY, 0..=3).ok(), Some(0), "as an earlier release serves it");
+    let error = peer.ask(0..=0, |_| OttlaRaftRequest::default()).await.expect_err("has no common version");
+    let text = "the peer supports versions 1 to 2 of OttlaRaft, and this node versions 0 to 0";
+    assert_eq!(error.to_string(), text);
+}
+
+#[tokio::test]
 async fn uses_the_highest_common_version() {
     let (peer, count) = peer(options(), ok).await;
     let (version, answer) = heartbeat(&peer).await.expect("answered");
     assert_eq!((version, answer.error_code), (2, 27));
     let unknown = peer.ask(3..=4, |_| HeartbeatRequest::default()).await;
-    assert!(matches!(unknown, Err(PeerError::Unsupported { api: api::HEARTBEAT })));
+    assert!(matches!(unknown, Err(PeerError::Unsupported { api: api::HEARTBEAT, .. })));
     let unknown = peer.ask(0..=13, |_| MetadataRequest::default()).await;
-    assert!(matches!(unknown, Err(PeerError::Unsupported { api: api::METADATA })));
+    assert!(matches!(unknown, Err(PeerError::Unsupported { api: api::METADATA, .. })));
     assert_eq!(count.load(Ordering::SeqCst), 1);
 }
 
@@ -365,7 +378,7 @@ async fn decodes_a_large_answer() {
     });
     let peer = Peer::new("127.0.0.1", port, options());
     let link = peer.link().await.expect("it connects");
-    assert_eq!(link.version(1, &(0..=9)), Some(2));
+    assert_eq!(link.agree(1, 0..=9).ok(), Some(2));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The first request of a connection: ApiVersions, with the identity that the peer must have (KIP-1242).
 
+use std::ops::RangeInclusive;
+
 use ottla_codec::{
     StrBytes, api, decode_response,
     messages::{ApiVersionsRequest, ApiVersionsResponse},
@@ -29,8 +31,20 @@ pub(super) async fn negotiate(
     match ErrorCode(answer.error_code) {
         ErrorCode::NONE => Ok(answer),
         ErrorCode::REBOOTSTRAP_REQUIRED => Err(PeerError::WrongNode(link.socket)),
-        _ => Err(PeerError::Unsupported { api: api::API_VERSIONS }),
+        _ => Err(PeerError::Unsupported { api: api::API_VERSIONS, ours: 0..=newest, theirs: None }),
     }
+}
+
+/// Returns the text for an API without a common version.
+pub(super) fn describe_mismatch(
+    key: i16,
+    ours: &RangeInclusive<i16>,
+    theirs: Option<&RangeInclusive<i16>>,
+) -> String {
+    let name = api::by_key(key).map_or("the request", |api| api.name);
+    let show = |range: &RangeInclusive<i16>| format!("versions {} to {}", range.start(), range.end());
+    let theirs = theirs.map_or_else(|| "no version".to_owned(), show);
+    format!("the peer supports {theirs} of {name}, and this node {}", show(ours))
 }
 
 async fn ask(
