@@ -14,8 +14,11 @@ use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release, bootstrap::MIN_ISR, configs::clear_elr,
-    releases::levels, settings::supported_features,
+    DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release,
+    bootstrap::MIN_ISR,
+    configs::clear_elr,
+    releases::{DYNAMIC_QUORUM_NEEDS, levels},
+    settings::supported_features,
 };
 
 // Upgrade types of the request (KIP-584).
@@ -43,7 +46,14 @@ impl DecisionBuilder<'_, '_> {
                 // A check looks at all nodes, so a repeated update does not get another one.
                 Ok(())
             } else if is_raft {
-                self.update_kraft_version(level, update.upgrade_type, kraft_version, request.validate_only)
+                check_dynamic_quorum(level, kraft_version, &proposed).and_then(|()| {
+                    self.update_kraft_version(
+                        level,
+                        update.upgrade_type,
+                        kraft_version,
+                        request.validate_only,
+                    )
+                })
             } else {
                 self.update_feature(&update.feature, level, update.upgrade_type, &proposed)
             };
@@ -219,6 +229,21 @@ impl DecisionBuilder<'_, '_> {
         facts.extend(set.map(|(resource, _)| record(&resource.name, None)));
         facts
     }
+}
+
+/// Refuses a dynamic quorum while the cluster can still go back to a Kafka that cannot read its records.
+/// Kafka 3.9 has this rule, and Kafka 4.4 lacks it.
+fn check_dynamic_quorum(level: i16, current: i16, proposed: &BTreeMap<&str, i16>) -> Result<(), ApiError> {
+    let Release { level: needed, name, .. } = DYNAMIC_QUORUM_NEEDS;
+    let is_old = proposed.get(feature::METADATA_VERSION).is_some_and(|level| *level < needed);
+    if is_old && current == 0 && level == 1 {
+        let why = format!(
+            "It depends on metadata.version={needed} ({name}), and closes the way back to Kafka before 3.9. To \
+             accept that, run kafka-features.sh upgrade --release-version 3.9"
+        );
+        return refused(feature::KRAFT_VERSION, level, &why);
+    }
+    Ok(())
 }
 
 /// Returns Kafka's error for a feature update that is not allowed.

@@ -47,6 +47,9 @@ pub const SCRAM_NEEDS: Release = release(levels::SCRAM, "3.5-IV2", true);
 /// First level of `metadata.version` at which controllers register, so that clients find them (KIP-919).
 pub const DIRECT_CLIENTS_NEED: Release = release(levels::CONTROLLER_REGISTRATION, "3.7-IV0", true);
 
+/// First level of `metadata.version` whose Kafka reads the records of a dynamic quorum (KIP-853).
+pub(crate) const DYNAMIC_QUORUM_NEEDS: Release = release(21, "3.9-IV0", false);
+
 const fn release(level: i16, name: &'static str, changed: bool) -> Release {
     Release { level, name, changed }
 }
