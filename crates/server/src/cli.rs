@@ -21,6 +21,7 @@ use clap::{
 use ottla_config::closest;
 use ottla_tools::TOOLS;
 
+pub(crate) use configuration::inspect_config;
 pub use configuration::{check_config, check_store, load_config, print_config, try_bucket};
 pub use remote::{RemoteArgs, RemoteCommand, TopicChoice};
 pub use security::check_security;
@@ -84,6 +85,9 @@ pub struct ServeArgs {
     /// Checks the configuration and exits
     #[arg(long, default_value_if("try_bucket", "true", "true"))]
     pub check_config: bool,
+    /// Like --check-config, but also reads the log directories. Changes nothing, so Kafka may run
+    #[arg(long, conflicts_with_all = ["try_bucket", "print_config"])]
+    pub check_data: bool,
     /// Like --check-config, but also writes, reads and deletes an object in the bucket
     #[arg(long)]
     pub try_bucket: bool,

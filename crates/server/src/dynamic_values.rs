@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::{
-    BrokerConfig, BrokerResource, Value, check_inherited, check_tiering_is_on, stored, table,
+    BrokerConfig, BrokerResource, Value, check_tiering_is_on, inherited_refusals, stored, table,
 };
 use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{MetadataLog as _, RaftError, SegmentLog, checkpoint};
@@ -38,14 +38,20 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
 ///
 /// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
+    refusals(config, image).into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Returns all reasons of [`check`], one line each.
+pub(crate) fn refusals(config: &Arc<BrokerConfig>, image: &Image) -> Vec<String> {
     let own = image.configs.broker(config.node_id);
     let defaults = image.configs.broker_default();
     // A controller must start, so that an operator can correct a default.
     let inherited = defaults.iter().filter(|(name, _)| config.is_broker && !own.contains_key(*name));
-    own.iter().chain(inherited).try_for_each(|(name, text)| check_placeholder(name, text))?;
+    let unusable = own.iter().chain(inherited).filter_map(|(name, text)| check_placeholder(name, text).err());
     let current = config.reconfigure(defaults, own);
     let topics = image.topics.iter().map(|topic| (&*topic.name, &**image.topic_config(&topic.name)));
-    check_inherited(&current.layers, config.is_broker.then_some(topics).into_iter().flatten())
+    let topics = config.is_broker.then_some(topics).into_iter().flatten();
+    unusable.chain(inherited_refusals(&current.layers, topics)).collect()
 }
 
 /// Refuses a value that is valid only after Kafka has replaced its placeholder. Ignoring it could shorten the
@@ -86,18 +92,29 @@ fn missing_store(config: &BrokerConfig, before: &Image, image: &Image) -> Vec<St
 
 /// Logs the stored values that this version would refuse, unless the image `before` has them, too.
 pub(crate) fn report_outdated(before: &Image, image: &Image) {
+    for line in outdated(before, image, 1) {
+        warn!("{line}");
+    }
+}
+
+/// Returns the lines of [`report_outdated`]. Each names at most `max_names` resources, and counts the others.
+pub(crate) fn outdated(before: &Image, image: &Image, max_names: usize) -> Vec<String> {
     if Arc::ptr_eq(&before.configs, &image.configs) {
-        return;
+        return Vec::new();
     }
     // Thousands of topics may have the same key, so they share a line.
-    let mut found: BTreeMap<(&str, String), (String, usize)> = BTreeMap::new();
+    let mut found: BTreeMap<(&str, String), Vec<String>> = BTreeMap::new();
     for (resource, values) in image.configs.iter() {
         let old = before.configs.get(resource);
         if Arc::ptr_eq(old, values) {
             continue;
         }
         for (key, text) in values.iter().filter(|(key, text)| old.get(*key) != Some(*text)) {
-            let of_broker = |which| stored::broker_problem(key, text, which).map(str::to_owned);
+            // Other unknown keys of brokers may belong to plug-ins.
+            let of_broker = |which| match table::removed(key) {
+                Some(reason) => Some(format!("it is ignored ({reason})")),
+                None => stored::broker_problem(key, text, which).map(str::to_owned),
+            };
             let (kind, problem) = match resource.kind {
                 ResourceType::TOPIC => ("topic ", stored::topic_problem(key, text)),
                 ResourceType::BROKER if resource.name.is_empty() => {
@@ -107,28 +124,40 @@ pub(crate) fn report_outdated(before: &Image, image: &Image) {
                 _ => break,
             };
             if let Some(problem) = problem {
-                found.entry((key, problem)).or_insert_with(|| (format!("{kind}{}", resource.name), 0)).1 += 1;
+                found.entry((key, problem)).or_default().push(format!("{kind}{}", resource.name));
             }
         }
     }
-    for ((key, problem), (first, count)) in found {
-        let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-        warn!("The stored value of {key} for {first}{others} is outdated: {problem}. Change or delete it");
+    let mut lines = Vec::new();
+    for ((key, problem), all) in found {
+        let (named, others) = all.split_at(max_names.min(all.len()));
+        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        let names = named.join(", ") + &others;
+        lines.push(format!(
+            "The stored value of {key} for {names} is outdated: {problem}. Change or delete it"
+        ));
     }
+    lines
+}
+
+/// Returns a line for each dynamic value of `config` that has no effect, unless `before` has it, too.
+pub(crate) fn without_effect(config: &BrokerConfig, before: &BrokerConfig) -> Vec<String> {
+    let unfilled = config.layers.unfilled().iter().filter(|it| !before.layers.unfilled().contains(it));
+    let unfilled = unfilled
+        .map(|problem| format!("{problem}. Correct the dynamic value, or the source of its config provider"));
+    let broken = config.broken.iter().filter(|rule| !before.broken.contains(rule)).map(|rule| {
+        format!(
+            "The dynamic value of {} has no effect: {}. To mend it, {}",
+            rule.key, rule.problem, rule.remedy
+        )
+    });
+    unfilled.chain(broken).collect()
 }
 
 /// Logs the broken rules and open listeners of `config`, unless `before` has them, too.
 pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
-    for problem in
-        config.layers.unfilled().iter().filter(|problem| !before.layers.unfilled().contains(problem))
-    {
-        error!("{problem}. Correct the dynamic value, or the source of its config provider");
-    }
-    for rule in config.broken.iter().filter(|rule| !before.broken.contains(rule)) {
-        error!(
-            "The dynamic value of {} has no effect: {}. To mend it, {}",
-            rule.key, rule.problem, rule.remedy
-        );
+    for line in without_effect(config, before) {
+        error!("{line}");
     }
     let known = before.sasl.warnings();
     for warning in config.sasl.warnings().iter().filter(|warning| !known.contains(warning)) {

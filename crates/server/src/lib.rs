@@ -1,6 +1,6 @@
 //! Puts the node together: command line, logging, start and stop.
 //!
-//! - [`cli`], [`storage_tool`], [`logging`]: input and output for people;
+//! - [`cli`], [`data_check`], [`storage_tool`], [`logging`]: input and output for people;
 //! - [`memory`], [`open_files`], [`scheduling`]: the operating system's limits and scheduling;
 //! - [`Server`]: starts, serves and stops a node.
 
@@ -11,6 +11,7 @@ pub mod cli;
 mod console;
 mod controller_role;
 mod coordinators;
+pub mod data_check;
 mod dynamic_values;
 mod health;
 pub mod listeners;

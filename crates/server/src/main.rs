@@ -7,7 +7,7 @@ use ottla_report::Build;
 use ottla_server::{
     Server,
     cli::{self, Command, Storage},
-    logging, memory, open_files, remote_tool, scheduling, storage_tool,
+    data_check, logging, memory, open_files, remote_tool, scheduling, storage_tool,
 };
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
@@ -82,6 +82,10 @@ fn refuse(problem: impl std::fmt::Display) -> ExitCode {
 }
 
 fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    if args.check_data {
+        return data_check::run(args, environment, &clock);
+    }
     let loaded = match cli::load_config(args.file.as_deref(), environment, &args.overrides) {
         Ok(loaded) => loaded,
         Err(problems) => return refuse(problems),
@@ -93,7 +97,6 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         return refuse(problem);
     }
     // Checked before anything is formatted, so that a refused start changes nothing on disk.
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     if let Err(problem) = cli::check_security(&loaded, environment, &clock, !args.check_config) {
         return refuse(problem);
     }

@@ -22,6 +22,7 @@ use uuid::Uuid;
 
 use crate::cli::{StorageCommand, load_config};
 
+pub(crate) use identity::identity_problems;
 pub use identity::{Identity, ensure_formatted};
 
 /// Output and exit code of a command.

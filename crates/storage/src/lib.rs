@@ -71,6 +71,7 @@ mod space;
 mod start;
 mod state;
 mod store;
+pub mod survey;
 mod sync;
 mod tail;
 mod text;

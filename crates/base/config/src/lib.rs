@@ -90,7 +90,7 @@ pub use jvm::Jvm;
 pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosRules};
 pub use key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, Update};
 pub use listeners::{Endpoint, Listener, Listeners, SecurityProtocol};
-pub use load::{FileText, Inputs, Loaded, load};
+pub use load::{FileText, Inputs, Loaded, inspect, load};
 pub use location::{Location, WebAddress};
 pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 pub use login::{PasswordLogin, SaslLogin};
@@ -103,7 +103,7 @@ pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig, W
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;
-pub use refused::{check_inherited, check_tiering_is_on};
+pub use refused::{check_tiering_is_on, inherited_refusals};
 pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StorePlace};
 pub use rule::Rule;
 pub use sasl::{SaslConfig, SaslListener, SaslRules};

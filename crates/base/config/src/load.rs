@@ -13,7 +13,7 @@ use crate::{
     placeholders::{self, ReadFile, Sources},
     properties,
     provider::{self, Flat},
-    settings::{Layers, Origin, Setting, Settings},
+    settings::{Layers, Origin, Overrides, Setting, Settings},
     table,
     validate::tiering,
     value::Value,
@@ -61,6 +61,57 @@ pub struct Loaded {
 /// # Errors
 /// All errors of the configuration. A syntax error in the file or an argument is reported alone.
 pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
+    let (mut settings, mut warnings) = gather(inputs)?;
+    let mut errors = fill_placeholders(&mut settings, inputs);
+    if errors.is_empty() {
+        errors = check_values(&settings);
+    }
+    errors.extend(jvm::refusals(inputs.environment));
+    errors.extend(environment::refusals(&settings));
+    if !errors.is_empty() {
+        return Err(ConfigErrors(errors));
+    }
+    let layers = Layers::fixed_only(settings);
+    let broker =
+        BrokerConfig::resolve(&layers).map_err(|rules| ConfigErrors::of_rules(rules, &layers.fixed))?;
+    // A dynamic change of these values has another message, so `resolve` must not check them.
+    let rules = tiering::rules_of_defaults(&layers);
+    if broker.is_broker && !rules.is_empty() {
+        return Err(ConfigErrors::of_rules(rules, &layers.fixed));
+    }
+    warnings.extend(warnings::all(&broker));
+    Ok(Loaded { settings: layers.fixed, broker, warnings })
+}
+
+/// Like [`load`], but goes on after errors, for a check that lists all of them. Defaults replace invalid
+/// values. No node may start with a result that has errors.
+///
+/// # Errors
+/// If the sources cannot be read, for example after a syntax error.
+pub fn inspect(inputs: &Inputs<'_>) -> Result<(Loaded, Vec<ConfigError>), ConfigErrors> {
+    let (mut settings, mut warnings) = gather(inputs)?;
+    let names = |errors: &[ConfigError], name: &str| {
+        errors.iter().any(|error| matches!(error, ConfigError::Value { key, .. } if key == name))
+    };
+    let mut errors = fill_placeholders(&mut settings, inputs);
+    let mut invalid = check_values(&settings);
+    invalid.retain(|error| !matches!(error, ConfigError::Value { key, .. } if names(&errors, key)));
+    errors.extend(invalid);
+    errors.extend(jvm::refusals(inputs.environment));
+    errors.extend(environment::refusals(&settings));
+    let broker = BrokerConfig::unchecked(settings).start_with(&Overrides::new(), &Overrides::new());
+    let mut rules = broker.broken.clone();
+    if broker.is_broker {
+        rules.extend(tiering::rules_of_defaults(&broker.layers));
+    }
+    rules.retain(|rule| !names(&errors, rule.key));
+    errors.extend(ConfigErrors::of_rules(rules, &broker.layers.fixed).0);
+    warnings.extend(warnings::all(&broker));
+    Ok((Loaded { settings: Arc::clone(&broker.layers.fixed), broker, warnings }, errors))
+}
+
+/// Merges all sources. Returns their values, and the warnings about them.
+fn gather(inputs: &Inputs<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
     let mut sources = ["without a file", "file", "environment", "arguments"].map(Flat::new);
     read_file(inputs.file, &mut sources[1])?;
     read_arguments(inputs.overrides, &mut sources[3])?;
@@ -82,29 +133,11 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
         let error = |problem| ConfigErrors(vec![ConfigError::LoginFile { path: file.path.into(), problem }]);
         settings.set_logins(parse_file(file.text).map_err(error)?);
     }
-    let mut warnings = match &bitnami {
+    let warnings = match &bitnami {
         Some(bitnami) => bitnami.secure(&mut settings)?,
         None => Vec::new(),
     };
-    let mut errors = fill_placeholders(&mut settings, inputs);
-    if errors.is_empty() {
-        errors = check_values(&settings);
-    }
-    errors.extend(jvm::refusals(inputs.environment));
-    errors.extend(environment::refusals(&settings));
-    if !errors.is_empty() {
-        return Err(ConfigErrors(errors));
-    }
-    let layers = Layers::fixed_only(settings);
-    let broker =
-        BrokerConfig::resolve(&layers).map_err(|rules| ConfigErrors::of_rules(rules, &layers.fixed))?;
-    // A dynamic change of these values has another message, so `resolve` must not check them.
-    let rules = tiering::rules_of_defaults(&layers);
-    if broker.is_broker && !rules.is_empty() {
-        return Err(ConfigErrors::of_rules(rules, &layers.fixed));
-    }
-    warnings.extend(warnings::all(&broker));
-    Ok(Loaded { settings: layers.fixed, broker, warnings })
+    Ok((settings, warnings))
 }
 
 fn read_file(file: Option<FileText<'_>>, into: &mut Flat) -> Result<(), ConfigErrors> {

@@ -46,19 +46,20 @@ pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> R
 
 /// Returns a rule for each refused key that is set, also with a listener's prefix. Defaults break no rule.
 pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
-    let rule = |name: &str| {
-        let key = table::find_broker(name).filter(|key| key.status == Status::Refused)?;
-        let text = layers.set_text(name)?.trim();
-        if !is_unsupported(key, text) {
-            return None;
-        }
-        let remedy = format!("remove {name} if you can do without it");
-        Some(match key.kind {
-            ConfigType::Class => foreign_class(key.name, text, remedy),
-            _ => Rule::new(key.name, format!("Ottla supports only the default. {}", key.doc), remedy),
-        })
-    };
-    layers.set_names().filter_map(rule).collect()
+    layers.set_names().filter_map(|name| rule_of(layers, name)).collect()
+}
+
+fn rule_of(layers: &Layers, name: &str) -> Option<Rule> {
+    let key = table::find_broker(name).filter(|key| key.status == Status::Refused)?;
+    let text = layers.set_text(name)?.trim();
+    if !is_unsupported(key, text) {
+        return None;
+    }
+    let remedy = format!("remove {name} if you can do without it");
+    Some(match key.kind {
+        ConfigType::Class => foreign_class(key.name, text, remedy),
+        _ => Rule::new(key.name, format!("Ottla supports only the default. {}", key.doc), remedy),
+    })
 }
 
 /// Checks that a broker with these `layers` can serve a topic with the values `overrides`.
@@ -80,16 +81,17 @@ pub fn check_tiering_is_on(layers: &Layers, topic: &str, overrides: &Overrides) 
 /// Checks the dynamic values that Kafka has left in the metadata, before a broker serves clients. `layers`
 /// has those of the broker. `topics` has the name and the values of each topic.
 ///
-/// # Errors
-/// The first value that Ottla can neither obey nor ignore, with the remedy.
-pub fn check_inherited<'a>(
+/// Returns a line with the remedy for each value that Ottla can neither obey nor ignore.
+pub fn inherited_refusals<'a>(
     layers: &Layers,
-    mut topics: impl Iterator<Item = (&'a str, &'a Overrides)>,
-) -> Result<(), String> {
-    if let Some(rule) = rules(layers).first() {
-        let key = rule.key;
+    topics: impl Iterator<Item = (&'a str, &'a Overrides)>,
+) -> Vec<String> {
+    let is_dynamic = |name: &&str| layers.broker.contains_key(*name) || layers.cluster.contains_key(*name);
+    let of_broker = layers.set_names().filter(is_dynamic).filter_map(|name| {
+        let rule = rule_of(layers, name)?;
         let problem = rule.problem.trim_end_matches('.');
-        return Err(format!("The dynamic value of {key} is refused: {problem}. Delete it while Kafka runs"));
-    }
-    topics.try_for_each(|(topic, values)| check_tiering_is_on(layers, topic, values))
+        Some(format!("The dynamic value of {name} is refused: {problem}. Delete it while Kafka runs"))
+    });
+    let of_topics = topics.filter_map(|(topic, values)| check_tiering_is_on(layers, topic, values).err());
+    of_broker.chain(of_topics).collect()
 }

@@ -9,7 +9,8 @@ use std::{
 
 use ottla_bucket::{Abilities, Bucket};
 use ottla_config::{
-    ConfigErrors, FileText, Inputs, Layers, Loaded, ReadFile, describe_broker, environment, load, properties,
+    ConfigError, ConfigErrors, FileText, Inputs, Layers, Loaded, ReadFile, describe_broker, environment,
+    inspect, load, properties,
 };
 
 /// Maximum size of a config provider's file in bytes. Placeholders that name a larger file get no value.
@@ -24,6 +25,25 @@ pub fn load_config(
     environment: &[(String, String)],
     overrides: &[String],
 ) -> Result<Loaded, String> {
+    with_inputs(file, environment, overrides, load)
+}
+
+/// Like [`load_config`], but returns the errors beside the configuration, if its sources can be read.
+pub(crate) fn inspect_config(
+    file: Option<&Path>,
+    environment: &[(String, String)],
+    overrides: &[String],
+) -> Result<(Loaded, Vec<ConfigError>), String> {
+    with_inputs(file, environment, overrides, inspect)
+}
+
+/// Reads the sources of the configuration, and passes them to `load`.
+fn with_inputs<T>(
+    file: Option<&Path>,
+    environment: &[(String, String)],
+    overrides: &[String],
+    load: fn(&Inputs<'_>) -> Result<T, ConfigErrors>,
+) -> Result<T, String> {
     let logins = match environment::login_file(environment) {
         Some(path) => {
             let text = fs::read_to_string(path);

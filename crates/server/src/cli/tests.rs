@@ -36,6 +36,7 @@ fn accepts_the_arguments_of_kafka_server_start() {
         overrides: vec!["a=b".into(), "c=d=e".into()],
         auto_format: true,
         check_config: true,
+        check_data: false,
         try_bucket: false,
         print_config: true,
     };

@@ -47,12 +47,72 @@ pub fn ensure_formatted(
     cluster_id: Option<&str>,
     rng: &mut dyn RngCore,
 ) -> Result<Identity, String> {
+    let Examined { dirs, mut found, cluster_id } = examine(config, format_all, cluster_id)?;
+    let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));
+    let is_compared = found[0].is_none() && super::joining::check(config, &cluster_id)?;
+    add_missing_ids(&dirs, &mut found, rng)?;
+    let mut formatted = Vec::new();
+    for (at, dir) in dirs.iter().enumerate() {
+        if found[at].is_some() {
+            continue;
+        }
+        match format_one(dir, &cluster_id, config.node_id, random_id(rng)).and_then(|()| read_one(dir)) {
+            Ok(meta) => {
+                found[at] = meta;
+                formatted.push(dir.clone());
+            }
+            // Only the metadata directory is required. The broker logs later that another directory is
+            // offline.
+            Err(problem) if at == 0 => return Err(problem),
+            Err(_) => {}
+        }
+    }
+    if is_compared {
+        super::joining::accept(&dirs[0])?;
+    }
+    let id = |dir: &String| {
+        let at = dirs.iter().position(|known| known == dir)?;
+        found[at].as_ref()?.directory_id
+    };
+    Ok(Identity {
+        cluster_id,
+        directory_ids: config.dirs.log_dirs.iter().map(id).collect(),
+        metadata_directory_id: id(&dirs[0]),
+        formatted,
+    })
+}
+
+/// Returns the errors of [`ensure_formatted`], and those that make a directory offline. Only reads.
+pub(crate) fn identity_problems(
+    config: &BrokerConfig,
+    format_all: bool,
+    cluster_id: Option<&str>,
+) -> Vec<String> {
+    let of_dir = |dir: &String| {
+        check_format(Path::new(dir)).map_err(|fault| fault.to_string()).and_then(|()| read_one(dir)).err()
+    };
+    let mut problems: Vec<String> = directories(config).iter().filter_map(of_dir).collect();
+    let first = examine(config, format_all, cluster_id).err().filter(|problem| !problems.contains(problem));
+    problems.extend(first);
+    problems
+}
+
+/// The readable directories with their identities. The metadata directory comes first.
+struct Examined {
+    dirs: Vec<String>,
+    found: Vec<Option<MetaProperties>>,
+    /// `None` if this node may choose the id.
+    cluster_id: Option<String>,
+}
+
+/// Makes the checks of [`ensure_formatted`] that only read the directories.
+fn examine(config: &BrokerConfig, format_all: bool, cluster_id: Option<&str>) -> Result<Examined, String> {
     let mut dirs = directories(config);
     check_distinct(&dirs)?;
     // All directories are checked before the first one is changed.
     dirs.iter().try_for_each(|dir| check_format(Path::new(dir))).map_err(|fault| fault.to_string())?;
     super::restore::check_finished(&dirs)?;
-    let mut found = read_all(&mut dirs)?;
+    let found = read_all(&mut dirs)?;
     let known = common_cluster_id(&dirs, &found, config.node_id, None)?;
     if found[0].is_none()
         && let Some(used) = in_use(&dirs, &found)?
@@ -105,9 +165,9 @@ pub fn ensure_formatted(
                 dirs[0]
             ));
         }
-        (Some(known), _) => known,
-        (None, Some(given)) => given.to_owned(),
-        (None, None) if is_only_voter(config) => show_id(random_id(rng)),
+        (Some(known), _) => Some(known),
+        (None, Some(given)) => Some(given.to_owned()),
+        (None, None) if is_only_voter(config) => None,
         (None, None) => {
             return Err(format!(
                 "log directory {} is not formatted, and this node needs the same cluster id as the other voters: set \
@@ -117,37 +177,7 @@ pub fn ensure_formatted(
             ));
         }
     };
-    let is_compared = found[0].is_none() && super::joining::check(config, &cluster_id)?;
-    add_missing_ids(&dirs, &mut found, rng)?;
-    let mut formatted = Vec::new();
-    for (at, dir) in dirs.iter().enumerate() {
-        if found[at].is_some() {
-            continue;
-        }
-        match format_one(dir, &cluster_id, config.node_id, random_id(rng)).and_then(|()| read_one(dir)) {
-            Ok(meta) => {
-                found[at] = meta;
-                formatted.push(dir.clone());
-            }
-            // Only the metadata directory is required. The broker logs later that another directory is
-            // offline.
-            Err(problem) if at == 0 => return Err(problem),
-            Err(_) => {}
-        }
-    }
-    if is_compared {
-        super::joining::accept(&dirs[0])?;
-    }
-    let id = |dir: &String| {
-        let at = dirs.iter().position(|known| known == dir)?;
-        found[at].as_ref()?.directory_id
-    };
-    Ok(Identity {
-        cluster_id,
-        directory_ids: config.dirs.log_dirs.iter().map(id).collect(),
-        metadata_directory_id: id(&dirs[0]),
-        formatted,
-    })
+    Ok(Examined { dirs, found, cluster_id })
 }
 
 /// Gives an id to each formatted directory without one, as Kafka does. Brokers need the ids to register.

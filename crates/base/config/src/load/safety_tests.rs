@@ -1,7 +1,9 @@
 //! Tests of settings that must not be ignored silently.
 
 use super::*;
-use crate::{Overrides, SaslLogin, SecurityProtocol, TokenSource, check_inherited, validate_topic_overrides};
+use crate::{
+    Overrides, SaslLogin, SecurityProtocol, TokenSource, inherited_refusals, validate_topic_overrides,
+};
 
 const BASE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
                     listeners=IN://:9092,CONTROLLER://:9093\ninter.broker.listener.name=IN\n\
@@ -165,19 +167,31 @@ fn refuses_tiered_topic_when_the_switch_is_off() {
     let local = topic("false");
     let tiered = topic("true");
     assert!(validate_topic_overrides(&tiered, &layers).is_err());
-    assert_eq!(check_inherited(&layers, [("a", &local)].into_iter()), Ok(()));
-    let refused = check_inherited(&layers, [("a", &local), ("b", &tiered)].into_iter()).unwrap_err();
+    assert!(inherited_refusals(&layers, [("a", &local)].into_iter()).is_empty());
+    let refused = inherited_refusals(&layers, [("a", &local), ("b", &tiered)].into_iter()).concat();
     assert!(refused.starts_with("Topic b has remote.storage.enable=true"), "{refused}");
     let layers = start("ottla.remote.storage.url=s3://b", &[]).unwrap().broker.layers;
-    assert_eq!(check_inherited(&layers, [("b", &tiered)].into_iter()), Ok(()));
+    assert!(inherited_refusals(&layers, [("b", &tiered)].into_iter()).is_empty());
 }
 
 #[test]
 fn refuses_foreign_class_that_kafka_has_stored() {
     let dynamic = Overrides::from([("listener.name.in.principal.builder.class".into(), "a.B".into())]);
     let config = start("", &[]).unwrap().broker.start_with(&Overrides::new(), &dynamic);
-    let refused = check_inherited(&config.layers, std::iter::empty()).unwrap_err();
+    let refused = inherited_refusals(&config.layers, std::iter::empty()).concat();
     assert!(refused.contains("principal.builder.class is refused: Java class a.B"), "{refused}");
+}
+
+#[test]
+fn inspects_rules_too_when_all_values_are_invalid() {
+    for value in ["", "?", "-7"] {
+        let lines = table::of(crate::Scope::Broker).map(|key| format!("{}={value}\n", key.name));
+        let text = lines.collect::<Vec<_>>().concat() + "create.topic.policy.class.name=a.B";
+        let inputs = Inputs { file: Some(FileText { path: "f", text: &text }), ..Inputs::default() };
+        let (_, all) = inspect(&inputs).unwrap();
+        assert!(load(&inputs).unwrap_err().0.iter().all(|error| all.contains(error)), "{value}");
+        assert!(all.iter().any(|error| error.to_string().contains("Java class a.B")), "{value}");
+    }
 }
 
 #[test]

@@ -1,0 +1,135 @@
+//! `ottla --check-data`: lists all reasons why this node would not start, or would not serve its records.
+//!
+//! Kafka may run on the directories. So the check takes no lock, writes nothing, and never opens a `LogDir`.
+
+use std::{path::Path, process::ExitCode, sync::Arc};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use ottla_config::{BrokerConfig, ConfigError, Loaded};
+use ottla_storage::{
+    Fault,
+    survey::{self, SegmentFile},
+};
+use ottla_types::{Clock, METADATA_TOPIC};
+
+use crate::{
+    cli::{self, ServeArgs},
+    security::Security,
+    storage_tool,
+};
+
+mod metadata;
+
+/// Keys that a broker with ZooKeeper lacks. Setting them by hand would be the wrong remedy.
+const KEYS_OF_KRAFT: [&str; 3] = ["process.roles", "node.id", "controller.listener.names"];
+
+const MIGRATE: &str = "\"Move from a cluster with ZooKeeper\" in docs/migration.md";
+
+/// The results of the check, one line each.
+#[derive(Default)]
+struct Findings {
+    /// Reasons not to start Ottla here.
+    errors: Vec<String>,
+    /// Differences that do not stop the start.
+    warnings: Vec<String>,
+}
+
+impl Findings {
+    /// Returns the value, or notes the error. Two checks may find the same one.
+    fn note<T>(&mut self, result: Result<T, impl ToString>) -> Option<T> {
+        let error = match result {
+            Ok(value) => return Some(value),
+            Err(error) => error.to_string(),
+        };
+        if !self.errors.contains(&error) {
+            self.errors.push(error);
+        }
+        None
+    }
+}
+
+/// Runs the check. The exit code is 0 if it finds only warnings, and 1 otherwise.
+pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn Clock>) -> ExitCode {
+    let (loaded, errors) = match cli::inspect_config(args.file.as_deref(), environment, &args.overrides) {
+        Ok(inspected) => inspected,
+        Err(unreadable) => return ottla_tools::print("", &format!("{unreadable}\n"), 1),
+    };
+    let fixed = &loaded.broker;
+    let mut found = Findings { errors: config_errors(&loaded, errors), warnings: loaded.warnings.clone() };
+    found.note(fixed.memory.check());
+    found.note(cli::check_security(&loaded, environment, clock, true));
+    found.note(cli::check_store(&loaded));
+    let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
+    found.errors.extend(storage_tool::identity_problems(fixed, args.formats_at_start(), cluster_id));
+    let current = metadata::check(fixed, &mut found);
+    found.note(Security::new(&current, fixed, clock));
+    let logs = check_segments(fixed, &mut found);
+
+    let Findings { errors, warnings } = found;
+    let mut text = String::new();
+    text.extend(warnings.iter().map(|warning| format!("WARN {warning}\n")));
+    text.extend(errors.iter().map(|error| format!("ERROR {error}\n")));
+    let verdict = if errors.is_empty() { "Nothing stands in the way." } else { "Correct the errors first." };
+    let counts = format!("Logs checked: {logs}. Warnings: {}. Errors: {}.", warnings.len(), errors.len());
+    ottla_tools::print(&format!("{text}{counts} {verdict}\n"), "", u8::from(!errors.is_empty()))
+}
+
+/// Returns the errors of the configuration, after those about ZooKeeper.
+fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
+    let filled = |key| loaded.settings.get(key).filter(|setting| !setting.text.trim().is_empty());
+    let migration = filled("zookeeper.metadata.migration.enable");
+    let mut lines = Vec::new();
+    if let Some(connect) = filled("zookeeper.connect").filter(|_| filled("process.roles").is_none()) {
+        let origin = &connect.origin;
+        lines.push(format!("{origin}: this broker keeps its metadata in ZooKeeper. Follow {MIGRATE}"));
+        errors.retain(
+            |error| !matches!(error, ConfigError::Rule { place, .. } if KEYS_OF_KRAFT.contains(&&**place)),
+        );
+    } else if let Some(switch) = migration.filter(|switch| switch.text.trim().eq_ignore_ascii_case("true")) {
+        let origin = &switch.origin;
+        lines.push(format!("{origin}: the migration from ZooKeeper is unfinished. Finish {MIGRATE}"));
+    }
+    lines.extend(errors.iter().map(ToString::to_string));
+    lines
+}
+
+/// Looks for old message formats in all logs. Returns the number of logs.
+fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
+    let mut logs = Vec::new();
+    for dir in config.dirs.log_dirs.iter().map(Path::new) {
+        let partitions = found.note(survey::list_logs(dir)).unwrap_or_default();
+        for partition in partitions.iter().filter(|partition| &*partition.topic != METADATA_TOPIC) {
+            let path = dir.join(partition.to_string());
+            logs.extend(found.note(survey::list_segments(&path)).map(|segments| (path, segments)));
+        }
+    }
+    let style = ProgressStyle::with_template("Reading segments {wide_bar} {bytes}/{total_bytes}, {eta} left");
+    let total = logs.iter().flat_map(|(_, segments)| segments).map(|segment| segment.size).sum();
+    let bar = ProgressBar::new(total).with_style(style.expect("the template is valid"));
+    for (path, segments) in &logs {
+        let Some(last) = found.note(last_with_old_format(segments, &bar)).flatten() else { continue };
+        let records = match segments.get(last + 1) {
+            Some(next) => format!("this partition's records before offset {}", next.base),
+            None => "all records of this partition".to_owned(),
+        };
+        found.errors.push(format!(
+            "{} has messages in a format older than 2, so the partition would stay offline. While Kafka runs, \
+             copy the records that you need to a new topic. Then delete the old topic, or {records}",
+            path.display()
+        ));
+    }
+    bar.finish_and_clear();
+    logs.len()
+}
+
+/// Returns the position of the newest segment that has a message of an old format.
+fn last_with_old_format(segments: &[SegmentFile], bar: &ProgressBar) -> Result<Option<usize>, Fault> {
+    let mut last = None;
+    for (at, segment) in segments.iter().enumerate() {
+        if segment.has_old_format()? {
+            last = Some(at);
+        }
+        bar.inc(segment.size);
+    }
+    Ok(last)
+}

@@ -1,0 +1,135 @@
+//! Checks this node's copy of the metadata: feature levels, voters and dynamic values.
+
+use std::{path::Path, sync::Arc};
+
+use ottla_config::{BrokerConfig, Status, table};
+use ottla_controller_core::{RELEASES, Release, supported_features};
+use ottla_metadata::{FeatureRange, Image, feature, records};
+use ottla_raft::{Membership, RaftError, checkpoint};
+use ottla_records::Batch;
+use ottla_storage::survey;
+use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
+
+use super::Findings;
+use crate::{dynamic_values, quorum::initial_voters::is_only_voter};
+
+/// The metadata after the records that were read.
+#[derive(Default)]
+struct Replayed {
+    image: Image,
+    quorum: Membership,
+    /// First offset that was not read.
+    end: Offset,
+}
+
+/// Checks the metadata, as far as it can be read. Returns the configuration with its dynamic values.
+pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig {
+    let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
+    let dir = Path::new(&fixed.dirs.metadata_log_dir).join(name);
+    let mut replayed = Replayed::default();
+    let read = replayed.read(&dir).map_err(|fault| format!("{}: {fault}", dir.display()));
+    if found.note(read) == Some(false) {
+        found.warnings.push(format!(
+            "The metadata in {} was checked only up to offset {}, because no intact batch follows. If the \
+             node runs, repeat the check. Otherwise, start and stop it once",
+            dir.display(),
+            replayed.end
+        ));
+    }
+    let Replayed { image, quorum, end } = &replayed;
+    found.errors.extend(unsupported_features(image));
+    if fixed.is_controller && *end > 0 {
+        found.warnings.extend(quorum_warning(fixed, quorum, image));
+    }
+    found.errors.extend(dynamic_values::refusals(&Arc::new(fixed.clone()), image));
+    found.warnings.extend(dynamic_values::outdated(&Image::new(), image, usize::MAX));
+    let mut current = fixed.start_with(image.configs.broker_default(), image.configs.broker(fixed.node_id));
+    // The refusals have named these keys.
+    current.broken.retain(|rule| table::find_broker(rule.key).is_none_or(|it| it.status != Status::Refused));
+    found.warnings.extend(dynamic_values::without_effect(&current, fixed));
+    current
+}
+
+impl Replayed {
+    /// Reads the newest snapshot and the records after it. Returns false if the log ends with a broken batch.
+    fn read(&mut self, dir: &Path) -> Result<bool, RaftError> {
+        if let Some(id) = checkpoint::newest(dir)? {
+            checkpoint::read(dir, id)?.iter().try_for_each(|batch| self.apply(batch))?;
+            self.end = id.end_offset;
+        }
+        let segments = survey::list_segments(dir)?;
+        let first = segments.iter().rposition(|segment| segment.base <= self.end).unwrap_or(0);
+        let mut is_whole = true;
+        for segment in &segments[first..] {
+            let mut applied = Ok(());
+            is_whole = segment.read(&mut |batch| {
+                if applied.is_ok() {
+                    applied = self.follow(&batch);
+                }
+            })?;
+            applied?;
+        }
+        Ok(is_whole)
+    }
+
+    /// Applies a batch of the log, unless the snapshot has it.
+    fn follow(&mut self, batch: &Batch) -> Result<(), RaftError> {
+        let header = &batch.header;
+        if header.base_offset > self.end {
+            return Err(RaftError::Gap { from: self.end, to: header.base_offset });
+        }
+        if header.next_offset() > self.end {
+            self.apply(batch)?;
+            self.end = header.next_offset();
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, batch: &Batch) -> Result<(), RaftError> {
+        let invalid = |why| RaftError::InvalidRecords { offset: batch.header.base_offset, why };
+        for fact in records::decode(batch, batch.header.partition_leader_epoch).map_err(invalid)? {
+            self.image.apply(&fact);
+        }
+        self.quorum.learn(batch).map_err(invalid)
+    }
+}
+
+/// Returns a line for each feature level with which this node could not register.
+fn unsupported_features(image: &Image) -> Vec<String> {
+    let supported = supported_features();
+    let problem = |(name, level): (&str, i16)| {
+        let range = supported.iter().find(|range| *range.name == *name);
+        let remedy = match range {
+            Some(FeatureRange { min, max, .. }) if (*min..=*max).contains(&level) => return None,
+            Some(range) if name == feature::METADATA_VERSION && level < range.min => {
+                let oldest = RELEASES[0].name;
+                format!(
+                    "While Kafka runs, raise it at least with kafka-features.sh upgrade --metadata {oldest}"
+                )
+            }
+            _ => "Use a newer version of Ottla, or lower the level with kafka-features.sh".to_owned(),
+        };
+        Some(format!("The cluster has {name}={level}, which this version does not support. {remedy}"))
+    };
+    image.features.iter().filter_map(problem).collect()
+}
+
+/// Explains why this controller needs more than a restart with Ottla.
+fn quorum_warning(config: &BrokerConfig, quorum: &Membership, image: &Image) -> Option<String> {
+    let is_static = quorum.kraft_version == 0;
+    let voters = if is_static { config.quorum.voters.len() } else { quorum.voters.len() };
+    if voters > 1 {
+        let level = image.feature_level(feature::METADATA_VERSION);
+        let is_old = is_static && Release::named("3.9").is_some_and(|needed| level < needed.level);
+        let first = if is_old { "upgrade Kafka and metadata.version to 3.9. Then " } else { "" };
+        return Some(format!(
+            "The quorum has {voters} voters, and controllers of Kafka and Ottla cannot share it. To replace \
+             Kafka's, {first}follow the steps for several controllers in docs/migration.md"
+        ));
+    }
+    (is_static && voters == 0 && is_only_voter(config)).then(|| {
+        "The quorum is static, but controller.quorum.voters is not set. The start would make it dynamic, which \
+         Kafka before 3.9 cannot read. To keep the way back, set controller.quorum.voters"
+            .to_owned()
+    })
+}
