@@ -6,6 +6,8 @@ from harness.kubernetes.release import Failed, Release, slowly
 
 pytestmark = pytest.mark.timeout(3600)
 
+CONFIG = "/chart/server.properties"
+
 
 def roll(release: Release) -> None:
     before = release.pods()
@@ -118,6 +120,21 @@ def test_starts_when_a_wrong_image_is_corrected(release):
     release.install()
     release.kubectl("delete", "pods", "--selector", "ottla-node")
     release.settle()
+    assert release.registered() == [0, 1, 2]
+
+
+def test_restarts_old_pod_when_new_settings_are_refused(release):
+    release.deploy(replicas=4)
+    release.admin("kafka-topics", "--create", "--topic", "events", "--partitions", "4")
+    release.install(replicas=3, config={"num.partitions": "many"})
+    slowly("a refused start", lambda: "ottla-2" in release.crashes())
+    # A changed pod gets the new ConfigMap at once.
+    release.kubectl("annotate", "pod/ottla-0", "touched=true")
+    slowly("the new ConfigMap", lambda: "many" in release.kubectl("exec", "ottla-0", "--", "cat", CONFIG))
+    release.kubectl("exec", "ottla-0", "--", "kill", "1")
+    slowly("a restart", lambda: "ottla-0" in release.crashes())
+    slowly("the old pod", lambda: "Kafka Server started" in release.kubectl("logs", "ottla-0"))
+    release.deploy(replicas=3)
     assert release.registered() == [0, 1, 2]
 
 

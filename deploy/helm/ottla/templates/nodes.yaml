@@ -21,8 +21,9 @@ spec:
   template:
     metadata:
       labels: {{ merge (dict "ottla-node" "true") $selector .Values.podLabels | toJson }}
-      {{- $files := print (include "ottla.properties" .) (.Files.Get "scripts/start") (.Files.Get "scripts/library") }}
-      annotations: {{ merge (dict "checksum/config" (sha256sum $files)) .Values.podAnnotations | toJson }}
+      {{- $scripts := print (.Files.Get "scripts/start") (.Files.Get "scripts/library") | sha256sum }}
+      {{- $annotations := dict "checksum/scripts" $scripts "ottla-settings" (include "ottla.properties" .) }}
+      annotations: {{ merge $annotations .Values.podAnnotations | toJson }}
     spec:
       {{- include "ottla.pod" . | nindent 6 }}
       serviceAccountName: {{ include "ottla.name" . }}
@@ -58,6 +59,8 @@ spec:
           env:
             {{- include "ottla.env" . | nindent 12 }}
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            # In a plain value, Kubernetes would replace $(NAME) and $$.
+            - {name: SETTINGS, valueFrom: {fieldRef: {fieldPath: "metadata.annotations['ottla-settings']"}}}
             - {name: DOMAIN, value: {{ include "ottla.domain" . }}}
             - {name: COMPONENT, value: {{ $component }}}
             # The number of pods in this set that are controllers.
