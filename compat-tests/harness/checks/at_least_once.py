@@ -82,7 +82,7 @@ class AtLeastOnce:
     # ---- rounds
 
     def run(self, rounds: int) -> None:
-        self._until_working()
+        self.until_working()
         for number in range(1, rounds + 1):
             began, killed = time.monotonic(), []
             time.sleep(self.dice.uniform(0, 0.5))
@@ -99,10 +99,10 @@ class AtLeastOnce:
             if broker:
                 time.sleep(self.dice.uniform(0, 1))
                 node.start()
-            self._until_working()
+            self.until_working()
             self.say(f"{number}/{rounds} killed {' and '.join(killed)}: {time.monotonic() - began:.1f} s")
 
-    def _until_working(self) -> None:
+    def until_working(self) -> None:
         """Waits for a new confirmation, and until all replicas are in sync."""
         known = {worker: len(worker.deliveries) for worker in self.running}
 

@@ -1,62 +1,20 @@
 """The recipes of docs/recipes.md work as written. The tests do the steps that the page describes in words."""
 
-import os
-import re
 import shutil
-import signal
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 
 import pytest
 
-from harness import balancing, settings
+from harness import balancing
 from harness.checks import balance
 from harness.checks.chaos import collect, make_topic, settled
 from harness.checks.history import anomalies
 from harness.clients.load import Load, Plan
 from harness.nodes import log_dirs, view
 from harness.nodes.cluster import BROKER
-from harness.nodes.restarts import start_again
+from harness.recipes import recipe, restart, run, running, shell
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="the recipes use Ottla's own commands")
-
-
-def recipe(title: str, page: str = "recipes.md") -> list[str]:
-    """Returns the commands of a section."""
-    text = (settings.CHECKOUT / "docs" / page).read_text()
-    section = re.search(rf"^#+ {title}\n(.*?)(?:^#|\Z)", text, re.M | re.S)
-    return re.findall(r"^    (\S.*)$", section[1], re.MULTILINE)
-
-
-def shell(cluster, line: str) -> list[str]:
-    """Returns the command line that runs a command of the page in this cluster."""
-    line = line.replace("YOUR_ID", cluster.cluster_id).replace("sleep 5", "sleep 0.1")
-    line = re.sub(r"cluster (balance|drain).*", rf"\g<0> {' '.join(balancing.AGREED)}", line)
-    line = line.replace("ottla cluster", "ottla cluster --bootstrap-server localhost:9092")
-    line = line.replace("localhost:9092", cluster.bootstrap).replace("ottla ", f"{settings.OTTLA_BIN} ")
-    return ["bash", "-c", line]
-
-
-@contextmanager
-def running(cluster, line: str) -> Iterator:
-    """Runs a command, which must succeed after the `with` block. Yields a function that returns its output."""
-    output = cluster.directory / "recipe.out"
-    with output.open("w") as out:
-        process = subprocess.Popen(shell(cluster, line), stdout=out, stderr=out, process_group=0)
-    try:
-        yield output.read_text
-        assert process.wait(timeout=settings.PATIENCE) == 0
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        print(line, output.read_text()[-3000:], sep="\n")
-
-
-def run(cluster, line: str) -> None:
-    with running(cluster, line):
-        pass
 
 
 def start(node, line: str) -> None:
@@ -140,17 +98,8 @@ def test_replaces_a_disk_when_page_is_followed(four, lost):
     balancing.check_records(four)
 
 
-def restart(cluster) -> None:
-    may_stop, caught_up = recipe("Restart a cluster")
-    for node in cluster.nodes.values():
-        run(cluster, may_stop.replace("can-stop 1", f"can-stop {node.number}"))
-        assert node.terminate() == 0
-        start_again(node)
-        run(cluster, caught_up)
-
-
 @pytest.mark.long
-def test_restarts_and_upgrades_when_page_is_followed(new_cluster):
+def test_restarts_and_raises_levels_when_page_is_followed(new_cluster):
     cluster = new_cluster("3", overrides=balancing.PROPERTIES, release="4.3").start()
     make_topic(cluster, "numbers", 3)
 
@@ -163,7 +112,8 @@ def test_restarts_and_upgrades_when_page_is_followed(new_cluster):
     try:
         until("the load", load.begun)
         with balance.Watch(cluster) as watch:
-            restart(cluster)
+            for node in cluster.nodes.values():
+                restart(node)
         [raise_levels] = recipe("Upgrade a cluster")
         run(cluster, raise_levels)
         until("a higher metadata version", lambda: level() > before)
