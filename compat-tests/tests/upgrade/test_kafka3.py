@@ -1,0 +1,131 @@
+"""Ottla takes the place of Kafka 3 and gives it back, by the steps of docs/migration.md."""
+
+import shutil
+
+import pytest
+
+from harness.checks import takeover
+from harness.nodes import kafka3, view
+from harness.nodes.cluster import Node
+from harness.waiting import until
+from harness.wire.connection import Connection
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="Ottla and Kafka 3 take turns"),
+    pytest.mark.long,
+    pytest.mark.heavy,
+    pytest.mark.timeout(1800),
+]
+UNSUPPORTED_VERSION = 35
+
+
+def started(new_cluster, layout: str, version: str):
+    """Returns a cluster of Kafka with its first contents. Each node passes the check while it runs."""
+    cluster = new_cluster(layout, kind="kafka", version=kafka3.installed(version), overrides=takeover.PROPERTIES)
+    contents = takeover.Contents(cluster)
+    cluster.start()
+    contents.turn()
+    for node in cluster.nodes.values():
+        errors, warnings = kafka3.check_data(node)
+        assert not errors
+        for key in takeover.OUTDATED_OF_TOPIC | takeover.OUTDATED_OF_BROKERS:
+            assert any(f"The stored value of {key} for" in line for line in warnings), warnings
+        assert any("The quorum has 3 voters" in line for line in warnings) == (layout == "3")
+    return cluster, contents
+
+
+def replace(node: Node, kind: str) -> None:
+    """Stops a node, and starts the other kind with the same file."""
+    node.terminate()
+    node.become(kind, node.version).start()
+
+
+def upgrade(node: Node, *arguments: str):
+    return kafka3.ottla("kafka-features", "--bootstrap-server", node.bootstrap, "upgrade", *arguments)
+
+
+@pytest.mark.parametrize("version", [kafka3.NEWEST, kafka3.OLDEST])
+def test_one_node_changes_hands_three_times(new_cluster, version):
+    cluster, contents = started(new_cluster, "1", version)
+    node = cluster.nodes[1]
+    levels = kafka3.features(node)
+    for kind in ("ottla", "kafka", "ottla"):
+        replace(node, kind)
+        contents.turn()
+        assert kafka3.features(node) == levels
+        if kind == "ottla":
+            # Kafka 3 could not read the records of such a group.
+            joining = {"GroupId": "new", "MemberId": "m", "RebalanceTimeoutMs": 9000, "TopicPartitions": []}
+            answer = Connection(node).ask("ConsumerGroupHeartbeat", 1, joining | {"SubscribedTopicNames": ["plain"]})
+            assert answer["ErrorCode"] == UNSUPPORTED_VERSION
+        if kind == "ottla" and version == kafka3.OLDEST:
+            assert upgrade(node, "--feature", "kraft.version=1").returncode == 1
+
+
+def test_nodes_change_one_by_one_with_a_single_controller(new_cluster):
+    cluster, contents = started(new_cluster, "1+2", kafka3.NEWEST)
+    controller, first, second = cluster.nodes.values()
+    levels = kafka3.features(first)
+    for kind, nodes in (("ottla", [first]), ("ottla", [second, controller]), ("kafka", [controller, second, first])):
+        for node in nodes:
+            replace(node, kind)
+            view.until_whole(cluster, "plain", takeover.PARTITIONS)
+        contents.turn()
+        assert kafka3.features(first) == levels
+
+
+def test_brokers_of_kafka_3_7_change_together(new_cluster):
+    """Ottla's followers need Fetch 17, which Kafka has since 3.9."""
+    cluster, contents = started(new_cluster, "1+2", kafka3.OLDEST)
+    for kind in ("ottla", "kafka"):
+        for node in cluster.brokers:
+            node.terminate()
+            node.become(kind, kafka3.OLDEST)
+        cluster.start()
+        replace(cluster.nodes[1], kind)
+        contents.turn()
+
+
+def test_three_controllers_change_in_a_pause(new_cluster):
+    """The numbers are those of the manual's steps."""
+    cluster, contents = started(new_cluster, "3", kafka3.NEWEST)
+    # 1
+    status = kafka3.ottla("kafka-metadata-quorum", "--bootstrap-server", cluster.bootstrap, "describe", "--status")
+    leader = cluster.nodes[int(status.stdout.partition("LeaderId:")[2].split()[0])]
+    others = [node for node in cluster.nodes.values() if node is not leader]
+    for node in others:
+        node.terminate()
+    leader.kill()
+    # 2
+    address = f"{leader.host}:{leader.controller_port}"
+    leader.overrides["controller.quorum.voters"] = f"{leader.number}@{address}"
+    leader.configure()
+    leader.become("ottla").start()
+    # 3
+    done = upgrade(leader, "--feature", "kraft.version=1")
+    assert done.returncode == 0, done.stdout + done.stderr
+    # 4
+    for node in others:
+        for directory in node.data.glob("__cluster_metadata-*"):
+            shutil.rmtree(directory)
+        node.overrides |= {
+            "controller.quorum.voters": None,
+            "controller.quorum.bootstrap.servers": address,
+            "controller.quorum.auto.join.enable": "true",
+        }
+        node.configure()
+        node.become("ottla").start()
+    until("three voters", lambda: (seen := view.newest_quorum(cluster)) and len(seen.voters) == 3)
+    # 5
+    for node in cluster.nodes.values():
+        everybody = cluster.bootstrap_controllers
+        node.overrides |= {"controller.quorum.voters": None, "controller.quorum.bootstrap.servers": everybody}
+        node.configure()
+    contents.turn()
+
+    cluster.stop()
+    for node in cluster.nodes.values():
+        node.become("kafka", kafka3.NEWEST)
+    cluster.start()
+    contents.turn()
+    assert len(until("the quorum", lambda: view.newest_quorum(cluster)).voters) == 3
