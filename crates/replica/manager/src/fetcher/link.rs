@@ -17,7 +17,7 @@ pub struct LinkError(pub String);
 
 /// A connection to a broker. It opens with the first request.
 pub trait LeaderLink: Send + Sync + 'static {
-    /// Sends Fetch, version 17 or 18. The records of the response are slices of its frame.
+    /// Sends Fetch, version 16 (Kafka 3.7) to 18. The records of the response are slices of its frame.
     fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LinkError>>;
 
     /// Sends ListOffsets, version 4 to 11.
@@ -56,7 +56,7 @@ impl From<PeerError> for LinkError {
 
 impl LeaderLink for Peer {
     fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LinkError>> {
-        Box::pin(async move { Ok(self.ask(17..=18, |_| request).await?.1) })
+        Box::pin(async move { Ok(self.ask(16..=18, |_| request).await?.1) })
     }
 
     fn list_offsets(
