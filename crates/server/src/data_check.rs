@@ -79,7 +79,9 @@ fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
     let filled = |key| loaded.settings.get(key).filter(|setting| !setting.text.trim().is_empty());
     let migration = filled("zookeeper.metadata.migration.enable");
     let mut lines = Vec::new();
-    if let Some(connect) = filled("zookeeper.connect").filter(|_| filled("process.roles").is_none()) {
+    if let Some(connect) = filled("zookeeper.connect")
+        && filled("process.roles").is_none()
+    {
         let origin = &connect.origin;
         lines.push(format!("{origin}: this broker keeps its metadata in ZooKeeper. Follow {MIGRATE}"));
         errors.retain(
