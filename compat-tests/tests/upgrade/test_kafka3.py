@@ -16,6 +16,7 @@ pytestmark = [
     pytest.mark.heavy,
     pytest.mark.timeout(1800),
 ]
+each_version = pytest.mark.parametrize("version", [kafka3.NEWEST, kafka3.OLDEST])
 UNSUPPORTED_VERSION = 35
 
 
@@ -44,7 +45,7 @@ def upgrade(node: Node, *arguments: str):
     return kafka3.ottla("kafka-features", "--bootstrap-server", node.bootstrap, "upgrade", *arguments)
 
 
-@pytest.mark.parametrize("version", [kafka3.NEWEST, kafka3.OLDEST])
+@each_version
 def test_one_node_changes_hands_three_times(new_cluster, version):
     cluster, contents = started(new_cluster, "1", version)
     node = cluster.nodes[1]
@@ -62,8 +63,9 @@ def test_one_node_changes_hands_three_times(new_cluster, version):
             assert upgrade(node, "--feature", "kraft.version=1").returncode == 1
 
 
-def test_nodes_change_one_by_one_with_a_single_controller(new_cluster):
-    cluster, contents = started(new_cluster, "1+2", kafka3.NEWEST)
+@each_version
+def test_nodes_change_one_by_one_with_a_single_controller(new_cluster, version):
+    cluster, contents = started(new_cluster, "1+2", version)
     controller, first, second = cluster.nodes.values()
     levels = kafka3.features(first)
     for kind, nodes in (("ottla", [first]), ("ottla", [second, controller]), ("kafka", [controller, second, first])):
@@ -72,18 +74,6 @@ def test_nodes_change_one_by_one_with_a_single_controller(new_cluster):
             view.until_whole(cluster, "plain", takeover.PARTITIONS)
         contents.turn()
         assert kafka3.features(first) == levels
-
-
-def test_brokers_of_kafka_3_7_change_together(new_cluster):
-    """Ottla's followers need Fetch 17, which Kafka has since 3.9."""
-    cluster, contents = started(new_cluster, "1+2", kafka3.OLDEST)
-    for kind in ("ottla", "kafka"):
-        for node in cluster.brokers:
-            node.terminate()
-            node.become(kind, kafka3.OLDEST)
-        cluster.start()
-        replace(cluster.nodes[1], kind)
-        contents.turn()
 
 
 def test_three_controllers_change_in_a_pause(new_cluster):
