@@ -191,6 +191,7 @@ impl Machine for Controller {
 
     fn paused(state: &State, soft: &mut SoftState, now: Millis, ms: i64) {
         soft.extend_sessions(state, now, ms);
+        soft.recovery.extend_waits(now, ms);
     }
 
     fn deadline(soft: &SoftState) -> Option<Millis> {

@@ -90,6 +90,13 @@ impl Recovery {
             && times.is_some_and(|(crashed, seen)| crashed.0.abs_diff(seen.0) <= ms.unsigned_abs())
     }
 
+    /// Extends the waits for absent replicas by a pause of the controller, in which no report could arrive.
+    pub(crate) fn extend_waits(&mut self, now: Millis, ms: i64) {
+        for (_, since) in self.waiting.values_mut() {
+            *since = since.plus(ms).min(now);
+        }
+    }
+
     /// Forgets the reports of a process that has ended.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.reports.remove(&node);

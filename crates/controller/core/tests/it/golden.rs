@@ -385,6 +385,12 @@ impl goldenscript::Runner for Runner {
                 }
                 return Ok(out);
             }
+            "pause" => {
+                let ms = args.next_pos().map_or(Ok(0), str::parse)?;
+                self.now = self.now.plus(ms);
+                Controller::paused(&self.state, &mut self.soft, self.now, ms);
+                return Ok(out);
+            }
             "configured" => {
                 // Sets keys as if the node had been started with them.
                 let mut settings = Settings::clone(&self.state.settings);
