@@ -9,15 +9,22 @@ use ottla_codec::{
 use ottla_controller_core::{Answer, Command, Controller, SoftState, State};
 use ottla_metadata::Fact;
 use ottla_state_machine::{Ctx, Decision, Machine, Token};
-use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicId};
+use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicId, TopicPartitionId};
 
-use crate::PlantedFault;
+use crate::{PlantedFault, quorum::reported};
 
 thread_local! {
     /// The planted fault. It is thread-local, because the functions of [`Machine`] have no `self`. Each
     /// simulation runs on one thread.
     static PLANTED: Cell<Option<PlantedFault>> = const { Cell::new(None) };
     static RECORDS: RefCell<Vec<Fact>> = const { RefCell::new(Vec::new()) };
+    static LATE_REPORTS: RefCell<Vec<TopicPartitionId>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Takes the partitions whose election was decided before the last heartbeat brought a report about them.
+/// That election need not be committed yet.
+pub(crate) fn take_late_reports() -> Vec<TopicPartitionId> {
+    LATE_REPORTS.take()
 }
 
 /// Takes the records that were decided since the last call.
@@ -56,6 +63,12 @@ impl Machine for Faulty {
             (Command::AlterPartition(request), Some(PlantedFault::FencedIntoIsr)) => Some(request.clone()),
             _ => None,
         };
+        if let Command::BrokerHeartbeat(request) = &command {
+            let has_leader = |tp: &TopicPartitionId| {
+                state.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.has_leader())
+            };
+            LATE_REPORTS.set(reported(request).into_iter().map(|(tp, _)| tp).filter(has_leader).collect());
+        }
         let decision = Controller::decide(state, soft, ctx, from, command);
         if PLANTED.get() == Some(PlantedFault::ApplyUncommitted) {
             RECORDS.set(decision.records.clone());

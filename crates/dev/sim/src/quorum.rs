@@ -339,6 +339,24 @@ impl Controller {
         self.core.leader()
     }
 
+    /// Passes a command to the core. Notes the reports of a heartbeat, unless they come after their election.
+    fn command(&mut self, env: &mut Env<'_>, sender: (Addr, u64), command: Command) {
+        let mut reports = Vec::new();
+        if let Command::BrokerHeartbeat(request) = &command {
+            self.heard.insert(request.broker_id.0, request.broker_epoch);
+            reports.extend(reported(request).into_iter().map(|report| (request.broker_epoch, report)));
+        }
+        let token = Token(env.id());
+        self.asked.insert(token, sender);
+        env.with_ctx(|ctx| self.core.command(token, command, ctx));
+        let late = machine::take_late_reports();
+        for (broker_epoch, (tp, epoch)) in reports {
+            if !late.contains(&tp) {
+                env.note(Note::Reported { broker_epoch, tp, epoch });
+            }
+        }
+    }
+
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, disk: &mut Disk, from: Addr, message: Message) {
         match message {
             Message::Raft(directory, message) => {
@@ -358,15 +376,7 @@ impl Controller {
                 env.with_ctx(|ctx| self.core.change_voters(token, *change, ctx));
             }
             Message::Command { id, command } => {
-                if let Command::BrokerHeartbeat(request) = &*command {
-                    self.heard.insert(request.broker_id.0, request.broker_epoch);
-                    for (tp, epoch) in reported(request) {
-                        env.note(Note::Reported { broker_epoch: request.broker_epoch, tp, epoch });
-                    }
-                }
-                let token = Token(env.id());
-                self.asked.insert(token, (from, id));
-                env.with_ctx(|ctx| self.core.command(token, *command, ctx));
+                self.command(env, (from, id), *command);
                 if env.has(PlantedFault::ApplyUncommitted) {
                     self.publish_early(env, disk);
                 }

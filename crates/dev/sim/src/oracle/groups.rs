@@ -112,7 +112,7 @@ impl Groups {
             self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
         let knows_latest =
             sender == CoordinatorRole::Present || (stable && sender == CoordinatorRole::Replaced);
-        let oldest = history.iter().rposition(|(at, _)| *at <= asked).filter(|_| knows_latest);
+        let oldest = if knows_latest { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
         if self.lost_at.is_some_and(|lost_at| oldest.is_none_or(|oldest| history[oldest].0 <= lost_at))
             || oldest.is_some_and(|oldest| self.doubtful.contains(&history[oldest].0))
         {
