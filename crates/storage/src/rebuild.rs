@@ -171,8 +171,10 @@ impl<'a> Rebuild<'a> {
                 self.findings.restored.replaced.add(base, &path)?;
                 self.stale = true;
             } else {
-                // Only a checkpoint tells a restored file from the remains of a truncation.
-                let may_meet_restored = self.checkpoint.is_none()
+                // Only a checkpoint tells a restored file from the remains of a truncation. Nobody restores
+                // single files of the metadata log.
+                let is_metadata = &*self.partition.topic == METADATA_TOPIC;
+                let may_meet_restored = (self.checkpoint.is_none() && !is_metadata)
                     || self.is_restored(base, size)
                     || self.findings.restored.ends_at(self.log_end);
                 let segment = self.add_segment(base, size, next_base)?;
@@ -198,7 +200,8 @@ impl<'a> Rebuild<'a> {
             && let Some(other) = earlier.iter().find(|other| segment.base < other.end)
         {
             let what = format!(
-                "overlaps {}. Stop the broker, and move one of the two files away, usually the restored one",
+                "overlaps {}. Stop the broker, and move one of the two files away, usually the restored one. \
+                 If you have restored nothing, move this file and all later ones",
                 self.path(other.base).display()
             );
             return Err(Fault::Overlap { path: self.path(segment.base), what });
