@@ -35,15 +35,16 @@ def sealed(name: object, body: bytes) -> bytes:
 def make_newer(store: Path, path: Path) -> str:
     """Gives an object the format 2. Returns the refusal."""
     name, before = path.relative_to(store), path.read_bytes()
+    newer = b'{"format":2,"formatCopy":2}'
     match name.parts[0]:
         case "ottla-backup":
             after = sealed(path.name, b"\2" + before[1:-4])
         case "ottla-logs":
             after = sealed(name, before[:-5] + b"\2")
         case "ottla-topics":
-            after = b'{"crc32c":%d,"topic":{"format":2}}' % crc32c.crc32c(b'{"format":2}')
+            after = b'{"crc32c":%d,"topic":%s}' % (crc32c.crc32c(newer), newer)
         case "ottla-owner":
-            after = b'{"format":2}'
+            after = newer
         case _:
             after = json.dumps(json.loads(before) | {"version": "2"}).encode()
     path.write_bytes(after)

@@ -159,7 +159,7 @@ mod tests {
             changed[at] ^= 3;
             assert_eq!(Description::check_format("", &changed), Ok(()), "damage of byte {at} is not newer");
         }
-        assert!(Description::check_format("", &with_checksum(br#"{"format":2}"#)).is_err());
+        assert!(Description::check_format("", &with_checksum(br#"{"format":2,"formatCopy":2}"#)).is_err());
     }
 
     #[test]

@@ -20,15 +20,20 @@ pub(crate) fn check(name: &str, found: u32, known: u32) -> Result<(), String> {
     ))
 }
 
-/// Returns the JSON of a struct, with the number of the format as its first field.
+/// Returns the JSON of a struct, with the number of the format in its first two fields.
+///
+/// Claims and heartbeats have no checksum. With one field, a flipped bit could pass for a newer format.
 pub(crate) fn numbered_json<T: Serialize>(fields: &T) -> Bytes {
     #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
     struct Numbered<'a, T> {
         format: u32,
+        format_copy: u32,
         #[serde(flatten)]
         fields: &'a T,
     }
-    serde_json::to_vec(&Numbered { format: JSON_FORMAT, fields }).expect("all keys are texts").into()
+    let numbered = Numbered { format: JSON_FORMAT, format_copy: JSON_FORMAT, fields };
+    serde_json::to_vec(&numbered).expect("all keys are texts").into()
 }
 
 /// Checks the number of the claim or heartbeat `name`. JSON without a number has format 1.
@@ -37,10 +42,13 @@ pub(crate) fn numbered_json<T: Serialize>(fields: &T) -> Bytes {
 /// A text with the remedy, if the format is newer. Damage is no error.
 pub fn check_json(name: &str, json: &[u8]) -> Result<(), String> {
     #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
     struct Number {
         format: u32,
+        format_copy: u32,
     }
-    serde_json::from_slice(json).map_or(Ok(()), |Number { format }| check(name, format, JSON_FORMAT))
+    let found = serde_json::from_slice::<Number>(json).map(|it| it.format.min(it.format_copy));
+    found.map_or(Ok(()), |found| check(name, found, JSON_FORMAT))
 }
 
 #[cfg(test)]
@@ -52,9 +60,20 @@ mod tests {
         for usable_or_damaged in [r#"{"format":1}"#, r#"{"parent":2}"#, r#"{"format":2"#, ""] {
             assert_eq!(check_json("claim-1", usable_or_damaged.as_bytes()), Ok(()), "{usable_or_damaged}");
         }
-        let refusal = check_json("claim-1", br#"{"owner":[],"format":2}"#).expect_err("is newer");
+        let newer = br#"{"owner":[],"format":2,"formatCopy":2}"#;
+        let refusal = check_json("claim-1", newer).expect_err("is newer");
         assert!(
             refusal.starts_with("claim-1 has format 2, but this version of Ottla reads formats up to 1.")
         );
+    }
+
+    #[test]
+    fn finds_no_newer_format_when_one_bit_has_flipped() {
+        let json = numbered_json(&serde_json::json!({ "parent": 2 }));
+        for bit in 0..json.len() * 8 {
+            let mut damaged = json.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(check_json("claim-1", &damaged), Ok(()), "bit {bit}");
+        }
     }
 }

@@ -194,10 +194,15 @@ impl Leader {
             return Ok(());
         }
         self.tip = Tip::of(&newest.chain);
-        let obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
+        let mut obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
         for series in &all {
-            if obsolete.iter().any(|chunk| chunk.series == series.id) {
-                check_format(bucket, self.replica.id(), series).await?;
+            // An old series that cannot be read must not stop the backup of new records.
+            if obsolete.iter().any(|chunk| chunk.series == series.id)
+                && let Err(why) = check_format(bucket, self.replica.id(), series).await
+            {
+                warn!("Old chunks of the backup of {} stay in the bucket: {why}", self.replica.name());
+                parts.counts.errors.add(1);
+                obsolete.retain(|chunk| chunk.series != series.id);
             }
         }
         self.obsolete = obsolete;

@@ -99,7 +99,7 @@ impl Round<'_> {
         match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => name.check_format(&path, &object),
             Err(error) if error.is_missing || error.has_wrong_size => Ok(()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(format!("{error}. If the store can never return {path}, delete that object")),
         }
     }
 

@@ -34,10 +34,11 @@ fn parses_only_its_own_names() {
 
 #[test]
 fn keeps_format_of_claim() {
-    let json = br#"{"format":1,"clusterId":"one","incarnation":"AAAAAAAAAAAAAAAAAAAABw","parent":2}"#;
+    let json =
+        br#"{"format":1,"formatCopy":1,"clusterId":"one","incarnation":"AAAAAAAAAAAAAAAAAAAABw","parent":2}"#;
     let claim = Claim { identity: identity(7), parent: Some(2) };
     assert_eq!(claim.encode()[..], json[..]);
-    assert_eq!(Claim::decode(&[b"{", &json[12..]].concat()).as_ref(), Some(&claim), "without a number");
+    assert_eq!(Claim::decode(&[b"{", &json[27..]].concat()).as_ref(), Some(&claim), "without a number");
     assert_eq!(Claim::decode(json), Some(claim));
     assert_eq!(Claim::decode(&json[..30]), None);
 }
