@@ -7,7 +7,7 @@ use ottla_replica_core::{BatchInfo, Marker, ProducerTable, TransactionEnd};
 use ottla_storage::{
     Collect, DirOptions, Fault, Loader, Log, LogConfig, LogDir, PartitionLoader, SegmentRewrite, Transfers,
 };
-use ottla_types::{Millis, Offset, TopicId, TopicPartition};
+use ottla_types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::support::{STORE, TestDir, partition, simple, topic_id};
 
@@ -398,4 +398,19 @@ fn keeps_all_files_when_a_restored_one_overlaps() {
             assert_eq!(case.run(), "a0 b0 c0 d0", "{offsets:?}, {has_store}");
         }
     }
+}
+
+/// A power cut can bring back a file that a truncation has removed.
+#[test]
+fn cuts_metadata_log_when_a_file_overlaps_without_store() {
+    let case = Case::new(&["_ _", "_ _"]);
+    let metadata = TopicPartition::new(METADATA_TOPIC, 0);
+    let path = case.files.path().join(metadata.to_string());
+    fs::rename(case.files.path().join("topic-0"), &path).expect("renames");
+    fs::write(path.join(format!("{:020}.log", 1)), build("_", 1).to_bytes()).expect("writes");
+    fs::remove_dir_all(case.files.path().join(STORE)).expect("removes");
+    let collect = Collect::default();
+    let dir = case.files.open(DirOptions::default());
+    dir.open_log(&metadata, topic_id(), collect.begin(&metadata, topic_id())).expect("opens");
+    assert_eq!(collect.into_logs()[0].log_end(), 2);
 }
