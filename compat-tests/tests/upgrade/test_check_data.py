@@ -1,6 +1,8 @@
 """`ottla --check-data` lists all that stands in the way of a start. Each call also proves that no file changes."""
 
 import os
+import random
+import shutil
 import subprocess
 from contextlib import contextmanager
 
@@ -26,6 +28,7 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     errors, _ = check_data(node)
     assert has_each(errors, "is not formatted"), errors
     rdkafka.create_topic(node.start().bootstrap, "orders")
+    rdkafka.produce(node.bootstrap, "orders", [{"value": "x" * 200}])
     assert check_data(node) == ([], [])
     other = node.directory / "other"
     other.mkdir()
@@ -51,6 +54,32 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     os.truncate(segment, segment.stat().st_size - 1)
     errors, warnings = check_data(node, "--override=node.id=2", "--override=controller.quorum.voters=2@localhost:1")
     assert has_each(errors, "Invalid node.id") and has_each(warnings, "no intact batch follows"), errors + warnings
+
+    def finds(*texts: str) -> None:
+        errors, warnings = check_data(node)
+        assert has_each(errors, *texts) and not warnings, errors + warnings
+
+    junk = random.Random(1).randbytes(1000)
+    segment.write_bytes(junk)
+    finds(f"{segment} is damaged at byte 0")
+    for directory in node.data.glob("__cluster_metadata-*"):
+        shutil.rmtree(directory)
+    finds("as strays")
+    # Only the last segment may have a torn end.
+    first = node.segments("orders")[0]
+    first.write_bytes(first.read_bytes()[:100])
+    finds("as strays")
+    last = first.with_name(f"{1:020}.log")
+    last.write_bytes(junk)
+    first.with_name("partition.metadata").write_bytes(junk)
+    finds("as strays", f"{first} is damaged", f"{last} is damaged", "partition.metadata has no topic id")
+    fifos = (last, node.data / "meta.properties")
+    for path in fifos:
+        path.unlink()
+        os.mkfifo(path)
+    finds(*(f"{path} is not a regular file" for path in fifos))
+    for path in fifos:
+        path.unlink()
 
 
 def test_refuses_dynamic_quorum_before_metadata_of_3_9(new_cluster):

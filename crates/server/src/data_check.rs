@@ -12,12 +12,14 @@ use ottla_storage::{
 };
 use ottla_types::{Clock, METADATA_TOPIC};
 
+use self::damage::Rest;
 use crate::{
     cli::{self, ServeArgs},
     security::Security,
     storage_tool,
 };
 
+mod damage;
 mod metadata;
 
 /// Keys that a broker with ZooKeeper lacks. Setting them by hand would be the wrong remedy.
@@ -57,13 +59,18 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
     let fixed = &loaded.broker;
     let mut found = Findings { errors: config_errors(&loaded, errors), warnings: loaded.warnings.clone() };
     found.note(fixed.memory.check());
-    found.note(cli::check_security(&loaded, environment, clock, true));
     found.note(cli::check_store(&loaded));
     let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
-    found.errors.extend(storage_tool::identity_problems(fixed, args.formats_at_start(), cluster_id));
-    let current = metadata::check(fixed, &mut found);
-    found.note(Security::new(&current, fixed, clock));
-    let logs = check_segments(fixed, &mut found);
+    let special = damage::special_files(fixed);
+    let mut logs = 0;
+    if special.is_empty() {
+        found.note(cli::check_security(&loaded, environment, clock, true));
+        found.errors.extend(storage_tool::identity_problems(fixed, args.formats_at_start(), cluster_id));
+        let current = metadata::check(fixed, &mut found);
+        found.note(Security::new(&current, fixed, clock));
+        logs = check_segments(fixed, &mut found);
+    }
+    found.errors.extend(special);
 
     let Findings { errors, warnings } = found;
     let mut text = String::new();
@@ -95,13 +102,14 @@ fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
     lines
 }
 
-/// Looks for old message formats in all logs. Returns the number of logs.
+/// Looks for damage and old message formats in all logs. Returns the number of logs.
 fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     let mut logs = Vec::new();
     for dir in config.dirs.log_dirs.iter().map(Path::new) {
         let partitions = found.note(survey::list_logs(dir)).unwrap_or_default();
         for partition in partitions.iter().filter(|partition| &*partition.topic != METADATA_TOPIC) {
             let path = dir.join(partition.to_string());
+            found.note(damage::check_topic_id(&path));
             logs.extend(found.note(survey::list_segments(&path)).map(|segments| (path, segments)));
         }
     }
@@ -109,7 +117,8 @@ fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     let total = logs.iter().flat_map(|(_, segments)| segments).map(|segment| segment.size).sum();
     let bar = ProgressBar::new(total).with_style(style.expect("the template is valid"));
     for (path, segments) in &logs {
-        let Some(last) = found.note(last_with_old_format(segments, &bar)).flatten() else { continue };
+        let read = read_log(segments, &bar, &mut found.errors);
+        let Some(last) = found.note(read).flatten() else { continue };
         let records = match segments.get(last + 1) {
             Some(next) => format!("this partition's records before offset {}", next.base),
             None => "all records of this partition".to_owned(),
@@ -124,12 +133,19 @@ fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     logs.len()
 }
 
-/// Returns the position of the newest segment that has a message of an old format.
-fn last_with_old_format(segments: &[SegmentFile], bar: &ProgressBar) -> Result<Option<usize>, Fault> {
+/// Adds damage to `errors`. Returns the position of the newest segment that has a message of an old format.
+fn read_log(
+    segments: &[SegmentFile],
+    bar: &ProgressBar,
+    errors: &mut Vec<String>,
+) -> Result<Option<usize>, Fault> {
     let mut last = None;
     for (at, segment) in segments.iter().enumerate() {
-        if segment.has_old_format()? {
+        let rest = damage::read(segment, at + 1 == segments.len(), &mut drop)?;
+        if rest != Rest::Nothing && segment.has_old_format()? {
             last = Some(at);
+        } else if let Rest::Damaged(position) = rest {
+            errors.push(damage::describe(segment, position));
         }
         bar.inc(segment.size);
     }

@@ -10,7 +10,10 @@ use ottla_records::Batch;
 use ottla_storage::survey;
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 
-use super::Findings;
+use super::{
+    Findings,
+    damage::{self, Rest},
+};
 use crate::{dynamic_values, quorum::initial_voters::is_only_voter};
 
 /// The metadata after the records that were read.
@@ -27,11 +30,19 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     let dir = Path::new(&fixed.dirs.metadata_log_dir).join(name);
     let mut replayed = Replayed::default();
-    let read = replayed.read(&dir).map_err(|fault| format!("{}: {fault}", dir.display()));
-    if found.note(read) == Some(false) {
+    let read = replayed.read(&dir, &mut found.errors).map_err(|fault| format!("{}: {fault}", dir.display()));
+    let rest = found.note(read);
+    if rest == Some(Rest::Nothing) && replayed.end == 0 && is_only_voter(fixed) && has_partitions(fixed) {
+        found.errors.push(format!(
+            "The metadata log in {} is missing or empty, so the start would rename all partitions as strays. \
+             Restore or mount it",
+            dir.display()
+        ));
+    }
+    if rest == Some(Rest::Torn) {
         found.warnings.push(format!(
             "The metadata in {} was checked only up to offset {}, because no intact batch follows. If the \
-             node runs, repeat the check. Otherwise, start and stop it once",
+             node runs, repeat the check. Otherwise, copy the directory first: a start cuts off the rest",
             dir.display(),
             replayed.end
         ));
@@ -50,26 +61,36 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
     current
 }
 
+/// True if a log directory has a partition of a topic.
+fn has_partitions(config: &BrokerConfig) -> bool {
+    let lists = config.dirs.log_dirs.iter().filter_map(|dir| survey::list_logs(Path::new(dir)).ok());
+    lists.flatten().any(|log| &*log.topic != METADATA_TOPIC)
+}
+
 impl Replayed {
-    /// Reads the newest snapshot and the records after it. Returns false if the log ends with a broken batch.
-    fn read(&mut self, dir: &Path) -> Result<bool, RaftError> {
+    /// Reads the newest snapshot and the records after it. Stops at damage, and adds it to `errors`.
+    fn read(&mut self, dir: &Path, errors: &mut Vec<String>) -> Result<Rest, RaftError> {
         if let Some(id) = checkpoint::newest(dir)? {
             checkpoint::read(dir, id)?.iter().try_for_each(|batch| self.apply(batch))?;
             self.end = id.end_offset;
         }
         let segments = survey::list_segments(dir)?;
         let first = segments.iter().rposition(|segment| segment.base <= self.end).unwrap_or(0);
-        let mut is_whole = true;
-        for segment in &segments[first..] {
+        let mut rest = Rest::Nothing;
+        for (at, segment) in segments.iter().enumerate().skip(first) {
             let mut applied = Ok(());
-            is_whole = segment.read(&mut |batch| {
+            rest = damage::read(segment, at + 1 == segments.len(), &mut |batch| {
                 if applied.is_ok() {
                     applied = self.follow(&batch);
                 }
             })?;
             applied?;
+            if let Rest::Damaged(position) = rest {
+                errors.push(damage::describe(segment, position));
+                break;
+            }
         }
-        Ok(is_whole)
+        Ok(rest)
     }
 
     /// Applies a batch of the log, unless the snapshot has it.

@@ -1,0 +1,95 @@
+//! Finds damaged files, and files whose reading would never end.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt as _,
+    path::Path,
+};
+
+use ottla_config::BrokerConfig;
+use ottla_records::{Batch, BatchHeader};
+use ottla_storage::{
+    Fault,
+    survey::{self, SegmentFile},
+};
+use ottla_types::TopicId;
+
+/// What follows the intact batches of a segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rest {
+    Nothing,
+    /// An unfinished write at the end of the log. That is normal while a node runs, and after a crash.
+    Torn,
+    /// Other bytes, from this position on.
+    Damaged(u64),
+}
+
+/// Returns a line for each FIFO, socket or device in place of a file. Later checks report unreadable places.
+pub(super) fn special_files(config: &BrokerConfig) -> Vec<String> {
+    let mut paths = Vec::new();
+    for dir in config.dirs.log_dirs.iter().chain([&config.dirs.metadata_log_dir]).map(Path::new) {
+        paths.push(dir.join("meta.properties"));
+        for log in survey::list_logs(dir).unwrap_or_default() {
+            let entries = fs::read_dir(dir.join(log.to_string())).into_iter().flatten().flatten();
+            paths.extend(entries.map(|entry| entry.path()));
+        }
+    }
+    paths.retain(|path| fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()));
+    paths.sort();
+    paths.dedup();
+    let remedy = "Restore or remove it, and repeat the check: no log was read";
+    paths.iter().map(|path| format!("{} is not a regular file. {remedy}", path.display())).collect()
+}
+
+/// Checks `partition.metadata` in the directory of a log. The start replaces a missing or blank file.
+pub(super) fn check_topic_id(log: &Path) -> Result<(), String> {
+    let path = log.join("partition.metadata");
+    let bytes = match fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    let id = text.lines().find_map(|line| line.strip_prefix("topic_id:"));
+    let has_id = id.and_then(|id| id.trim().parse::<TopicId>().ok()).is_some_and(|id| !id.is_zero());
+    if has_id || text.chars().all(|c| c == '\0' || c.is_whitespace()) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} has no topic id, so the partition may stay offline. While the node is stopped, remove this file to \
+         assign the log to the topic of that name",
+        path.display()
+    ))
+}
+
+/// Passes the intact batches to `visit`. Only the last segment of a log may be torn.
+pub(super) fn read(listed: &SegmentFile, is_last: bool, visit: &mut dyn FnMut(Batch)) -> Result<Rest, Fault> {
+    // Compaction may have replaced the file since it was listed.
+    let size = fs::metadata(&listed.path).map_or(listed.size, |file| file.len());
+    let mut position = 0;
+    let is_whole = SegmentFile { size, ..listed.clone() }.read(&mut |batch| {
+        position += batch.header.size_in_bytes() as u64;
+        visit(batch);
+    })?;
+    if is_whole {
+        return Ok(Rest::Nothing);
+    }
+    // Zeros are preallocated space.
+    let mut head = [0; BatchHeader::LEN];
+    let is_short = File::open(&listed.path).and_then(|file| file.read_exact_at(&mut head, position)).is_err();
+    let offsets = listed.base..=listed.base.saturating_add(i32::MAX.into());
+    let is_cut = BatchHeader::parse(&head)
+        .is_ok_and(|it| offsets.contains(&it.base_offset) && position + it.size_in_bytes() as u64 > size);
+    let is_torn = is_last && (is_short || is_cut || head == [0; BatchHeader::LEN]);
+    Ok(if is_torn { Rest::Torn } else { Rest::Damaged(position) })
+}
+
+/// Returns the finding for [`Rest::Damaged`].
+pub(super) fn describe(segment: &SegmentFile, position: u64) -> String {
+    format!(
+        "{} is damaged at byte {position}, so a start can lose records. Copy the directory first. Then restore \
+         it from a backup or another replica",
+        segment.path.display()
+    )
+}
