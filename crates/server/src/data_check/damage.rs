@@ -15,7 +15,7 @@ use ottla_storage::{
 };
 use ottla_types::TopicId;
 
-/// What follows the intact batches of a segment.
+/// The bytes after the intact batches of a segment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rest {
     Nothing,
