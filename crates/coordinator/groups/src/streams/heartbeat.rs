@@ -121,6 +121,9 @@ impl StreamsGroup {
         let before = self.profiles.get(id).cloned();
         self.update(turn, &beat.member, |process| beat.update(process));
         let profile = self.profiles[id].clone();
+        if beat.member.joins() {
+            self.drop_blocked(turn, id);
+        }
         // A static member may come back from another host without a rebalance.
         let needs_epoch = before.as_ref().is_none_or(|before| match beat.member.instance_id {
             Some(_) => {
