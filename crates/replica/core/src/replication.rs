@@ -410,10 +410,12 @@ impl Leader {
             .fold(leader_end, Offset::min)
     }
 
-    /// Returns the log starts of the other replicas on active brokers; -1 for unknown ones.
+    /// Returns the log starts of the other replicas that are on active brokers or count as in sync; -1 for
+    /// unknown ones.
     pub(crate) fn log_starts(&self) -> impl Iterator<Item = Offset> {
-        let active = self.remotes.iter().filter(|remote| self.brokers.is_active(remote.broker));
-        active.map(|remote| remote.log_start)
+        // The controller can still accept a proposal after this broker has seen its new member fenced.
+        let is_awaited = |broker| self.brokers.is_active(broker) || self.is_counted(broker);
+        self.remotes.iter().filter(move |remote| is_awaited(remote.broker)).map(|remote| remote.log_start)
     }
 
     /// Checks whether the leader may record and answer a fetch.

@@ -63,7 +63,7 @@ impl Replica {
         self.on_disk(|| self.place().dir.storage.sync_store()).is_some()
     }
 
-    /// Returns the lowest log start of all replicas on active brokers; -1 if this broker does not lead.
+    /// Returns the lowest log start of all replicas that a deletion waits for; -1 on a follower.
     #[must_use]
     pub fn low_watermark(&self) -> Offset {
         self.with(|owned| if self.view().is_leader { owned.partition.low_watermark() } else { -1 })

@@ -50,8 +50,8 @@ impl Partition {
         }
     }
 
-    /// Returns the low watermark: the lowest log start of the replicas on active brokers (KIP-107). It is -1
-    /// while a log start is unknown.
+    /// Returns the low watermark: the lowest log start of the replicas on active brokers (KIP-107), and of
+    /// those that may be in sync. It is -1 while a log start is unknown.
     pub fn low_watermark(&self) -> Offset {
         let others = self.leader().into_iter().flat_map(Leader::log_starts);
         others.fold(self.log_start, Offset::min)
