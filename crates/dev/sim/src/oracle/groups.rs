@@ -21,7 +21,7 @@ pub(super) enum CoordinatorRole {
     Present,
     /// Its successor was one of its in-sync replicas, so it can commit no barrier.
     Replaced,
-    /// It has led before an unclean election. It can still commit barriers with its old in-sync replicas.
+    /// Its successor was elected uncleanly. It can still commit barriers with its old in-sync replicas.
     ReplacedUncleanly,
 }
 
@@ -155,7 +155,7 @@ impl Oracle {
         let tp = TopicPartitionId { topic: topic.id, partition };
         let has_missed_election = self.partitions.get(&tp).is_some_and(|history| {
             let last = history.leaders.iter().rfind(|(_, leader)| **leader == node);
-            last.is_some_and(|(epoch, _)| history.unclean.is_past(*epoch))
+            last.is_some_and(|(epoch, _)| history.has_unclean_successor(*epoch))
         });
         if has_missed_election {
             CoordinatorRole::ReplacedUncleanly

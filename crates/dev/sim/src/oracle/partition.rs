@@ -328,7 +328,7 @@ impl Oracle {
                 self.shares.group_changed(&batch);
             }
             if self.variant.share_groups {
-                let elected = history.unclean.epoch.unwrap_or(0);
+                let elected = history.unclean.epochs.last().copied().unwrap_or(0);
                 // A leader takes dead letters until it learns that their topic is deleted.
                 self.shares.committed(topic.map_or("", |topic| &topic.name), elected, &batch);
             }

@@ -47,9 +47,9 @@ impl Election {
 pub(super) struct Unclean {
     /// Elections whose leaders have not started yet, oldest first.
     awaited: Vec<Election>,
-    /// Epoch of the last election that was unclean or lost records, if its leader has started.
-    pub(super) epoch: Option<LeaderEpoch>,
-    /// The log end of that leader at its start. Its log may have gaps before this offset.
+    /// Epochs of the elections that were unclean or lost records, and whose leaders have started.
+    pub(super) epochs: BTreeSet<LeaderEpoch>,
+    /// The log end of the last such leader at its start. Its log may have gaps before this offset.
     pub(super) damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
@@ -67,12 +67,12 @@ pub(super) struct Unclean {
 impl Unclean {
     /// True if `epoch` is before the last unclean election.
     pub(super) fn is_past(&self, epoch: LeaderEpoch) -> bool {
-        self.epoch.is_some_and(|last| epoch < last)
+        self.epochs.last().is_some_and(|last| epoch < *last)
     }
 
     /// True if an unclean election has happened. Leaders may have forgotten producers since.
     pub(super) fn has_happened(&self) -> bool {
-        self.epoch.is_some()
+        !self.epochs.is_empty()
     }
 
     /// True if committed records were lost.
@@ -95,6 +95,12 @@ impl History {
     /// replica needs the committed records.
     pub(super) fn awaits_unclean(&self) -> bool {
         !self.unclean.awaited.is_empty()
+    }
+
+    /// True if the next leader that has started after `epoch` was elected uncleanly.
+    pub(super) fn has_unclean_successor(&self, epoch: LeaderEpoch) -> bool {
+        let unclean = self.unclean.epochs.range(epoch + 1..).next();
+        unclean.is_some_and(|unclean| self.leaders.range(epoch + 1..*unclean).next().is_none())
     }
 
     /// Returns the offset of the first committed record that `log` lacks, or the end of the committed
@@ -174,7 +180,7 @@ impl History {
 
     /// Lets the log of the leader that was `elected` in this epoch define what is committed.
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
-        self.unclean.epoch = Some(elected);
+        self.unclean.epochs.insert(elected);
         self.unclean.damaged_before = log.end();
         let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
