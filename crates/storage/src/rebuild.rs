@@ -201,7 +201,8 @@ impl<'a> Rebuild<'a> {
         {
             let what = format!(
                 "overlaps {}. Stop the broker, and move one of the two files away, usually the restored one. \
-                 If you have restored nothing, move this file and all later ones",
+                 If you have restored nothing, move this file and all later ones. Without another replica, \
+                 the partition loses the records of the moved files",
                 self.path(other.base).display()
             );
             return Err(Fault::Overlap { path: self.path(segment.base), what });
