@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader};
 use ottla_types::{Offset, TopicPartition};
 
+pub use crate::text::parse_partition_metadata;
 use crate::{
     fault::Fault,
     names,

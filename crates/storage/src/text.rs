@@ -104,8 +104,9 @@ pub(crate) fn partition_metadata_text(id: TopicId) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
 
-/// Parses the topic id in `partition.metadata`.
-pub(crate) fn parse_partition_metadata(text: &str) -> Option<TopicId> {
+/// Parses the topic id in `partition.metadata`. Returns `None` if the text has no valid id.
+#[must_use]
+pub fn parse_partition_metadata(text: &str) -> Option<TopicId> {
     text.lines().find_map(|line| line.strip_prefix("topic_id:")).and_then(|id| id.trim().parse().ok())
 }
 

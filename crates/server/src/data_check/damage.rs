@@ -13,7 +13,6 @@ use ottla_storage::{
     Fault,
     survey::{self, SegmentFile},
 };
-use ottla_types::TopicId;
 
 /// The bytes after the intact batches of a segment.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,8 +50,7 @@ pub(super) fn check_topic_id(log: &Path) -> Result<(), String> {
         Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
     };
     let text = String::from_utf8_lossy(&bytes);
-    let id = text.lines().find_map(|line| line.strip_prefix("topic_id:"));
-    let has_id = id.and_then(|id| id.trim().parse::<TopicId>().ok()).is_some_and(|id| !id.is_zero());
+    let has_id = survey::parse_partition_metadata(&text).is_some_and(|id| !id.is_zero());
     if has_id || text.chars().all(|c| c == '\0' || c.is_whitespace()) {
         return Ok(());
     }
