@@ -56,6 +56,8 @@ pub(crate) enum Note {
     Active { term: LeaderEpoch },
     /// The leader of `epoch` acknowledges all records before `end` with acks=all.
     Acknowledges { tp: TopicPartitionId, epoch: LeaderEpoch, end: Offset },
+    /// A leader takes `sent` for a retry of its batch at `offset`. Its log has `stored` there.
+    Duplicate { tp: TopicPartitionId, offset: Offset, sent: BatchInfo, stored: Option<BatchInfo> },
     /// A replica deletes the records before `to`, by retention or on request.
     Deletes { tp: TopicPartitionId, epoch: LeaderEpoch, to: Offset },
     /// A leader answered a DeleteRecords request.

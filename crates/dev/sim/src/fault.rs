@@ -146,6 +146,8 @@ faults! {
     EndWaitEarly = "end-wait-early", by "most-complete-leads", with [blackouts, ends_recovery_wait];
     /// A start treats the loss of synced records like a torn end.
     HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
+    /// A leader still knows the batches that were in its lost files.
+    RememberLostBatches = "remember-lost-batches", by "duplicate-is-stored", with [single, loses_files];
     /// A start writes no substitutes for the markers in a hole.
     SkipSubstitutes = "skip-substitutes", by "holes-keep-outcomes", with [single, transactions, loses_files];
     /// A voter with a new disk votes before it has caught up.

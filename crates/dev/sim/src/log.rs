@@ -127,6 +127,8 @@ pub(crate) struct Log {
     checkpoint: Option<Offset>,
     /// The stored snapshot of the producers, from a loss of files until the next start.
     outcomes: Option<Outcomes>,
+    /// The producers before the last loss of files. Only a planted fault reads them.
+    pub(crate) producers_before_loss: Option<Box<ProducerTable>>,
     /// Producer epochs that a start has aborted without a snapshot. Later snapshots repeat that outcome.
     guessed: BTreeSet<(i64, i16)>,
     /// The stored loss of synced records.

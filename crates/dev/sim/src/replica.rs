@@ -96,6 +96,11 @@ impl Replica {
                 let event = Event::Truncated { end: log.end(), producers: Box::default() };
                 self.partition.on(env.now, event, &mut effects);
             }
+            if env.has(PlantedFault::RememberLostBatches)
+                && let Some(producers) = log.producers_before_loss.take()
+            {
+                self.partition.on(env.now, Event::Truncated { end: log.end(), producers }, &mut effects);
+            }
             env.note(Note::Led { tp: self.tp, epoch, high_watermark: self.seen_high_watermark });
         }
         self.publish(env, log, &effects);
@@ -222,7 +227,13 @@ impl Replica {
             {
                 return Err(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
             }
-            Admitted::Duplicate { base_offset, last_offset, .. } => (ticket(base_offset), last_offset + 1),
+            Admitted::Duplicate { base_offset: offset, last_offset, .. } => {
+                if offset >= log.local_start() {
+                    let stored = log.batch_at(offset).map(|it| it.facts);
+                    env.note(Note::Duplicate { tp: self.tp, offset, sent: batch.facts, stored });
+                }
+                (ticket(offset), last_offset + 1)
+            }
         };
         if env.has(PlantedFault::AckBeforeReplication) {
             self.done.push_back((self.tp, ticket, ErrorCode::NONE));

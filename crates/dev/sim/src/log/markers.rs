@@ -26,6 +26,7 @@ impl Log {
         let end = self.checkpoint.unwrap_or(0) / SNAPSHOT_INTERVAL * SNAPSHOT_INTERVAL;
         let producers = self.producers_before(end);
         self.outcomes.get_or_insert(Outcomes { end, producers, stored: Vec::new() });
+        self.producers_before_loss = Some(Box::new(self.producers()));
     }
 
     /// Ends the transactions whose markers may be in `holes`.

@@ -177,6 +177,9 @@ impl Oracle {
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
             Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
+            Note::Duplicate { tp, offset, sent, stored } => {
+                partition::duplicate(node, *tp, *offset, sent, stored.as_ref())
+            }
             Note::Acked { tp, base_offset, content, sent, .. }
                 if self.has_twin(*tp, (*base_offset, *content), sent) =>
             {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::LeaderRecoveryState;
+use ottla_replica_core::BatchInfo;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, durability::Durability, unclean::Unclean, wrong};
@@ -45,6 +46,22 @@ pub(super) struct History {
 
 fn at(offset: Offset) -> usize {
     usize::try_from(offset).expect("offsets are not negative")
+}
+
+/// Checks that a leader has the batch that it does not append again. No loss excuses this.
+pub(super) fn duplicate(
+    node: NodeId,
+    tp: TopicPartitionId,
+    offset: Offset,
+    sent: &BatchInfo,
+    stored: Option<&BatchInfo>,
+) -> Result<(), Violation> {
+    let identity = |it: &BatchInfo| (it.producer_id, it.epoch, it.first_sequence, it.last_sequence);
+    if stored.map(identity) == Some(identity(sent)) {
+        return Ok(());
+    }
+    let what = format!("{tp:?}: node {node} takes {sent:?} for a duplicate, but has {stored:?} at {offset}");
+    wrong("duplicate-is-stored", what)
 }
 
 impl History {
@@ -185,8 +202,17 @@ impl History {
     /// election can take all of these. It need not lose a committed record for that.
     fn resumed_without(&self, producer: i64) -> Offset {
         let lacking = self.resumed.iter().filter(|(_, known, _)| !known.contains(&producer));
-        let excused = lacking.filter(|(.., is_unclean)| *is_unclean || self.unclean.has_happened());
-        excused.map(|(offset, ..)| *offset).fold(0, Offset::max)
+        let excused = |(offset, _, is_unclean): &(Offset, _, bool)| match is_unclean {
+            true => *offset,
+            false => self.unclean.damaged_before.min(*offset),
+        };
+        lacking.map(excused).fold(0, Offset::max)
+    }
+
+    /// True if a loss may have taken the batches that this producer wrote before `batch`.
+    fn may_lack_predecessor(&self, batch: &BatchInfo) -> bool {
+        batch.base_offset < self.unclean.damaged_before
+            || self.batches.iter().any(|it| it.facts.producer_id == batch.producer_id)
     }
 
     /// Notes a batch that a leader's high watermark passed for the first time.
@@ -196,6 +222,10 @@ impl History {
             let what = format!("{tp:?}: batch {} is committed, written for {:?}", batch.content, batch.tp);
             return wrong("records-stay-in-their-topic", what);
         }
+        // The oracle forgets a producer only after a loss, and learns it again from this batch.
+        let is_resumed = facts.producer_id >= 0
+            && !self.producers.contains_key(&facts.producer_id)
+            && self.may_lack_predecessor(facts);
         self.batches.push(batch.clone());
         for offset in facts.base_offset..=facts.last_offset {
             let index = offset - facts.base_offset;
@@ -209,8 +239,8 @@ impl History {
         }
         // A leader accepts any first sequence number from an unknown producer. A producer is unknown to the
         // leader if its batches were deleted before the leader could copy them.
-        let first = if self.unclean.has_happened() { facts.first_sequence } else { 0 };
-        let skipped = if self.unclean.has_happened() { self.skipped } else { 0 };
+        let first = if is_resumed { facts.first_sequence } else { 0 };
+        let skipped = self.skipped.min(self.unclean.damaged_before);
         let forgotten = self.deleted.max(skipped).max(self.resumed_without(facts.producer_id));
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
         // A batch behind a gap is committed again. It was checked against the losses of its own time.
