@@ -62,6 +62,8 @@ pub(crate) struct Change<'a> {
     pub(crate) reports_syncs: &'a dyn Fn(NodeId) -> bool,
     /// True if a broker is active, even if its replica is withdrawn.
     pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
+    /// True if a broker's process seems to have ended, although it is not fenced yet.
+    pub(crate) has_ended: &'a dyn Fn(NodeId) -> bool,
     /// True if a replica that stays has synced all committed records.
     pub(crate) is_synced: bool,
     /// True if the reassignment is cancelled. It then ends even if some remaining replicas are not in sync.
@@ -108,6 +110,7 @@ impl<'a> Change<'a> {
             cuts: &|_| 0,
             reports_syncs: &|_| false,
             is_active: may_lead,
+            has_ended: &|_| false,
             is_synced: false,
             is_cancelled: old.is_cancelled(),
             election: rules.election(),
@@ -265,7 +268,8 @@ impl<'a> Change<'a> {
         if self.most_complete.is_some() {
             return self.most_complete;
         }
-        let fit = |node: &NodeId| (self.may_lead)(*node);
+        // A dead leader would give up the records of the other replicas, and serve no client.
+        let fit = |node: &NodeId| (self.may_lead)(*node) && !(self.has_ended)(*node);
         let any = self.election == Election::Unclean;
         if self.rules.elr_enabled
             && (any || !self.waits_for_reports)

@@ -153,7 +153,9 @@ impl DecisionBuilder<'_, '_> {
         let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
         let is_active = |node| state.is_active(node);
+        let has_ended = |node| reports.has_ended(node);
         let mut change = Change::new(&old, rules, &may_lead, &new_dir);
+        change.has_ended = &has_ended;
         change.is_active = &is_active;
         change.cuts = &cuts;
         change.reports_syncs = &reports_syncs;
@@ -194,7 +196,9 @@ impl DecisionBuilder<'_, '_> {
                 };
                 let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
+                let has_ended = |node| reports.has_ended(node);
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
+                change.has_ended = &has_ended;
                 change.is_active = &up;
                 change.cuts = &cuts;
                 change.reports_syncs = &reports_syncs;

@@ -53,6 +53,11 @@ impl Recovery {
         self.unheard.contains(&node)
     }
 
+    /// True if the broker shuts down, or its process seems to have ended since its last heartbeat.
+    pub(crate) fn has_ended(&self, node: NodeId) -> bool {
+        self.ended.contains(&node)
+    }
+
     /// Returns the replicas of a partition with a leader that seem to have crashed together.
     ///
     /// That is the in-sync set, if all members are unheard and one has returned from a crash. The partition's

@@ -2,6 +2,7 @@
 
 use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_metadata::BrokerRegistration;
+use ottla_types::NodeId;
 
 use crate::{DecisionBuilder, partitions::Affected, releases::levels};
 
@@ -37,14 +38,19 @@ impl DecisionBuilder<'_, '_> {
             self.state,
         );
         let was_unheard = self.soft.recovery.is_unheard(id);
+        let seemed_dead = broker.is_active() && self.soft.recovery.has_ended(id);
         self.note_reports(&broker, request);
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
         let next = self.next_state(&broker, request, response.is_caught_up);
         match next {
             Next::Same if was_unheard => self.refute_common_crash(id),
+            Next::Same if seemed_dead => self.elect_after_return(id, &request.offline_log_dirs),
             Next::Same => {}
             Next::Fenced => self.fence(&broker),
-            Next::Unfenced => self.unfence(&broker, &request.offline_log_dirs),
+            Next::Unfenced => {
+                self.set_fenced(&broker, false);
+                self.elect_after_return(id, &request.offline_log_dirs);
+            }
             Next::ShuttingDown => self.shut_down(&broker),
             Next::ShutDown => {
                 self.fence(&broker);
@@ -122,10 +128,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Unfences a broker. Elects this broker as leader of leaderless partitions, where the rules allow it.
-    fn unfence(&mut self, broker: &BrokerRegistration, offline: &[uuid::Uuid]) {
-        let id = broker.id;
-        self.set_fenced(broker, false);
+    /// Elects a broker that is back as leader of leaderless partitions, where the rules allow it.
+    fn elect_after_return(&mut self, id: NodeId, offline: &[uuid::Uuid]) {
         let within = |partition: &ottla_metadata::Partition| {
             !partition.has_leader() && partition.directory_of(id).is_some_and(|dir| !offline.contains(&dir))
         };
