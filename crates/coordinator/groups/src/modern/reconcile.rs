@@ -62,20 +62,6 @@ impl<K: Rules> ModernGroup<K> {
         changed
     }
 
-    /// Takes away the tasks that a joining member would have to wait for if they were new to it.
-    ///
-    /// A member of a Streams group keeps its tasks when it joins again, even in another process. That process
-    /// may have other copies of them. A joining member runs no task, so it has nothing to give up first.
-    pub(crate) fn drop_blocked(&mut self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
-        let current = self.current(id);
-        let mut assigned = current.assigned.clone();
-        assigned.retain(|item, _| !K::must_wait(self, id, item));
-        if assigned.len() < current.assigned.len() {
-            let next = Current { state: MemberState::Unreleased, assigned, ..Current::clone(&current) };
-            self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
-        }
-    }
-
     /// True if a member, or the static member that it replaces, has or gets more than [`SMALL`] partitions.
     pub(crate) fn is_large_member(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
         let id = self.static_member(instance_id).unwrap_or(id);

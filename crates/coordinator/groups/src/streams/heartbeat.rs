@@ -6,10 +6,13 @@ use ottla_types::{ApiError, ErrorCode};
 
 use super::{
     ConfiguredTopology, Endpoints, Process, Status, StatusCode, Streams, StreamsAnswer, StreamsGroup,
-    StreamsHeartbeat,
+    StreamsHeartbeat, Task,
 };
 use crate::{
-    modern::{AWAY_EPOCH, MemberAnswer, MemberHeartbeat, ModernTimer},
+    modern::{
+        AWAY_EPOCH, Current, MemberAnswer, MemberHeartbeat, MemberState, ModernRecord, ModernTimer,
+        Rules as _,
+    },
     turn::Turn,
 };
 
@@ -121,8 +124,8 @@ impl StreamsGroup {
         let before = self.profiles.get(id).cloned();
         self.update(turn, &beat.member, |process| beat.update(process));
         let profile = self.profiles[id].clone();
-        if beat.member.joins() {
-            self.drop_blocked(turn, id);
+        if before.as_ref().is_some_and(|before| before.details.process_id != profile.details.process_id) {
+            self.change_process(turn, &beat.member)?;
         }
         // A static member may come back from another host without a rebalance.
         let needs_epoch = before.as_ref().is_none_or(|before| match beat.member.instance_id {
@@ -168,6 +171,25 @@ impl StreamsGroup {
             status,
             member,
         })
+    }
+
+    /// Takes away the tasks of which a member's new process has other copies. A member that does not join may
+    /// still run them, so it is fenced instead.
+    fn change_process(&mut self, turn: &mut Turn<'_, '_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
+        let id = &member.member_id;
+        let current = self.current(id);
+        let is_blocked = |task: &Task| Streams::must_wait(self, id, task);
+        if !current.assigned.keys().chain(current.revoking.keys()).any(is_blocked) {
+            return Ok(());
+        }
+        if !member.joins() {
+            let message = format!("The new process of member {id} has copies of its tasks. It must rejoin.");
+            return Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message));
+        }
+        let mut next = Current { state: MemberState::Unreleased, ..Current::clone(&current) };
+        next.assigned.retain(|task, _| !is_blocked(task));
+        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
+        Ok(())
     }
 
     /// Computes the target assignment, unless it must wait. Returns the name of the setting that delays it.
