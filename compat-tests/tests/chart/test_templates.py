@@ -98,18 +98,38 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"config": {"min.insync.replicas": 4}}, "above replicationFactor"),
         ({"config": {"log.dirs": "/tmp"}}, "sets log.dirs itself"),
         ({"config": {"a": "b\nlog.dirs=/tmp"}}, "/config/a"),
+        ({"config": {"ottla.http.address": "127.0.0.1:9404"}}, "sets ottla.http.address itself"),
+        ({"config": {"authorizer.class.name": "any"}}, "sets authorizer.class.name itself"),
+        ({"config": {"log.retention.ms": 2**63 - 1}}, "round the large number"),
+        ({"config": {"ottla.console.mode": False}}, "on and off as booleans"),
+        ({"env": [{"name": "KAFKA_LOG_DIRS", "value": "/tmp"}]}, "Remove KAFKA_LOG_DIRS"),
+        ({"env": [{"name": "KAFKA_CFG_NODE_ID", "value": "1"}]}, "Remove KAFKA_CFG_NODE_ID"),
+        ({"env": [{"name": "CLUSTER_ID", "value": "other"}]}, "Remove CLUSTER_ID"),
         ({"sasl": {"usersSecretName": "users"}}, "SASL needs both"),
+        ({"sasl": {"usersSecretName": "all", "nodesSecretName": "all"}}, "Use different Secrets"),
         ({"acls": {"enabled": True}}, "needs logins"),
         ({"tls": {"requireClientCertificates": True}}, "needs TLS"),
         ({"external": {"type": "LoadBalancer"}}, "Set external.host"),
         ({"external": {"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}}, "protects only load balancers"),
         ({"external": {"type": "NodePort"}, "networkPolicy": {"clients": [{}]}}, "Set networkPolicy.external"),
+        ({"console": {"service": True}, "networkPolicy": {"clients": [{}]}}, "Set networkPolicy.console"),
         ({"monitoring": {"prometheusRule": True}}, "Set monitoring.podMonitor"),
     ],
 )
 def test_refuses_values_when_they_are_unsafe(render, values, message):
     with pytest.raises(Failed, match=re.escape(message)):
         render(**values)
+
+
+def test_accepts_variables_when_the_chart_lacks_their_keys(render):
+    env = [{"name": "KAFKA_OTTLA_REMOTE_STORAGE_OPTIONS", "value": "region=north"}, {"name": "NODE_ID", "value": "1"}]
+    assert pod(render(env=env))["spec"]["containers"][0]["env"][-2:] == env
+
+
+def test_opens_the_console_when_tls_has_no_logins(render):
+    key = "ottla.console.login.listener"
+    assert properties(render(tls={"secretName": "tls"}))[key] == "CLIENTS"
+    assert key not in properties(render(tls={"secretName": "tls", "requireClientCertificates": True}))
 
 
 def test_gives_valid_settings_when_tiering_is_on(render, tmp_path):

@@ -14,6 +14,7 @@ image:
 replicas: 3
 
 # Copies of each partition, for internal topics and as the default for others. From 3 on, min.insync.replicas is 2.
+# A later change affects neither existing topics nor min.insync.replicas (docs/kubernetes.md).
 replicationFactor: 3
 
 # Fixed. The default depends only on the names of the namespace and the release.
@@ -22,7 +23,7 @@ clusterId: ""
 # Keys of server.properties, for all nodes. Example: {num.partitions: 6}
 config: {}
 
-# The memory limit is a broker's memory budget (docs/sizing.md).
+# The memory limit is a broker's memory budget (docs/sizing.md). If you lower it, lower the request, too.
 resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}

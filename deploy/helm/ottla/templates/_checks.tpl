@@ -14,8 +14,14 @@
   {{- if gt (int (get .config "min.insync.replicas")) (int .replicationFactor) }}
     {{- fail "min.insync.replicas is above replicationFactor. Lower it." }}
   {{- end }}
+  {{- if kindIs "bool" (get .config "ottla.console.mode") }}
+    {{- fail "YAML reads on and off as booleans. Put the value of ottla.console.mode in quotes." }}
+  {{- end }}
   {{- if ne (empty .sasl.usersSecretName) (empty .sasl.nodesSecretName) }}
     {{- fail "SASL needs both sasl.usersSecretName and sasl.nodesSecretName. Set the other one." }}
+  {{- end }}
+  {{- if and .sasl.nodesSecretName (eq .sasl.usersSecretName .sasl.nodesSecretName) }}
+    {{- fail "Clients would get the rights of nodes. Use different Secrets for sasl.usersSecretName and sasl.nodesSecretName." }}
   {{- end }}
   {{- if and .acls.enabled (not .sasl.nodesSecretName) }}
     {{- fail "acls.enabled needs logins. Set sasl.usersSecretName and sasl.nodesSecretName." }}

@@ -65,6 +65,7 @@ ottla.remote.storage.url={{ . }}
 {{- $own := include "ottla.ownProperties" . }}
 {{- $taken := list "node.id" "broker.id" "process.roles" "listeners" "advertised.listeners" "broker.rack" "super.users" }}
 {{- $taken = concat $taken (list "log.dir" "metadata.log.dir" "controller.quorum.bootstrap.servers") }}
+{{- $taken = concat $taken (list "authorizer.class.name" "ottla.http.address") }}
 {{- range splitList "\n" $own }}
   {{- $taken = append $taken (splitList "=" . | first) }}
 {{- end }}
@@ -73,9 +74,24 @@ ottla.remote.storage.url={{ . }}
 {{- range list "min.insync.replicas" "transaction.state.log.min.isr" "share.coordinator.state.topic.min.isr" }}
   {{- $_ := set $keys . $inSync }}
 {{- end }}
+{{- if and (eq (include "ottla.protocol" .) "SSL") (not .Values.tls.requireClientCertificates) }}
+  {{- /* Otherwise the console asks for a login because the nodes show certificates, and no visitor has one. */}}
+  {{- $_ := set $keys "ottla.console.login.listener" "CLIENTS" }}
+{{- end }}
+{{- range .Values.env }}
+  {{- /* A variable overrides the file. For example, KAFKA_LOG_DIRS would put the data beside the volume. */}}
+  {{- $key := regexReplaceAll "^KAFKA_(CFG_)?" .name "" | lower | replace "___" "-" | replace "_" "." }}
+  {{- if or (eq .name "CLUSTER_ID") (and (hasPrefix "KAFKA_" .name) (has $key $taken)) }}
+    {{- fail (printf "The chart sets %s itself. Remove %s from env, and use the chart's values." $key .name) }}
+  {{- end }}
+{{- end }}
 {{- range $key, $value := .Values.config }}
   {{- if has $key $taken }}
     {{- fail (printf "The chart sets %s itself. Remove it from config, and use the chart's values." $key) }}
+  {{- end }}
+  {{- /* Helm reads the numbers of a file as floats, which are exact only below 2^53. */}}
+  {{- if and (kindIs "float64" $value) (ge $value 9007199254740992.0) }}
+    {{- fail (printf "Helm would round the large number of %s. Put it in quotes." $key) }}
   {{- end }}
   {{- $_ := set $keys $key $value }}
 {{- end }}

@@ -24,6 +24,9 @@ spec:
       {{- $_ := set $open "9094" .Values.networkPolicy.external }}
     {{- end }}
     {{- if .Values.console.service }}
+      {{- if and .Values.networkPolicy.clients (not .Values.networkPolicy.console) }}
+        {{- fail "All pods could avoid networkPolicy.clients through the console. Set networkPolicy.console, too." }}
+      {{- end }}
       {{- $_ := set $open "9405" .Values.networkPolicy.console }}
     {{- end }}
     {{- range $port, $peers := $open }}
