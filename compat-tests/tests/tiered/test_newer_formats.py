@@ -1,6 +1,7 @@
 """Objects with a newer format are no damage: Ottla refuses them, and leaves them as they are (docs/formats.md)."""
 
 import json
+import shutil
 from pathlib import Path
 
 import crc32c
@@ -8,9 +9,12 @@ import pytest
 
 from harness import owners, restores, tiering
 from harness.clients import rdkafka
+from harness.disks import rot
+from harness.disks.client import error_in
 from harness.nodes import compaction
 from harness.nodes.broker import Broker
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="the formats are Ottla's own")
 
@@ -111,3 +115,57 @@ def test_old_generation_stays_only_when_it_is_newer(node, store):
     until("the deletion of old generations", lambda: not present.exists() and not damaged.exists())
     until("the refusal", lambda: refusal in node.log)
     assert newer.exists()
+
+
+@pytest.mark.long
+def test_purges_topic_only_when_no_description_is_newer(node, store):
+    [description] = (path for path in store.glob("ottla-topics/*.json") if b'"orders"' in path.read_bytes())
+    intact, refusal = description.read_bytes(), make_newer(store, description)
+    before = {path: path.read_bytes() for path in [description, *tiering.objects(store, "orders")]}
+    with Connection(node) as connection:
+        assert error_in(connection.ask("DeleteTopics", 3, {"TopicNames": ["orders"], "TimeoutMs": 30_000})) == 0
+    until("the refusal", lambda: rot.lines(node, "stay in the bucket", refusal))
+    tiering.let_tasks_run(node, "other")
+    assert {path: path.read_bytes() for path in before} == before
+    description.write_bytes(intact)
+    until("the purge", lambda: not any(path.exists() for path in before))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("topic", "pattern", "end"), [("orders", "orders-*/0/*.rsm-manifest", 30), ("table", "ottla-logs/*/0/*.whole", 5)]
+)
+def test_repairs_lost_log_only_when_no_object_is_newer(node, store, topic, pattern, end):
+    assert node.terminate() == 0
+    for log in [node.data / f"{topic}-0", *node.data.glob(f"{tiering.METADATA_TOPIC}-*")]:
+        shutil.rmtree(log)
+    path = max(store.glob(pattern))
+    intact = Path(shutil.copy(path, store.with_name("intact")))
+    refusal = make_newer(store, path)
+    before = contents(path.parent)
+    node.start()
+    until("the refusal", lambda: rot.lines(node, f"{topic}-0 serves no client", refusal))
+    assert tiering.offset(node, topic, tiering.LATEST) is None
+    assert contents(path.parent) == before
+    # The repair would take a half-written object for damage.
+    intact.replace(path)
+    tiering.until_offset(node, topic, tiering.LATEST, end)
+    tiering.check(node, topic, 0, end)
+
+
+@pytest.mark.long
+def test_replaced_series_stays_only_when_it_is_newer(node, store):
+    assert node.terminate() == 0
+    chunks = list(store.glob("ottla-logs/*/0/1.0.*"))
+    # The series 2 and 3 replace the series 0 and 1.
+    for number in (1, 2, 3):
+        for path in chunks:
+            copy = path.with_name(path.name.replace("1.0.", f"1.{number}.", 1))
+            copy.write_bytes(sealed(copy.relative_to(store), path.read_bytes()[:-4]))
+    refusals = [make_newer(store, path) for path in chunks]
+    before = {path: path.read_bytes() for path in chunks}
+    tiering.fill(node.start(), "table", 5, key=b"key")
+    until("the deletion of series 1", lambda: not list(store.glob("ottla-logs/*/0/1.1.*")))
+    restores.until_compacted_backed_up(node)
+    assert any(rot.lines(node, "Old chunks", refusal) for refusal in refusals)
+    assert {path: path.read_bytes() for path in chunks} == before
