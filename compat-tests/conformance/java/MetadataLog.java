@@ -33,6 +33,9 @@ final class MetadataLog {
     /** Returns the metadata as far as the node has applied it. */
     synchronized MetadataImage image() {
         for (File segment : segments()) {
+            if (offsetOf(segment) > image.offset() + 1 && !loadSnapshot(offsetOf(segment))) {
+                break;
+            }
             if (segment.length() > replayedBytes.getOrDefault(segment, 0L) && !replay(segment)) {
                 break;
             }
@@ -49,6 +52,27 @@ final class MetadataLog {
         return files == null ? List.of() : Stream.of(files).sorted().toList();
     }
 
+    /** Returns the first offset of a segment, or the offset after a snapshot. */
+    private static long offsetOf(File file) {
+        return Long.parseLong(file.getName().substring(0, 20));
+    }
+
+    /** Replaces the image, because the node has no records before `start`. True if a snapshot has them. */
+    private boolean loadSnapshot(long start) {
+        File[] found = directory().listFiles(file -> file.getName().endsWith(".checkpoint") && offsetOf(file) >= start);
+        if (found == null || found.length == 0) {
+            return false;
+        }
+        File snapshot = Stream.of(found).sorted().toList().get(0);
+        try (var input = new FileInputStream(snapshot)) {
+            var batches = MemoryRecords.readableRecords(ByteBuffer.wrap(input.readAllBytes())).batches();
+            image = apply(MetadataImage.EMPTY, batches, offsetOf(snapshot) - 1);
+            return true;
+        } catch (IOException replacedByNode) {
+            return false;
+        }
+    }
+
     /** Replays the new batches of a segment. True if the next segment may follow. */
     private boolean replay(File segment) {
         long applied = node.runsBroker()
@@ -60,7 +84,9 @@ final class MetadataLog {
                 if (batch.lastOffset() > applied) {
                     return false;
                 }
-                apply(batch);
+                if (batch.lastOffset() > image.offset()) {
+                    image = apply(image, List.of(batch), batch.lastOffset());
+                }
                 replayedBytes.merge(segment, (long) batch.sizeInBytes(), Long::sum);
             }
             return true;
@@ -69,9 +95,14 @@ final class MetadataLog {
         }
     }
 
-    private void apply(RecordBatch batch) {
-        MetadataDelta delta = new MetadataDelta.Builder().setImage(image).build();
-        if (!batch.isControlBatch()) {
+    private static MetadataImage apply(MetadataImage base, Iterable<? extends RecordBatch> batches, long lastOffset) {
+        MetadataDelta delta = new MetadataDelta.Builder().setImage(base).build();
+        MetadataProvenance end = base.provenance();
+        for (RecordBatch batch : batches) {
+            end = new MetadataProvenance(lastOffset, batch.partitionLeaderEpoch(), batch.maxTimestamp(), true);
+            if (batch.isControlBatch()) {
+                continue;
+            }
             for (var record : batch) {
                 var bytes = new ByteBufferAccessor(record.value());
                 ApiMessage fact = MetadataRecordSerde.INSTANCE.read(bytes, record.valueSize()).message();
@@ -80,7 +111,6 @@ final class MetadataLog {
                 }
             }
         }
-        var end = new MetadataProvenance(batch.lastOffset(), batch.partitionLeaderEpoch(), batch.maxTimestamp(), true);
-        image = delta.apply(end);
+        return delta.apply(end);
     }
 }
