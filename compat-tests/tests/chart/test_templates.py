@@ -104,6 +104,11 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"config": {"ottla.console.mode": False}}, "on and off as booleans"),
         ({"env": [{"name": "KAFKA_LOG_DIRS", "value": "/tmp"}]}, "Remove KAFKA_LOG_DIRS"),
         ({"env": [{"name": "KAFKA_CFG_NODE_ID", "value": "1"}]}, "Remove KAFKA_CFG_NODE_ID"),
+        ({"env": [{"name": "KAFKA_LOGS_DIRS", "value": "/tmp"}]}, "Remove KAFKA_LOGS_DIRS"),
+        (
+            {"env": [{"name": "KAFKA_TLS_INTERNAL_CLIENT_AUTH", "value": "none"}], "tls": {"secretName": "tls"}},
+            "Remove KAFKA_TLS_INTERNAL_CLIENT_AUTH",
+        ),
         ({"env": [{"name": "CLUSTER_ID", "value": "other"}]}, "Remove CLUSTER_ID"),
         ({"sasl": {"usersSecretName": "users"}}, "SASL needs both"),
         ({"sasl": {"usersSecretName": "all", "nodesSecretName": "all"}}, "Use different Secrets"),

@@ -81,6 +81,9 @@ ottla.remote.storage.url={{ . }}
 {{- range .Values.env }}
   {{- /* A variable overrides the file. For example, KAFKA_LOG_DIRS would put the data beside the volume. */}}
   {{- $key := regexReplaceAll "^KAFKA_(CFG_)?" .name "" | lower | replace "___" "-" | replace "_" "." }}
+  {{- /* The image also knows these names of Bitnami. */}}
+  {{- $key = get (dict "logs.dirs" "log.dirs" "tls.client.auth" "ssl.client.auth") $key | default $key }}
+  {{- $key = regexReplaceAll `^tls\.(.+)\.client\.auth$` $key "listener.name.${1}.ssl.client.auth" }}
   {{- if or (eq .name "CLUSTER_ID") (and (hasPrefix "KAFKA_" .name) (has $key $taken)) }}
     {{- fail (printf "The chart sets %s itself. Remove %s from env, and use the chart's values." $key .name) }}
   {{- end }}
