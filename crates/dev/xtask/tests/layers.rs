@@ -10,8 +10,8 @@ use house::{Crate, Source, code, crates, lines_without_tests, sources};
 
 /// Crates by layer. A crate may only depend on crates of lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["types", "metrics"],
-    &["state-machine", "codec", "records", "report", "clock"],
+    &["types", "metrics", "schema-format"],
+    &["state-machine", "codec", "records", "report", "clock", "avro", "protobuf", "json-schema"],
     &["metadata", "config"],
     &["replica-core"],
     &[
@@ -25,12 +25,13 @@ const LAYERS: &[&[&str]] = &[
         "tiered-core",
         "balancer-core",
         "diagnosis",
+        "schemas-core",
     ],
     &["service"],
     &["storage", "raft", "net", "bucket"],
     &["replica-manager", "sasl-providers", "client", "http"],
     &["membership", "balancer-manager"],
-    &["coordinator-manager", "tiered-manager", "gatherer"],
+    &["coordinator-manager", "tiered-manager", "gatherer", "schemas-manager"],
     &["share-manager", "backup"],
     &["router", "exporter", "tools", "console"],
     &["server"],

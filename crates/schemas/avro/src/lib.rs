@@ -1,0 +1,1 @@
+//! Avro's schemas and payloads, for the schema registry.

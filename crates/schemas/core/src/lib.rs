@@ -1,0 +1,1 @@
+//! Rules of the schema registry: its state, its records and its API.

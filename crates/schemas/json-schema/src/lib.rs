@@ -1,0 +1,1 @@
+//! JSON Schemas and their payloads, for the schema registry.

@@ -1,0 +1,1 @@
+//! Protobuf's schemas and payloads, for the schema registry.
