@@ -1,1 +1,59 @@
 //! Avro's schemas and payloads, for the schema registry.
+//!
+//! Apache Avro's Java library 1.12.1 sets the rules: which schemas are valid, how they are printed, and which
+//! are compatible. "Java" in this crate means that library, with its strict rule for names.
+
+mod compare;
+mod defaults;
+mod encode;
+mod fault;
+mod link;
+mod model;
+mod name;
+mod parse;
+mod print;
+mod text;
+mod walk;
+
+use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema};
+
+use crate::model::Model;
+
+/// An Avro schema with all its references. Values have the form of Avro's JSON encoding.
+#[derive(Debug)]
+pub struct Avro(Model);
+
+impl Schema for Avro {
+    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+        let model = parse::parse(text, references)?;
+        print::check_printable(&model, text, references)?;
+        Ok(Self(model))
+    }
+
+    fn print(&self, form: Form) -> String {
+        // `parse` has refused each schema that cannot be printed.
+        print::print(&self.0, form).unwrap_or_default()
+    }
+
+    fn reads(&self, writer: &Self, _: Policy) -> Comparison {
+        compare::compare(&self.0, &writer.0)
+    }
+
+    fn record_name(&self, _: &[usize]) -> Option<String> {
+        self.0[self.0.root].name().map(|name| name.full().to_owned())
+    }
+
+    fn check(&self, _: &[usize], payload: &[u8]) -> Result<(), Invalid> {
+        Ok(walk::check(&self.0, payload)?)
+    }
+
+    fn decode(&self, _: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid> {
+        Ok(walk::decode(&self.0, payload, max_bytes)?)
+    }
+
+    fn encode(&self, _: &[usize], json: &str) -> Result<Vec<u8>, Invalid> {
+        let payload = encode::encode(&self.0, json)?;
+        walk::check(&self.0, &payload)?;
+        Ok(payload)
+    }
+}

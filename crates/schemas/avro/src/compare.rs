@@ -1,0 +1,245 @@
+//! Decides whether a reader's schema can read a writer's data, like Java's `SchemaCompatibility`.
+
+use std::{
+    collections::{HashMap, HashSet},
+    fmt::Arguments,
+    mem::discriminant,
+};
+
+use ottla_schema_format::{
+    Comparison, Invalid,
+    limits::{MAX_DEPTH, MAX_FINDINGS, MAX_STEPS, Steps},
+};
+
+use crate::{
+    fault::placed,
+    model::{Field, Id, Kind, Model, Type, Unit},
+    name::weight,
+};
+
+/// The steps that count for a pair of named types, or for a sentence. Both allocate memory.
+const ALLOCATION_STEPS: usize = 20;
+
+/// Returns the problems and warnings of reading the writer's data.
+pub(crate) fn compare(reader: &Model, writer: &Model) -> Comparison {
+    let mut comparer = Comparer {
+        reader,
+        writer,
+        steps: Steps::new(MAX_STEPS),
+        depth: 0,
+        path: Vec::new(),
+        verdicts: HashMap::new(),
+        found: Comparison::default(),
+    };
+    if let Err(Invalid(limit)) = comparer.reads(reader.root, writer.root) {
+        comparer.found.problems.truncate(MAX_FINDINGS - 1);
+        comparer.found.problems.push(format!("The schemas cannot be compared. {limit}"));
+    }
+    comparer.found
+}
+
+/// True if the reader can read the data. With `false`, there is at least one problem. An error is a limit.
+type Verdict = Result<bool, Invalid>;
+
+struct Comparer<'a> {
+    reader: &'a Model,
+    writer: &'a Model,
+    steps: Steps,
+    depth: usize,
+    /// The reader's fields around the current place.
+    path: Vec<&'a str>,
+    /// Pairs of named types. A pair counts as compatible while it is compared, which ends a recursion.
+    verdicts: HashMap<(Id, Id), bool>,
+    found: Comparison,
+}
+
+impl<'a> Comparer<'a> {
+    fn reads(&mut self, reader: Id, writer: Id) -> Verdict {
+        self.steps.take(1)?;
+        let ours = &self.reader[reader];
+        let theirs = &self.writer[writer];
+        if let Kind::Union(branches) = &theirs.kind {
+            return branches.iter().try_fold(true, |all, branch| Ok(self.reads(reader, *branch)? && all));
+        }
+        if let Kind::Union(branches) = &ours.kind {
+            return self.any_branch_reads(branches, writer);
+        }
+        if self.corresponds(ours, theirs)? {
+            return self.content_reads(reader, writer);
+        }
+        match (ours.name(), theirs.name()) {
+            (Some(new), Some(old)) if is_same_kind(ours, theirs) => self.problem(format_args!(
+                "The reader's schema names the type {new}, and the writer's schema {old}. \
+                 Keep the name, or add {old} to the reader's `aliases`."
+            )),
+            _ => self.problem(format_args!(
+                "The type {} of the reader's schema cannot read the type {} of the writer's schema.",
+                ours.kind.word(),
+                theirs.kind.word()
+            )),
+        }
+    }
+
+    fn any_branch_reads(&mut self, branches: &[Id], writer: Id) -> Verdict {
+        let theirs = &self.writer[writer];
+        let earlier_problems = self.found.problems.len();
+        let mut has_tried = false;
+        // A reader prefers the writer's own type to a promotion, so the warnings are about that branch.
+        for wants_same_kind in [true, false] {
+            for &branch in branches {
+                self.steps.take(1)?;
+                let ours = &self.reader[branch];
+                if is_same_kind(ours, theirs) == wants_same_kind && self.corresponds(ours, theirs)? {
+                    has_tried = true;
+                    if self.content_reads(branch, writer)? {
+                        self.found.problems.truncate(earlier_problems);
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+        if has_tried {
+            return Ok(false);
+        }
+        self.problem(format_args!(
+            "The union of the reader's schema has no branch for `{:.200}` of the writer's schema. Add one.",
+            theirs.label()
+        ))
+    }
+
+    /// True if the kinds and names fit. The namespace counts only in an alias.
+    fn corresponds(&mut self, ours: &Type, theirs: &Type) -> Verdict {
+        let (Some(named), Some(old)) = (&ours.named, theirs.name()) else {
+            return Ok(is_same_kind(ours, theirs) || is_promotion(&theirs.kind, &ours.kind));
+        };
+        self.steps.take((old.full().len() / 256 + 1) * (named.aliases.len() + 1) - 1)?;
+        // Java never finds an alias without a namespace on a type that has one.
+        let can_be_alias = !old.space().is_empty() || named.name.space().is_empty();
+        let has_name = named.name.simple() == old.simple() || (can_be_alias && named.aliases.contains(old));
+        Ok(has_name && is_same_kind(ours, theirs))
+    }
+
+    /// Compares two types that correspond.
+    fn content_reads(&mut self, reader: Id, writer: Id) -> Verdict {
+        let ours = &self.reader[reader];
+        let theirs = &self.writer[writer];
+        self.warn_of_units(ours.unit, theirs.unit);
+        let Some(name) = ours.name() else { return self.parts_read(ours, theirs) };
+        match self.verdicts.get(&(reader, writer)) {
+            Some(true) => Ok(true),
+            Some(false) => self.problem(format_args!(
+                "The type {name} of the reader's schema cannot read its form in the writer's schema."
+            )),
+            None => {
+                self.steps.take(ALLOCATION_STEPS)?;
+                self.verdicts.insert((reader, writer), true);
+                let verdict = self.parts_read(ours, theirs)?;
+                self.verdicts.insert((reader, writer), verdict);
+                Ok(verdict)
+            }
+        }
+    }
+
+    fn parts_read(&mut self, ours: &'a Type, theirs: &Type) -> Verdict {
+        if self.depth > MAX_DEPTH {
+            return Err(Invalid(format!("Their types are nested deeper than {MAX_DEPTH} levels.")));
+        }
+        self.depth += 1;
+        let verdict = match (&ours.kind, &theirs.kind) {
+            (Kind::Array(new), Kind::Array(old)) | (Kind::Map(new), Kind::Map(old)) => self.reads(*new, *old),
+            (Kind::Record { fields: new, .. }, Kind::Record { fields: old, .. }) => {
+                self.fields_read(new, old)
+            }
+            (Kind::Enum { symbols: new, default: None }, Kind::Enum { symbols: old, .. }) => {
+                self.symbols_read(new, old)
+            }
+            (Kind::Fixed(new), Kind::Fixed(old)) if new != old => self.problem(format_args!(
+                "The fixed type has {new} bytes in the reader's schema, and {old} in the writer's schema."
+            )),
+            _ => Ok(true),
+        };
+        self.depth -= 1;
+        verdict
+    }
+
+    fn symbols_read(&mut self, ours: &[String], theirs: &[String]) -> Verdict {
+        self.steps.take(ours.iter().chain(theirs).map(|symbol| weight(symbol)).sum())?;
+        let known: HashSet<&str> = ours.iter().map(String::as_str).collect();
+        let Some(symbol) = theirs.iter().find(|symbol| !known.contains(symbol.as_str())) else {
+            return Ok(true);
+        };
+        self.problem(format_args!(
+            "The enum of the reader's schema lacks the symbol `{symbol:.200}` of the writer's schema. \
+             Add the symbol, or give the reader's enum a `default`."
+        ))
+    }
+
+    fn fields_read(&mut self, ours: &'a [Field], theirs: &[Field]) -> Verdict {
+        self.steps.take(theirs.iter().map(|field| weight(&field.name)).sum())?;
+        let written: HashMap<&str, &Field> = theirs.iter().map(|field| (&*field.name, field)).collect();
+        let mut all = true;
+        for field in ours {
+            let names = || std::iter::once(&field.name).chain(&field.aliases);
+            self.steps.take(names().map(|name| weight(name)).sum())?;
+            let mut sources = names().filter_map(|name| written.get(name.as_str()));
+            self.path.push(&field.name);
+            all &= match (sources.next(), sources.next()) {
+                (Some(source), None) => self.reads(field.of, source.of)?,
+                (Some(_), Some(second)) => self.problem(format_args!(
+                    "The field of the reader's schema matches the writer's schema twice. \
+                     Remove its alias `{:.200}`.",
+                    second.name
+                ))?,
+                (None, _) if field.default.is_some() => true,
+                (None, _) => self.problem(format_args!(
+                    "The reader's schema has this field without a default, and the writer's schema lacks it. \
+                     Give it a `default`, or add its old name to its `aliases`."
+                ))?,
+            };
+            self.path.pop();
+        }
+        Ok(all)
+    }
+
+    fn warn_of_units(&mut self, ours: Option<Unit>, theirs: Option<Unit>) {
+        if ours == theirs || self.found.warnings.len() == MAX_FINDINGS {
+            return;
+        }
+        let change = match (ours, theirs) {
+            (Some(Unit::Scale(new)), Some(Unit::Scale(old))) => {
+                format!(
+                    "The decimal has the scale {new} in the reader's schema, and {old} in the writer's schema."
+                )
+            }
+            (Some(Unit::Time(new)), Some(Unit::Time(old))) => {
+                format!("The logical type is {new} in the reader's schema, and {old} in the writer's schema.")
+            }
+            _ => return,
+        };
+        let rule = format!("{change} Avro does not convert the values, so readers get wrong ones.");
+        self.found.warnings.push(placed(&self.path, &rule));
+    }
+
+    fn problem(&mut self, rule: Arguments<'_>) -> Verdict {
+        if self.found.problems.len() < MAX_FINDINGS {
+            self.steps.take(ALLOCATION_STEPS + self.path.len())?;
+            self.found.problems.push(placed(&self.path, &rule.to_string()));
+        }
+        Ok(false)
+    }
+}
+
+fn is_same_kind(ours: &Type, theirs: &Type) -> bool {
+    discriminant(&ours.kind) == discriminant(&theirs.kind)
+}
+
+fn is_promotion(from: &Kind, to: &Kind) -> bool {
+    matches!(
+        (from, to),
+        (Kind::Int, Kind::Long | Kind::Float | Kind::Double)
+            | (Kind::Long, Kind::Float | Kind::Double)
+            | (Kind::Float, Kind::Double)
+            | (Kind::String, Kind::Bytes)
+            | (Kind::Bytes, Kind::String)
+    )
+}

@@ -1,0 +1,121 @@
+//! Checks the default of a field against its type.
+
+use std::collections::HashMap;
+
+use ottla_schema_format::{json::Json, limits::Steps};
+
+use crate::{
+    fault::{Fault, refuse},
+    model::{DefaultValue, Field, Id, Kind, Model},
+    name::weight,
+    text,
+};
+
+/// Returns the default for a field of the type `of`. As in Java, any branch of a union may take it.
+pub(crate) fn parse(model: &Model, steps: &mut Steps, of: Id, value: &Json) -> Result<DefaultValue, Fault> {
+    let mut stored = text::reprinted(value);
+    let mut normalized = match (&model[of].kind, &stored) {
+        // Only the field itself can have a number in a string, such as "NaN".
+        (Kind::Float | Kind::Double, Json::String(digits)) => {
+            let Some(number) = text::number_in(digits) else {
+                refuse!("The default \"{digits:.100}\" is no number.");
+            };
+            stored = text::double(number);
+            Fitting { model, steps }.fit(of, &stored)?.unwrap_or_else(|| stored.clone())
+        }
+        _ => match (Fitting { model, steps }).fit(of, value)? {
+            Some(fitted) => fitted,
+            None => {
+                let label = model[of].label();
+                refuse!("The default {:.100} is no value of the type `{label:.200}`.", value.to_string());
+            }
+        },
+    };
+    text::sort_keys(&mut normalized);
+    Ok(DefaultValue { stored, normalized })
+}
+
+struct Fitting<'a> {
+    model: &'a Model,
+    steps: &'a mut Steps,
+}
+
+impl Fitting<'_> {
+    /// Returns the value with floating point numbers where the type has them. `None` if it does not fit.
+    ///
+    /// The depth of the value limits the recursion.
+    fn fit(&mut self, of: Id, value: &Json) -> Result<Option<Json>, Fault> {
+        self.steps.take(match value {
+            Json::String(text) | Json::Number(text) => weight(text),
+            _ => 1,
+        })?;
+        let fits = match (&self.model[of].kind, value) {
+            (Kind::Null, Json::Null) | (Kind::Boolean, Json::Bool(_)) => true,
+            // Java checks neither the symbol of an enum nor the size of a fixed value.
+            (Kind::String | Kind::Bytes | Kind::Fixed(_) | Kind::Enum { .. }, Json::String(_)) => true,
+            (Kind::Int, Json::Number(digits)) => digits.parse::<i32>().is_ok(),
+            (Kind::Long, Json::Number(digits)) => digits.parse::<i64>().is_ok(),
+            (kind @ (Kind::Float | Kind::Double), Json::Number(_)) => return Ok(floating(kind, value)),
+            (Kind::Array(of), Json::Array(items)) => {
+                let items = items.iter().map(|item| self.fit(*of, item));
+                return Ok(items.collect::<Result<Option<_>, _>>()?.map(Json::Array));
+            }
+            (Kind::Map(of), Json::Object(members)) => return self.members(members, &|_| Some(*of)),
+            (Kind::Record { fields, .. }, Json::Object(members)) => return self.record(fields, members),
+            (Kind::Union(branches), _) => {
+                return branches.iter().find_map(|of| self.fit(*of, value).transpose()).transpose();
+            }
+            (Kind::Early(name), Json::Object(_)) => {
+                refuse!(
+                    "The default has a value of `{name:.200}`, but that type is not completely defined here."
+                );
+            }
+            _ => false,
+        };
+        Ok(fits.then(|| text::reprinted(value)))
+    }
+
+    fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<Option<Json>, Fault> {
+        self.steps.take(fields.iter().map(|field| weight(&field.name)).sum())?;
+        self.steps.take(members.iter().map(|(key, _)| weight(key)).sum())?;
+        let by_name: HashMap<&str, &Field> = fields.iter().map(|field| (&*field.name, field)).collect();
+        let given = members.iter().filter_map(|(key, _)| by_name.get(&**key));
+        let is_required = |field: &&Field| field.default.is_none();
+        if given.copied().filter(is_required).count() < fields.iter().filter(is_required).count() {
+            return Ok(None);
+        }
+        self.members(members, &|key| by_name.get(key).map(|field| field.of))
+    }
+
+    /// Fits each member to its type. Java allows members without a type in the default of a record.
+    fn members(
+        &mut self,
+        members: &[(String, Json)],
+        type_of: &dyn Fn(&str) -> Option<Id>,
+    ) -> Result<Option<Json>, Fault> {
+        let mut fitted = Vec::new();
+        for (key, value) in members {
+            self.steps.take(weight(key))?;
+            let value = match type_of(key) {
+                Some(of) => self.fit(of, value)?,
+                None => {
+                    self.steps.take(value.to_string().len())?;
+                    Some(text::reprinted(value))
+                }
+            };
+            let Some(value) = value else { return Ok(None) };
+            fitted.push((key.clone(), value));
+        }
+        Ok(Some(Json::Object(fitted)))
+    }
+}
+
+/// Returns a number as a float or a double. `None` if it is too large for a double.
+fn floating(kind: &Kind, number: &Json) -> Option<Json> {
+    let Json::Number(digits) = text::reprinted(number) else { return None };
+    let double = digits.parse().ok().filter(|double: &f64| double.is_finite())?;
+    Some(match (kind, digits.parse::<f32>()) {
+        (Kind::Float, Ok(float)) if float.is_finite() => text::float(float),
+        _ => text::double(double),
+    })
+}

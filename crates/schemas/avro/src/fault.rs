@@ -1,0 +1,59 @@
+//! An error that learns its field while it returns, so that success costs nothing.
+
+use ottla_schema_format::Invalid;
+
+/// A broken rule. It is boxed, so that a result fits into a register.
+#[derive(Debug)]
+pub(crate) struct Fault(Box<Details>);
+
+#[derive(Debug)]
+struct Details {
+    rule: String,
+    /// The names of the fields around the place, the innermost first.
+    fields: Vec<String>,
+}
+
+/// Returns from the function with a [`Fault`]. Give hostile texts a maximum width, such as `{name:.200}`.
+macro_rules! refuse {
+    ($($rule:tt)*) => { return Err($crate::fault::Fault::new(format_args!($($rule)*))) };
+}
+pub(crate) use refuse;
+
+impl Fault {
+    /// Returns a fault with these sentences.
+    #[cold]
+    pub(crate) fn new(rule: std::fmt::Arguments<'_>) -> Self {
+        Self(Box::new(Details { rule: rule.to_string(), fields: Vec::new() }))
+    }
+
+    /// Adds the next outer field.
+    #[cold]
+    pub(crate) fn within(mut self, field: &str) -> Self {
+        self.0.fields.push(format!("{field:.100}"));
+        self
+    }
+}
+
+impl From<Invalid> for Fault {
+    #[cold]
+    fn from(invalid: Invalid) -> Self {
+        Self::new(format_args!("{invalid}"))
+    }
+}
+
+impl From<Fault> for Invalid {
+    fn from(fault: Fault) -> Self {
+        let fields: Vec<&str> = fault.0.fields.iter().rev().map(String::as_str).collect();
+        Self(placed(&fields, &fault.0.rule))
+    }
+}
+
+/// Returns a rule after the path of its field. `fields` begins with the outermost one.
+pub(crate) fn placed(fields: &[&str], rule: &str) -> String {
+    let names: Vec<String> = fields.iter().map(|name| format!("{name:.100}")).collect();
+    match names.as_slice() {
+        [] => rule.to_owned(),
+        [first, .., parent, last] if names.len() > 10 => format!("Field `{first}...{parent}.{last}`: {rule}"),
+        _ => format!("Field `{}`: {rule}", names.join(".")),
+    }
+}

@@ -1,0 +1,102 @@
+//! Connects names with their definitions at the end of a text, and checks the rules that need them.
+
+use std::collections::HashSet;
+
+use ottla_schema_format::{json::Json, limits::Steps};
+
+use crate::{
+    fault::{Fault, refuse},
+    model::{Field, Id, Kind, Model},
+    name::weight,
+    text,
+};
+
+/// Links and checks the types from `first` on, which are those of one text.
+pub(crate) fn link(model: &mut Model, first: Id, steps: &mut Steps) -> Result<(), Fault> {
+    let mut targets = Vec::new();
+    for id in first..model.types.len() {
+        let Kind::Early(name) = &model[id].kind else {
+            targets.push(id);
+            continue;
+        };
+        let Some(&target) = model.names.get(name) else {
+            refuse!("The type `{name:.200}` is unknown. Define it, or add a reference to its schema.");
+        };
+        targets.push(target);
+        model.has_early_uses = true;
+    }
+    let connect = |id: &mut Id| *id = id.checked_sub(first).map_or(*id, |index| targets[index]);
+    for new in &mut model.types[first..] {
+        match &mut new.kind {
+            Kind::Array(of) | Kind::Map(of) => connect(of),
+            Kind::Union(branches) => branches.iter_mut().for_each(connect),
+            Kind::Record { fields, .. } => fields.iter_mut().for_each(|field| connect(&mut field.of)),
+            _ => {}
+        }
+    }
+    (first..model.types.len()).try_for_each(|id| check(model, id, steps))
+}
+
+fn check(model: &Model, id: Id, steps: &mut Steps) -> Result<(), Fault> {
+    if let Kind::Union(branches) = &model[id].kind {
+        let mut seen = HashSet::new();
+        for label in branches.iter().map(|branch| model[*branch].label()) {
+            steps.take(weight(label))?;
+            if !seen.insert(label) {
+                refuse!("A union has two branches of the type `{label:.200}`. Remove one.");
+            }
+        }
+    }
+    // Java allows an equal definition. Two references often contain the same type.
+    if let Some(name) = model[id].name()
+        && let earlier = model.names[name.full()]
+        && earlier != id
+        && !Pair(model, model).has_same_definition(earlier, id)
+    {
+        refuse!("The type {name} has two different definitions. Define it once, and use its name elsewhere.");
+    }
+    Ok(())
+}
+
+/// Two models whose types are compared. The first id of each method belongs to the first model.
+pub(crate) struct Pair<'a>(pub(crate) &'a Model, pub(crate) &'a Model);
+
+impl Pair<'_> {
+    /// True if Java calls two types equal. It ignores docs, aliases and the default of an enum.
+    ///
+    /// Named types within them count by their names, because each name gets its own check.
+    pub(crate) fn has_same_definition(&self, a: Id, b: Id) -> bool {
+        let has_same_content = match (&self.0[a].kind, &self.1[b].kind) {
+            (Kind::Fixed(a), Kind::Fixed(b)) => a == b,
+            (Kind::Enum { symbols: a, .. }, Kind::Enum { symbols: b, .. }) => a == b,
+            (Kind::Array(a), Kind::Array(b)) | (Kind::Map(a), Kind::Map(b)) => self.has_same_use(*a, *b),
+            (Kind::Union(a), Kind::Union(b)) => {
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| self.has_same_use(*a, *b))
+            }
+            (Kind::Record { fields: a, .. }, Kind::Record { fields: b, .. }) => {
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| self.has_same_field(a, b))
+            }
+            (a, b) => a.word() == b.word(),
+        };
+        has_same_content && sorted(&self.0[a].properties) == sorted(&self.1[b].properties)
+    }
+
+    fn has_same_use(&self, a: Id, b: Id) -> bool {
+        let name = self.0[a].name();
+        name == self.1[b].name() && (name.is_some() || self.has_same_definition(a, b))
+    }
+
+    fn has_same_field(&self, a: &Field, b: &Field) -> bool {
+        a.name == b.name
+            && a.order == b.order
+            && a.default.as_ref().map(|it| &it.normalized) == b.default.as_ref().map(|it| &it.normalized)
+            && sorted(&a.properties) == sorted(&b.properties)
+            && self.has_same_use(a.of, b.of)
+    }
+}
+
+fn sorted(properties: &[(String, Json)]) -> Vec<(String, Json)> {
+    let mut properties = properties.to_vec();
+    text::sort_members(&mut properties);
+    properties
+}

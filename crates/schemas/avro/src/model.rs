@@ -1,0 +1,196 @@
+//! A parsed schema: a list of types that refer to each other by their position.
+
+use std::{collections::HashMap, ops::Index};
+
+use ottla_schema_format::json::Json;
+
+use crate::name::Name;
+
+/// The position of a type in [`Model::types`].
+pub(crate) type Id = usize;
+
+/// The members of a JSON object, in their order.
+pub(crate) type Members = Vec<(String, Json)>;
+
+/// The types of a schema and of its references.
+#[derive(Debug, Default)]
+pub(crate) struct Model {
+    pub(crate) types: Vec<Type>,
+    pub(crate) root: Id,
+    /// The first definition of each full name.
+    pub(crate) names: HashMap<String, Id>,
+    /// The root of each reference.
+    pub(crate) referenced: Vec<Id>,
+    /// True if a name is used before the end of its definition.
+    pub(crate) has_early_uses: bool,
+}
+
+impl Index<Id> for Model {
+    type Output = Type;
+
+    fn index(&self, id: Id) -> &Type {
+        &self.types[id]
+    }
+}
+
+/// A type with its properties.
+#[derive(Debug)]
+pub(crate) struct Type {
+    pub(crate) kind: Kind,
+    /// Records, enums and fixed types have this.
+    pub(crate) named: Option<Box<Named>>,
+    /// The members that Avro does not reserve, such as `logicalType`.
+    pub(crate) properties: Members,
+    pub(crate) unit: Option<Unit>,
+}
+
+/// The structure of a type.
+#[derive(Debug)]
+pub(crate) enum Kind {
+    Null,
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Bytes,
+    String,
+    Fixed(usize),
+    Enum {
+        symbols: Vec<String>,
+        default: Option<String>,
+    },
+    Array(Id),
+    Map(Id),
+    Union(Vec<Id>),
+    Record {
+        fields: Vec<Field>,
+        is_error: bool,
+    },
+    /// A full name whose definition has not ended yet. After linking, no type refers to one.
+    Early(String),
+}
+
+/// The parts that only named types have.
+#[derive(Debug)]
+pub(crate) struct Named {
+    pub(crate) name: Name,
+    pub(crate) doc: Option<String>,
+    pub(crate) aliases: Vec<Name>,
+}
+
+/// A field of a record.
+#[derive(Debug)]
+pub(crate) struct Field {
+    pub(crate) name: String,
+    pub(crate) of: Id,
+    pub(crate) doc: Option<String>,
+    pub(crate) default: Option<Box<DefaultValue>>,
+    /// `descending` or `ignore`. Java does not print `ascending`.
+    pub(crate) order: Option<&'static str>,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) properties: Members,
+}
+
+/// The default of a field, as each form prints it.
+#[derive(Debug)]
+pub(crate) struct DefaultValue {
+    pub(crate) stored: Json,
+    pub(crate) normalized: Json,
+}
+
+/// The part of a logical type that says what a number counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unit {
+    /// The digits of a decimal after the point.
+    Scale(u32),
+    /// The name of a logical type for dates or times.
+    Time(&'static str),
+}
+
+const TIMES: &[&str] = &[
+    "date",
+    "time-millis",
+    "time-micros",
+    "timestamp-millis",
+    "timestamp-micros",
+    "timestamp-nanos",
+    "local-timestamp-millis",
+    "local-timestamp-micros",
+    "local-timestamp-nanos",
+];
+
+impl Unit {
+    /// Returns the unit that the definition of a type states.
+    pub(crate) fn of(kind: &Kind, definition: &Json) -> Option<Self> {
+        match (kind, definition.get("logicalType")?.as_str()?) {
+            (Kind::Bytes | Kind::Fixed(_), "decimal") => match definition.get("scale") {
+                None => Some(Self::Scale(0)),
+                Some(Json::Number(digits)) => digits.parse().ok().map(Self::Scale),
+                Some(_) => None,
+            },
+            (Kind::Int | Kind::Long, name) => {
+                TIMES.iter().find(|time| **time == name).map(|it| Self::Time(it))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Kind {
+    /// Returns the primitive type with this name.
+    pub(crate) fn primitive(word: &str) -> Option<Self> {
+        Some(match word {
+            "null" => Self::Null,
+            "boolean" => Self::Boolean,
+            "int" => Self::Int,
+            "long" => Self::Long,
+            "float" => Self::Float,
+            "double" => Self::Double,
+            "bytes" => Self::Bytes,
+            "string" => Self::String,
+            _ => return None,
+        })
+    }
+
+    /// Returns Avro's word for this kind. An error is a record.
+    pub(crate) fn word(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean => "boolean",
+            Self::Int => "int",
+            Self::Long => "long",
+            Self::Float => "float",
+            Self::Double => "double",
+            Self::Bytes => "bytes",
+            Self::String => "string",
+            Self::Fixed(_) => "fixed",
+            Self::Enum { .. } => "enum",
+            Self::Array(_) => "array",
+            Self::Map(_) => "map",
+            Self::Union(_) => "union",
+            Self::Record { .. } => "record",
+            Self::Early(_) => "name",
+        }
+    }
+}
+
+impl Type {
+    /// Returns a type without a name and without properties.
+    pub(crate) fn plain(kind: Kind) -> Self {
+        Self { kind, named: None, properties: Vec::new(), unit: None }
+    }
+
+    /// Returns the name of a record, an enum or a fixed type.
+    pub(crate) fn name(&self) -> Option<&Name> {
+        self.named.as_ref().map(|named| &named.name)
+    }
+
+    /// Returns the text that identifies this type among the branches of a union.
+    pub(crate) fn label(&self) -> &str {
+        match &self.kind {
+            Kind::Early(name) => name,
+            kind => self.name().map_or(kind.word(), Name::full),
+        }
+    }
+}

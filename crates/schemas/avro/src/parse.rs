@@ -1,0 +1,246 @@
+//! Builds the model from the JSON of a schema and of its references.
+
+use std::collections::HashSet;
+
+use ottla_schema_format::{
+    Invalid, Referenced,
+    json::Json,
+    limits::{MAX_SCHEMA_BYTES, MAX_STEPS, Steps},
+};
+
+use crate::{
+    defaults,
+    fault::{Fault, refuse},
+    link,
+    model::{Field, Id, Kind, Members, Model, Named, Type, Unit},
+    name::{Name, check_word, weight},
+    text,
+};
+
+/// Keys that are no properties of a type. Java drops those that the type does not use.
+const TYPE_KEYS: &[&str] =
+    &["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "items", "values", "size"];
+/// Keys that are no properties of a field.
+const FIELD_KEYS: &[&str] = &["name", "type", "doc", "default", "order", "aliases"];
+/// Maximum bytes of a fixed type, as in Java. A larger one is refused.
+const MAX_FIXED_BYTES: usize = i32::MAX as usize - 8;
+
+/// Parses a schema after its references.
+pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
+    let mut parser = Parser { model: Model::default(), steps: Steps::new(MAX_STEPS) };
+    for reference in references {
+        let root = parser.text(reference.text).map_err(|fault| {
+            Invalid(format!("The reference `{:.200}` is invalid. {}", reference.name, Invalid::from(fault)))
+        })?;
+        parser.model.referenced.push(root);
+    }
+    parser.model.root = parser.text(text)?;
+    Ok(parser.model)
+}
+
+/// The depth of the JSON limits the recursion of its methods. `space` is always the current namespace.
+struct Parser {
+    model: Model,
+    steps: Steps,
+}
+
+impl Parser {
+    fn text(&mut self, text: &str) -> Result<Id, Fault> {
+        if text.len() > MAX_SCHEMA_BYTES {
+            refuse!("The schema has {} bytes. The limit is {MAX_SCHEMA_BYTES}.", text.len());
+        }
+        self.steps.take(text.len() / 8)?;
+        let first = self.model.types.len();
+        let root = self.any(&Json::parse(&text::without_comments(text))?, "")?;
+        link::link(&mut self.model, first, &mut self.steps)?;
+        // A root that repeats a definition of a reference stands for that definition.
+        Ok(self.model[root].name().map_or(root, |name| self.model.names[name.full()]))
+    }
+
+    fn add(&mut self, new: Type) -> Id {
+        let id = self.model.types.len();
+        if let Some(name) = new.name() {
+            self.model.names.entry(name.full().to_owned()).or_insert(id);
+        }
+        self.model.types.push(new);
+        id
+    }
+
+    fn any(&mut self, json: &Json, space: &str) -> Result<Id, Fault> {
+        match json {
+            Json::String(name) => self.by_name(name, space),
+            Json::Object(_) => self.object(json, space),
+            Json::Array(branches) => {
+                if branches.iter().any(|branch| matches!(branch, Json::Array(_))) {
+                    refuse!("A union has a union as a branch. List all branches in one union.");
+                }
+                let branches = branches.iter().map(|branch| self.any(branch, space));
+                let kind = Kind::Union(branches.collect::<Result<_, _>>()?);
+                Ok(self.add(Type::plain(kind)))
+            }
+            _ => refuse!("{:.100} is no type. Write a name, an object or an array.", json.to_string()),
+        }
+    }
+
+    /// Looks in the current namespace, then among types without one. Otherwise the definition must follow.
+    fn by_name(&mut self, name: &str, space: &str) -> Result<Id, Fault> {
+        if let Some(kind) = Kind::primitive(name) {
+            return Ok(self.add(Type::plain(kind)));
+        }
+        let full =
+            if space.is_empty() || name.contains('.') { name.into() } else { format!("{space}.{name}") };
+        self.steps.take(weight(&full))?;
+        let known = self.model.names.get(&full).or_else(|| self.model.names.get(name)).copied();
+        Ok(known.unwrap_or_else(|| self.add(Type::plain(Kind::Early(full)))))
+    }
+
+    fn object(&mut self, json: &Json, space: &str) -> Result<Id, Fault> {
+        let word = required_text(json, "type", "A type")?;
+        let is_named = matches!(word, "record" | "error" | "enum" | "fixed");
+        let named = if is_named { Some(self.named(json, space)?) } else { None };
+        let space = named.as_ref().map_or(space, |named| named.name.space());
+        let owner = || named.as_ref().map_or(format!("The {word}"), |it| format!("The {word} {}", it.name));
+        let kind = match (word, json.get(content_key(word))) {
+            ("record" | "error", Some(Json::Array(fields))) => {
+                Kind::Record { fields: self.fields(fields, space)?, is_error: word == "error" }
+            }
+            ("enum", Some(Json::Array(symbols))) => enumeration(symbols, optional_text(json, "default"))?,
+            ("record" | "error" | "enum", _) => {
+                refuse!("{} needs an array `{}`.", owner(), content_key(word))
+            }
+            ("fixed", size) => match size.and_then(|size| text::reprinted(size).to_string().parse().ok()) {
+                Some(size @ 0..=MAX_FIXED_BYTES) => Kind::Fixed(size),
+                _ => refuse!("{} needs a `size` from 0 to {MAX_FIXED_BYTES}.", owner()),
+            },
+            ("array", Some(items)) => Kind::Array(self.any(items, space)?),
+            ("map", Some(values)) => Kind::Map(self.any(values, space)?),
+            ("array" | "map", None) => refuse!("{} needs a type as `{}`.", owner(), content_key(word)),
+            _ => match Kind::primitive(word) {
+                Some(kind) => kind,
+                None => return self.by_name(word, space),
+            },
+        };
+        let mut properties = properties(json, TYPE_KEYS);
+        if word == "enum" {
+            properties.retain(|(key, _)| key != "default");
+        }
+        Ok(self.add(Type { unit: Unit::of(&kind, json), kind, named, properties }))
+    }
+
+    fn named(&mut self, json: &Json, space: &str) -> Result<Box<Named>, Fault> {
+        let space = optional_text(json, "namespace").unwrap_or(space);
+        let name = Name::new(required_text(json, "name", "A record, an enum or a fixed type")?, space)?;
+        self.steps.take(weight(name.full()))?;
+        name.full().split('.').try_for_each(check_word)?;
+        if Kind::primitive(name.full()).is_some() {
+            refuse!("{name} is the name of a primitive type. Choose another name.");
+        }
+        let mut seen = HashSet::new();
+        let mut distinct = Vec::new();
+        for alias in aliases(json)? {
+            let alias = Name::new(&alias, name.space())?;
+            self.steps.take(weight(alias.full()))?;
+            if seen.insert(alias.full().to_owned()) {
+                distinct.push(alias);
+            }
+        }
+        Ok(Box::new(Named { name, doc: optional_text(json, "doc").map(Into::into), aliases: distinct }))
+    }
+
+    fn fields(&mut self, list: &[Json], space: &str) -> Result<Vec<Field>, Fault> {
+        let mut seen = HashSet::new();
+        let mut fields = Vec::with_capacity(list.len());
+        for json in list {
+            let name = required_text(json, "name", "A field")?;
+            if !seen.insert(name) {
+                refuse!("The record has two fields `{name:.200}`. Rename one.");
+            }
+            fields.push(self.field(name, json, space).map_err(|fault| fault.within(name))?);
+        }
+        Ok(fields)
+    }
+
+    fn field(&mut self, name: &str, json: &Json, space: &str) -> Result<Field, Fault> {
+        check_word(name)?;
+        let Some(of) = json.get("type") else { refuse!("A field needs a `type`.") };
+        let of = self.any(of, space)?;
+        let order = json.get("order").map(|order| order.as_str().unwrap_or_default().to_ascii_lowercase());
+        let order = match order.as_deref() {
+            None | Some("ascending") => None,
+            Some("descending") => Some("descending"),
+            Some("ignore") => Some("ignore"),
+            Some(_) => refuse!("The `order` must be \"ascending\", \"descending\" or \"ignore\"."),
+        };
+        let default =
+            json.get("default").map(|value| defaults::parse(&self.model, &mut self.steps, of, value));
+        Ok(Field {
+            name: name.to_owned(),
+            of,
+            doc: optional_text(json, "doc").map(Into::into),
+            default: default.transpose()?.map(Box::new),
+            order,
+            aliases: aliases(json)?,
+            properties: properties(json, FIELD_KEYS),
+        })
+    }
+}
+
+/// Returns the key under which a complex type has its content.
+fn content_key(word: &str) -> &'static str {
+    match word {
+        "enum" => "symbols",
+        "fixed" => "size",
+        "array" => "items",
+        "map" => "values",
+        _ => "fields",
+    }
+}
+
+fn enumeration(list: &[Json], default: Option<&str>) -> Result<Kind, Fault> {
+    let mut seen = HashSet::new();
+    let mut symbols = Vec::with_capacity(list.len());
+    for symbol in list {
+        let Some(symbol) = symbol.as_str() else { refuse!("The symbols of an enum must be strings.") };
+        check_word(symbol)?;
+        if !seen.insert(symbol) {
+            refuse!("The enum has the symbol `{symbol:.200}` twice. Remove one.");
+        }
+        symbols.push(symbol.to_owned());
+    }
+    match default {
+        Some(symbol) if !seen.contains(symbol) => {
+            refuse!("The default `{symbol:.200}` is no symbol of its enum.")
+        }
+        _ => Ok(Kind::Enum { symbols, default: default.map(Into::into) }),
+    }
+}
+
+/// Returns each alias once.
+fn aliases(json: &Json) -> Result<Vec<String>, Fault> {
+    let texts: Option<Vec<&str>> = match json.get("aliases") {
+        None => return Ok(Vec::new()),
+        Some(Json::Array(list)) => list.iter().map(Json::as_str).collect(),
+        Some(_) => None,
+    };
+    let Some(texts) = texts else { refuse!("`aliases` must be an array of strings.") };
+    let mut seen = HashSet::new();
+    Ok(texts.into_iter().filter(|text| seen.insert(*text)).map(Into::into).collect())
+}
+
+fn properties(json: &Json, reserved: &[&str]) -> Members {
+    let Json::Object(members) = json else { return Vec::new() };
+    let own = members.iter().filter(|(key, _)| !reserved.contains(&key.as_str()));
+    own.map(|(key, value)| (key.clone(), text::reprinted(value))).collect()
+}
+
+/// Returns a member that is a string. Java ignores other values here.
+fn optional_text<'a>(json: &'a Json, key: &str) -> Option<&'a str> {
+    json.get(key)?.as_str()
+}
+
+fn required_text<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a str, Fault> {
+    let Some(text) = optional_text(json, key) else {
+        refuse!("{owner} needs a string as its `{key}`: {:.100}", json.to_string());
+    };
+    Ok(text)
+}

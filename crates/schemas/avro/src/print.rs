@@ -1,0 +1,163 @@
+//! Prints a schema. The stored form is the text of Java's `Schema.toString`, because a GUID is its hash.
+
+use std::collections::HashSet;
+
+use ottla_schema_format::{
+    Form, Invalid, Referenced,
+    json::Json,
+    limits::{MAX_DEPTH, MAX_SCHEMA_BYTES},
+};
+
+use crate::{
+    link::Pair,
+    model::{Field, Id, Kind, Members, Model, Named, Type},
+    parse, text,
+};
+
+/// Returns the text of a schema. Fails if the text would be nested too deeply.
+pub(crate) fn print(model: &Model, form: Form) -> Result<String, Invalid> {
+    let mut printer = Printer { model, is_normalizing: form == Form::Normalized, known: HashSet::new() };
+    if form != Form::Resolved {
+        printer.known.extend(model.referenced.iter().filter_map(|id| Some(model[*id].name()?.full())));
+    }
+    Ok(printer.any(model.root, "", 0)?.to_string())
+}
+
+/// Checks that each form can be printed, and that the stored text parses to the same schema.
+///
+/// Java moves a definition to the first use of its name, and shortens names. Both can spoil the text.
+pub(crate) fn check_printable(
+    model: &Model,
+    text: &str,
+    references: &[Referenced<'_>],
+) -> Result<(), Invalid> {
+    let stored = print(model, Form::Stored)?;
+    if stored.len() > MAX_SCHEMA_BYTES {
+        return Err(Invalid(format!("The printed schema is longer than {MAX_SCHEMA_BYTES} bytes.")));
+    }
+    if !references.is_empty() {
+        print(model, Form::Resolved)?;
+    }
+    if stored == text || (references.is_empty() && !model.has_early_uses) {
+        return Ok(());
+    }
+    let spoiled = |reason: &str| {
+        Invalid(format!(
+            "Avro prints this schema as a text with another meaning. \
+             Define each type before its use, and give each type a namespace. {reason}"
+        ))
+    };
+    let again = parse::parse(&stored, references).map_err(|invalid| spoiled(&invalid.0))?;
+    let differs = |(name, id): &(&String, &Id)| {
+        !again.names.get(*name).is_some_and(|other| Pair(model, &again).has_same_definition(**id, *other))
+    };
+    match model.names.iter().filter(differs).min() {
+        Some((name, _)) => Err(spoiled(&format!("The type `{name:.200}` would change."))),
+        None => Ok(()),
+    }
+}
+
+/// In its methods, `space` is the current namespace, and `depth` counts the levels of JSON around the result.
+struct Printer<'a> {
+    model: &'a Model,
+    is_normalizing: bool,
+    /// The full names that need no definition any more.
+    known: HashSet<&'a str>,
+}
+
+impl<'a> Printer<'a> {
+    fn any(&mut self, id: Id, space: &str, depth: usize) -> Result<Json, Invalid> {
+        let this = &self.model[id];
+        if let Some(name) = this.name()
+            && !self.known.insert(name.full())
+        {
+            return Ok(string(name.seen_from(space)));
+        }
+        let is_complex = matches!(this.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
+        if !is_complex && this.named.is_none() && this.properties.is_empty() {
+            return Ok(string(this.kind.word()));
+        }
+        if depth >= MAX_DEPTH {
+            let rule =
+                format!("With its named types in place, the JSON is nested deeper than {MAX_DEPTH} levels.");
+            return Err(Invalid(rule));
+        }
+        if let Kind::Union(branches) = &this.kind {
+            let branches = branches.iter().map(|branch| self.any(*branch, space, depth + 1));
+            return Ok(Json::Array(branches.collect::<Result<_, _>>()?));
+        }
+        self.object(this, space, depth).map(Json::Object)
+    }
+
+    fn object(&mut self, this: &'a Type, space: &str, depth: usize) -> Result<Members, Invalid> {
+        let is_error = matches!(this.kind, Kind::Record { is_error: true, .. });
+        let mut out = vec![member("type", string(if is_error { "error" } else { this.kind.word() }))];
+        if let Some(Named { name, doc, .. }) = this.named.as_deref() {
+            out.push(member("name", string(name.simple())));
+            if name.space() != space {
+                out.push(member("namespace", string(name.space())));
+            }
+            out.extend(doc.as_deref().map(|doc| member("doc", string(doc))));
+        }
+        let space = this.name().map_or(space, |name| name.space());
+        match &this.kind {
+            Kind::Fixed(size) => out.push(member("size", Json::Number(size.to_string()))),
+            Kind::Enum { symbols, default } => {
+                out.push(member("symbols", Json::Array(symbols.iter().map(|it| string(it)).collect())));
+                out.extend(default.as_deref().map(|symbol| member("default", string(symbol))));
+            }
+            Kind::Array(of) => out.push(member("items", self.any(*of, space, depth + 1)?)),
+            Kind::Map(of) => out.push(member("values", self.any(*of, space, depth + 1)?)),
+            Kind::Record { fields, .. } => {
+                let fields = fields.iter().map(|field| self.field(field, space, depth + 2));
+                out.push(member("fields", Json::Array(fields.collect::<Result<_, _>>()?)));
+            }
+            _ => {}
+        }
+        out.extend(self.properties(&this.properties));
+        let aliases = this.named.iter().flat_map(|named| &named.aliases);
+        out.extend(self.aliases(aliases.map(|alias| alias.seen_from(space)).collect()));
+        Ok(out)
+    }
+
+    fn field(&mut self, field: &Field, space: &str, depth: usize) -> Result<Json, Invalid> {
+        let of = self.any(field.of, space, depth + 1)?;
+        let mut out = vec![member("name", string(&field.name)), member("type", of)];
+        out.extend(field.doc.as_deref().map(|doc| member("doc", string(doc))));
+        if let Some(default) = &field.default {
+            let value = if self.is_normalizing { &default.normalized } else { &default.stored };
+            out.push(member("default", value.clone()));
+        }
+        out.extend(field.order.map(|order| member("order", string(order))));
+        out.extend(self.aliases(field.aliases.iter().map(String::as_str).collect()));
+        out.extend(self.properties(&field.properties));
+        Ok(Json::Object(out))
+    }
+
+    fn properties(&self, properties: &Members) -> Members {
+        let mut properties = properties.clone();
+        if self.is_normalizing {
+            text::sort_members(&mut properties);
+            if let Some(at) = properties.iter().position(|(key, _)| key == "logicalType") {
+                properties[..=at].rotate_right(1);
+            }
+        }
+        properties
+    }
+
+    fn aliases(&self, mut aliases: Vec<&str>) -> Option<(String, Json)> {
+        if self.is_normalizing {
+            aliases.sort_unstable();
+        }
+        (!aliases.is_empty())
+            .then(|| member("aliases", Json::Array(aliases.into_iter().map(string).collect())))
+    }
+}
+
+fn string(text: &str) -> Json {
+    Json::String(text.to_owned())
+}
+
+fn member(key: &str, value: Json) -> (String, Json) {
+    (key.to_owned(), value)
+}
