@@ -61,7 +61,8 @@ def place(broker, topic: str, timestamp: int) -> tuple[int, int]:
 
 
 def test_librdkafka_reads_across_the_local_start(tiered, orders):
-    assert [file.stem for file in tiered.segments(orders)] == [f"{30:020}"]
+    # A broker moves the local start first, and removes the files afterwards.
+    until("the removal of the files", lambda: [int(file.stem) for file in tiered.segments(orders)] == [30])
     tiering.check(tiered, orders, 0, 35)
 
 
