@@ -96,6 +96,14 @@ def test_repeats_a_part_only_when_its_inputs_have_changed(tmp_path, changed, ran
     assert checkout.test("long") == (True, ran)
 
 
+@pytest.mark.parametrize(("changed", "keeps"), [("test_one.py", True), ("conftest.py", False)])
+def test_keeps_files_of_steps_when_only_a_test_has_changed(checkout, changed, keeps):
+    checkout.test("long", two="touch $STEP_PROGRESS/note", three="false")
+    checkout.shell(f"mkdir -p compat-tests/tests/area && touch compat-tests/tests/area/{changed}")
+    checkout.commit()
+    assert checkout.test("long", two="test -e $STEP_PROGRESS/note") == (keeps, ALL)
+
+
 def test_keeps_no_progress_when_code_changes_in_a_step(checkout):
     assert checkout.test("long", two="touch code", three="rm code") == (False, ALL)
     assert checkout.test("long") == (True, ["build", "two", "three"])
@@ -137,6 +145,8 @@ def test_repeats_a_test_only_when_it_has_not_passed(tmp_path):
     def run() -> tuple[int, set[str]]:
         (tmp_path / "ran").write_text("")
         command = [sys.executable, "-m", "pytest", "-p", "harness.progress", "-n1", "--dist", "loadgroup"]
+        # Otherwise this pytest would delete the gigabytes of earlier runs, and stall the disk for other tests.
+        command += ["--basetemp", str(tmp_path / "temporary")]
         environment = {"STEP_PROGRESS": str(tmp_path), "PYTHONPATH": str(settings.CHECKOUT / "compat-tests")}
         code = subprocess.run(command, cwd=tmp_path, env=os.environ | environment).returncode
         return code, set((tmp_path / "ran").read_text().split())
@@ -147,4 +157,8 @@ def test_repeats_a_test_only_when_it_has_not_passed(tmp_path):
     assert (tmp_path / "not-run").read_text() == "not applicable: needs root\n"
     (tmp_path / "mended").touch()
     assert run() == (0, others)
+    (tmp_path / "test_other.py").write_text(TESTS[: TESTS.index("def test_bad")].replace("good", "new"))
+    assert run() == (0, {"test_new"})
     assert run() == (0, set())
+    (tmp_path / "test_some.py").write_text(TESTS + "# changed")
+    assert run() == (0, {"test_good", *others})
