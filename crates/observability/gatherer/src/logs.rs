@@ -18,42 +18,50 @@ type Probe<'a> = (&'a str, i32, i64);
 type Logs = HashMap<String, HashMap<(i32, i64), Log>>;
 
 pub(crate) async fn add(client: &Client, facts: &mut Facts) {
-    let probes = probes(facts);
-    let logs = RefCell::new(tables_for(probes.values().flatten()));
-    join_all(probes.iter().map(|(leader, probes)| ask(client, *leader, probes, &logs))).await;
+    let groups = Groups::of(facts);
+    let logs = RefCell::new(tables_for(&groups));
+    join_all(facts.reports.keys().map(|leader| ask(client, *leader, &groups, &logs))).await;
     facts.logs = logs.into_inner();
 }
 
 /// Returns empty tables with room for all answers. A table that grows takes twice the memory.
-fn tables_for<'a>(probes: impl Iterator<Item = &'a Probe<'a>>) -> Logs {
+fn tables_for(groups: &Groups<'_>) -> Logs {
     let mut counts: HashMap<&str, usize> = HashMap::new();
-    for (topic, ..) in probes {
-        *counts.entry(topic).or_default() += 1;
+    for (topic, places) in groups.listed().flat_map(|group| &group.places) {
+        *counts.entry(topic).or_default() += places.len();
     }
     counts.into_iter().map(|(topic, count)| (topic.to_owned(), HashMap::with_capacity(count))).collect()
 }
 
-/// Returns the probes for each leader that has answered before.
-fn probes(facts: &Facts) -> HashMap<NodeId, Vec<Probe<'_>>> {
-    let groups = Groups::of(facts);
+/// Returns the probes for a leader, with repetitions. A list of all would take as much memory as the answers.
+fn probes<'a>(groups: &Groups<'a>, leader: NodeId) -> impl Iterator<Item = Probe<'a>> {
     // A leader's time may not suffice for all, so groups with members come first.
-    let (active, idle): (Vec<_>, Vec<_>) = groups.listed().partition(|group| group.members > 0);
-    let mut seen = HashSet::new();
-    let mut probes: HashMap<_, Vec<_>> = HashMap::new();
-    for position in active.into_iter().chain(idle).flat_map(|group| groups.positions(group)) {
-        let probe = (position.topic, position.place.partition, position.place.offset);
-        if facts.reports.contains_key(&position.place.leader) && seen.insert(probe) {
-            probes.entry(position.place.leader).or_default().push(probe);
-        }
-    }
-    probes
+    let active = groups.listed().filter(|group| group.members > 0);
+    let idle = groups.listed().filter(|group| group.members == 0);
+    let positions = active.chain(idle).flat_map(|group| groups.positions(group));
+    let led = positions.filter(move |position| position.place.leader == leader);
+    led.map(|position| (position.topic, position.place.partition, position.place.offset))
 }
 
-async fn ask(client: &Client, leader: NodeId, probes: &[Probe<'_>], logs: &RefCell<Logs>) {
-    for part in probes.chunks(MAX_PROBES) {
-        let probes = serde_json::to_vec(part).unwrap_or_default().into();
+/// Takes the probes for one request, each once. Those with an answer are left out.
+fn next_part<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<Probe<'a>> {
+    let has_answer = |&(topic, partition, offset): &Probe<'_>| {
+        logs.get(topic).is_some_and(|table| table.contains_key(&(partition, offset)))
+    };
+    let mut seen = HashSet::new();
+    probes.filter(|probe| !has_answer(probe) && seen.insert(*probe)).take(MAX_PROBES).collect()
+}
+
+async fn ask(client: &Client, leader: NodeId, groups: &Groups<'_>, logs: &RefCell<Logs>) {
+    let mut probes = probes(groups, leader);
+    loop {
+        let part = next_part(&mut probes, &logs.borrow());
+        if part.is_empty() {
+            return;
+        }
+        let probes = serde_json::to_vec(&part).unwrap_or_default().into();
         let request = OttlaReportRequest { probes, ..Default::default() };
-        let Some(answer) = report(client, To::Node(leader), request).await else { break };
+        let Some(answer) = report(client, To::Node(leader), request).await else { return };
         let mut logs = logs.borrow_mut();
         for (&(topic, partition, offset), log) in part.iter().zip(answer.logs) {
             if let Some((log, table)) = log.zip(logs.get_mut(topic)) {
