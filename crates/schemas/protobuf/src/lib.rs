@@ -1,1 +1,125 @@
 //! Protobuf's schemas and payloads, for the schema registry.
+//!
+//! A schema comes as text or as a descriptor in base64. Both become a `descriptor::File`. The linker makes
+//! tables of its types, and all work on payloads uses these tables.
+
+mod built_in;
+mod check;
+mod compare;
+mod descriptor;
+mod json;
+mod link;
+mod literal;
+mod names;
+mod options;
+mod pool;
+mod print;
+mod serialize;
+mod text;
+mod types;
+mod wire;
+
+use std::sync::OnceLock;
+
+use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema};
+
+use crate::{descriptor::File, link::Linker, pool::Pool, types::Types};
+
+/// Returns an [`Invalid`] with a formatted text from the current function.
+macro_rules! refuse {
+    ($($text:tt)*) => { return Err(ottla_schema_format::Invalid(format!($($text)*))) };
+}
+pub(crate) use refuse;
+
+/// A schema in proto2 or proto3, with all files that it imports.
+#[derive(Debug)]
+pub struct Protobuf {
+    stored: String,
+    normalized: String,
+    serialized: String,
+    types: Types,
+    /// Only the conversion to JSON and back needs it, and most schemas never see one.
+    pool: OnceLock<Result<Pool, Invalid>>,
+}
+
+impl Protobuf {
+    /// Returns the message that a record's indexes name, after checking the payload against it.
+    fn checked(&self, indexes: &[usize], payload: &[u8]) -> Result<usize, Invalid> {
+        let message = self.message(indexes)?;
+        let Err(error) = check::message(&self.types, message, payload) else { return Ok(message) };
+        let other = self.types.without_map_entries(indexes).filter(|&other| other != message);
+        other.filter(|&other| check::message(&self.types, other, payload).is_ok()).ok_or(error)
+    }
+
+    /// Returns the message that a record's indexes name.
+    ///
+    /// Python counts the hidden message of each map field, as a descriptor does. Clients that count the
+    /// messages of the text do not. A record does not tell which way its producer took.
+    fn message(&self, indexes: &[usize]) -> Result<usize, Invalid> {
+        match self.types.with_map_entries(indexes).or_else(|| self.types.without_map_entries(indexes)) {
+            Some(message) => Ok(message),
+            None => {
+                refuse!("The schema has no message at the indexes {:?}.", &indexes[..indexes.len().min(32)])
+            }
+        }
+    }
+
+    fn pool(&self) -> Result<&Pool, Invalid> {
+        self.pool.get_or_init(|| Pool::new(&self.types)).as_ref().map_err(Invalid::clone)
+    }
+}
+
+impl Schema for Protobuf {
+    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+        if text.trim().is_empty() {
+            refuse!("The schema is empty.");
+        }
+        let mut linker = Linker::new(references);
+        let mut file = linker.add_schema(text)?;
+        let mut stored = print::text(&linker, &file, Form::Stored)?;
+        if File::is_base64(text) {
+            // The parser of text knows the rules of the language, and the stored text must pass it later.
+            linker = Linker::new(references);
+            file = linker.add_schema(&stored).map_err(|Invalid(error)| {
+                Invalid(format!("The descriptor has no valid form as text. {error}"))
+            })?;
+            stored = print::text(&linker, &file, Form::Stored)?;
+        }
+        let normalized = print::text(&linker, &file, Form::Normalized)?;
+        let serialized = serialize::base64(&linker, file)?;
+        Ok(Self { stored, normalized, serialized, types: linker.types, pool: OnceLock::new() })
+    }
+
+    fn print(&self, form: Form) -> String {
+        match form {
+            Form::Stored | Form::Resolved => self.stored.clone(),
+            Form::Normalized => self.normalized.clone(),
+            Form::Serialized => self.serialized.clone(),
+        }
+    }
+
+    fn reads(&self, writer: &Self, _: Policy) -> Comparison {
+        compare::schemas(&self.types, &writer.types)
+    }
+
+    fn record_name(&self, message: &[usize]) -> Option<String> {
+        Some(self.types.messages[self.message(message).ok()?].name.clone())
+    }
+
+    fn check(&self, message: &[usize], payload: &[u8]) -> Result<(), Invalid> {
+        self.checked(message, payload).map(drop)
+    }
+
+    fn decode(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid> {
+        let message = self.checked(message, payload)?;
+        json::decode(&self.types, self.pool()?, message, payload, max_bytes)
+    }
+
+    fn encode(&self, message: &[usize], json: &str) -> Result<Vec<u8>, Invalid> {
+        let message = self.message(message)?;
+        let payload = json::encode(&self.types, self.pool()?, message, json)?;
+        // The library does not look for required fields.
+        check::message(&self.types, message, &payload)?;
+        Ok(payload)
+    }
+}

@@ -1,0 +1,213 @@
+//! Converts payloads to Protobuf's JSON and back with prost-reflect, after bounding what the library builds.
+//!
+//! This is the only place that uses serde.
+
+use std::{collections::HashSet, io};
+
+use ottla_schema_format::{
+    Invalid,
+    json::Json,
+    limits::{MAX_DEPTH, Steps},
+};
+use prost_reflect::{DynamicMessage, ReflectMessage as _, Value, prost::Message as _};
+
+use crate::{
+    check,
+    pool::{NULL_VALUE, Pool},
+    refuse,
+    types::{Label, Types},
+    wire::{self, Raw},
+};
+
+/// The bytes of memory that we count for one value.
+const VALUE_COST: usize = size_of::<Value>();
+/// The bytes of memory that we count for a message with fields. They go into a tree's node with 11 places.
+const MESSAGE_COST: usize = 12 * VALUE_COST;
+/// Maximum bytes of memory for each byte of JSON that the caller allows. A costlier payload is refused.
+const COST_PER_BYTE: usize = 32;
+/// The bytes of memory that each payload may cost in addition.
+const BASE_COST: usize = 1 << 20;
+/// Maximum bytes of memory for encoding one JSON text. A costlier text is refused.
+const MAX_ENCODE_COST: usize = 64 << 20;
+
+/// Returns the JSON of a payload that has passed the check.
+pub(crate) fn decode(
+    types: &Types,
+    pool: &Pool,
+    message: usize,
+    payload: &[u8],
+    max_bytes: usize,
+) -> Result<String, Invalid> {
+    let budget = max_bytes.saturating_mul(COST_PER_BYTE).saturating_add(BASE_COST + 4 * payload.len());
+    let mut builder = Builder { types, pool, widest: widest(types), budget: Steps::new(budget), max_bytes };
+    let value = builder.build(message, payload, MAX_DEPTH)?;
+    let mut out = Limited { bytes: Vec::new(), max_bytes };
+    match serde_json::to_writer(&mut out, &value) {
+        Ok(()) => Ok(String::from_utf8_lossy(&out.bytes).into_owned()),
+        Err(error) if error.is_io() => Err(too_large(max_bytes)),
+        Err(error) => refuse!("The payload has no form in JSON: {:.200}.", error.to_string()),
+    }
+}
+
+/// Returns the payload for a JSON text.
+pub(crate) fn encode(types: &Types, pool: &Pool, message: usize, json: &str) -> Result<Vec<u8>, Invalid> {
+    let per_object = MESSAGE_COST + widest(types);
+    let cost = json.bytes().map(|byte| match byte {
+        b'{' => per_object,
+        b',' | b'[' => VALUE_COST,
+        // The text is copied and read several times.
+        _ => 16,
+    });
+    if cost.sum::<usize>() > MAX_ENCODE_COST {
+        refuse!("The JSON is too large for one record.");
+    }
+    // Printed again, the text has each key once, so the library sees no value that we have not seen.
+    let json = Json::parse(json)?;
+    refuse_null_lists(&json, &lists_of_nulls(types))?;
+    let json = json.to_string();
+    let mut deserializer = serde_json::Deserializer::from_str(&json);
+    match DynamicMessage::deserialize(pool.messages[message].clone(), &mut deserializer) {
+        Ok(value) => Ok(value.encode_to_vec()),
+        Err(error) => {
+            let error = error.to_string();
+            let error = error.rsplit_once(" at line ").map_or(&*error, |(reason, _)| reason);
+            refuse!("The JSON does not fit the message {}: {error:.200}.", types.messages[message].name)
+        }
+    }
+}
+
+/// Returns the names of the repeated fields whose items can be `null`.
+fn lists_of_nulls(types: &Types) -> HashSet<&str> {
+    let fields =
+        types.messages.iter().filter(|message| !message.is_well_known).flat_map(|message| &message.fields);
+    fields
+        .filter(|field| field.label == Label::Repeated)
+        .filter(|field| matches!(&*types.name(field.kind), "google.protobuf.Value" | NULL_VALUE))
+        .flat_map(|field| [&*field.name, &*field.json_name])
+        .collect()
+}
+
+/// Refuses `null` in place of a list whose items can be `null`. The library would panic.
+fn refuse_null_lists(json: &Json, lists: &HashSet<&str>) -> Result<(), Invalid> {
+    match json {
+        Json::Array(items) => items.iter().try_for_each(|item| refuse_null_lists(item, lists)),
+        Json::Object(members) => members.iter().try_for_each(|(key, value)| {
+            // A name that the pool has made up is a field's name, a `#` and a number.
+            let name = key.split_once('#').map_or(&**key, |(name, _)| name);
+            if *value == Json::Null && (lists.contains(&**key) || lists.contains(name)) {
+                refuse!("The list {key:.200} cannot be null. Write [] or [null].");
+            }
+            refuse_null_lists(value, lists)
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the most fields that a message has. The library looks at all fields of each message that it meets.
+fn widest(types: &Types) -> usize {
+    types.messages.iter().map(|message| message.fields.len()).max().unwrap_or(0)
+}
+
+fn too_large(max_bytes: usize) -> Invalid {
+    Invalid(format!("The payload is too large for {max_bytes} bytes of JSON."))
+}
+
+/// Builds values within a budget. A byte of memory and a look at a field cost one unit each.
+struct Builder<'a> {
+    types: &'a Types,
+    pool: &'a Pool,
+    widest: usize,
+    budget: Steps,
+    max_bytes: usize,
+}
+
+impl Builder<'_> {
+    fn build(
+        &mut self,
+        message: usize,
+        payload: &[u8],
+        depth_left: usize,
+    ) -> Result<DynamicMessage, Invalid> {
+        // The library copies strings, and copies the content of an `Any` again at each level.
+        self.spend(payload.len())?;
+        self.weigh(message, payload, depth_left)?;
+        let value = DynamicMessage::decode(self.pool.messages[message].clone(), payload)
+            .map_err(|error| Invalid(format!("The payload cannot be decoded: {error}.")))?;
+        self.try_anys(&value, depth_left)?;
+        Ok(value)
+    }
+
+    fn spend(&mut self, cost: usize) -> Result<(), Invalid> {
+        self.budget.take(cost).map_err(|_| too_large(self.max_bytes))
+    }
+
+    /// Takes the cost of a checked message from the budget.
+    fn weigh(&mut self, message: usize, mut rest: &[u8], depth_left: usize) -> Result<(), Invalid> {
+        let message = &self.types.messages[message];
+        self.spend(if message.is_map_entry { self.widest } else { message.fields.len() })?;
+        self.spend(if rest.is_empty() || message.is_map_entry { 0 } else { MESSAGE_COST })?;
+        while let Some((number, wire_type, raw)) = wire::field(&mut rest) {
+            let field = message.field(number);
+            let is_in_oneof = field.is_some_and(|field| field.oneof.is_some());
+            self.spend(VALUE_COST + if is_in_oneof { message.fields.len() } else { 0 })?;
+            let Raw::Bytes(bytes) = raw else { continue };
+            let unknown_group = (wire_type == wire::START_GROUP).then_some(0);
+            if let Some(inner) = field.map_or(unknown_group, |field| field.kind.message()) {
+                self.weigh(inner, bytes, depth_left.checked_sub(1).ok_or_else(check::too_deep)?)?;
+            } else if let Some(packed) = field.filter(|field| field.kind.is_number()) {
+                let count = match packed.kind.wire_type() {
+                    wire::VARINT => bytes.iter().filter(|&&byte| byte < 0x80).count(),
+                    _ => bytes.len() / 4,
+                };
+                self.spend(count * VALUE_COST)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the content of each `Any`, as the library will while it prints. The library has no limit there.
+    ///
+    /// The payload's bytes do not show this content, because an `Any` may come in parts that are merged.
+    fn try_anys(&mut self, message: &DynamicMessage, depth_left: usize) -> Result<(), Invalid> {
+        if message.descriptor().full_name() != "google.protobuf.Any" {
+            return message.fields().try_for_each(|(_, value)| self.try_anys_in(value, depth_left));
+        }
+        let url = message.get_field_by_number(1);
+        let url = url.as_deref().and_then(Value::as_str).unwrap_or("");
+        let Some(&inner) = url.rsplit_once('/').and_then(|(_, name)| self.pool.by_name.get(name)) else {
+            refuse!("An Any has the type '{url:.200}', which the schema neither declares nor imports.");
+        };
+        let payload = message.get_field_by_number(2);
+        let payload = payload.as_deref().and_then(Value::as_bytes).map_or(&[][..], |bytes| bytes);
+        check::message(self.types, inner, payload)?;
+        self.build(inner, payload, depth_left.checked_sub(1).ok_or_else(check::too_deep)?).map(drop)
+    }
+
+    fn try_anys_in(&mut self, value: &Value, depth_left: usize) -> Result<(), Invalid> {
+        match value {
+            Value::Message(inner) => self.try_anys(inner, depth_left.saturating_sub(1)),
+            Value::List(items) => items.iter().try_for_each(|item| self.try_anys_in(item, depth_left)),
+            Value::Map(entries) => entries.values().try_for_each(|item| self.try_anys_in(item, depth_left)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A buffer that refuses to grow beyond its limit.
+struct Limited {
+    bytes: Vec<u8>,
+    max_bytes: usize,
+}
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if bytes.len() > self.max_bytes - self.bytes.len() {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! Turns the declarations of one file into types. It refuses only what leaves the meaning of payloads open.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
+
+use ottla_schema_format::Invalid;
+
+use crate::{
+    check::Rules,
+    descriptor::{Enum, Field, File, Message},
+    names::{self, Meaning, Names, join},
+    options::{self, Flag},
+    refuse,
+    types::{EnumType, FieldType, Kind, Label, MessageType, Scalar, Types},
+    wire::MAX_NUMBER,
+};
+
+/// Adds a file's types. Its imports are linked, and `names` looks from this file.
+pub(super) fn file(
+    types: &mut Types,
+    names: &mut Names,
+    file: &File,
+    is_well_known: bool,
+) -> Result<(), Invalid> {
+    names::check_package(&file.package)?;
+    let first = types.messages.len();
+    let mut definer =
+        Definer { types, names, is_proto3: file.is_proto3(), is_well_known, declared: Vec::new() };
+    let outermost = definer.declare(&file.package, &file.messages, &file.enums)?;
+    let declared = std::mem::take(&mut definer.declared);
+    for (index, message) in (first..).zip(&declared) {
+        definer.define(index, message)?;
+    }
+    let mut changed: BTreeSet<usize> = (first..definer.types.messages.len()).collect();
+    definer.extend(&file.package, &file.extensions, &mut changed)?;
+    for (index, message) in (first..).zip(&declared) {
+        let scope = definer.types.messages[index].name.clone();
+        definer.extend(&scope, &message.extensions, &mut changed)?;
+    }
+    for index in changed {
+        definer.finish(index)?;
+    }
+    for service in &file.services {
+        names::check(&file.package, &service.name)?;
+        service.methods.iter().try_for_each(|method| names::check(&file.package, &method.name))?;
+    }
+    // The schema's own file is the last one.
+    types.package.clone_from(&file.package);
+    types.own = first..types.messages.len();
+    types.outermost = outermost;
+    Ok(())
+}
+
+struct Definer<'a> {
+    types: &'a mut Types,
+    names: &'a mut Names,
+    is_proto3: bool,
+    is_well_known: bool,
+    /// The file's messages, in the order of their types.
+    declared: Vec<&'a Message>,
+}
+
+impl<'a> Definer<'a> {
+    /// Gives the types of a scope their names, so that fields can use them. Returns the messages.
+    fn declare(
+        &mut self,
+        scope: &str,
+        messages: &'a [Message],
+        enums: &[Enum],
+    ) -> Result<Vec<usize>, Invalid> {
+        let mut indexes = Vec::new();
+        for message in messages {
+            names::check(scope, &message.name)?;
+            let name = join(scope, &message.name);
+            let index = self.types.messages.len();
+            self.names.declare(&name, Meaning::Type(Kind::Message(index)))?;
+            self.declared.push(message);
+            self.types.messages.push(Arc::default());
+            let nested = self.declare(&name, &message.messages, &message.enums)?;
+            self.types.messages[index] = Arc::new(MessageType {
+                name,
+                nested,
+                oneofs: message.oneofs.iter().map(|oneof| oneof.name.clone()).collect(),
+                extension_ranges: message
+                    .extension_ranges
+                    .iter()
+                    .map(|range| range.start..range.end)
+                    .collect(),
+                is_map_entry: options::flag(&message.options, Flag::MapEntry) == Some(true),
+                is_proto3: self.is_proto3,
+                is_well_known: self.is_well_known,
+                ..MessageType::default()
+            });
+            indexes.push(index);
+        }
+        enums.iter().try_for_each(|declared| self.declare_enum(scope, declared))?;
+        Ok(indexes)
+    }
+
+    fn declare_enum(&mut self, scope: &str, declared: &Enum) -> Result<(), Invalid> {
+        names::check(scope, &declared.name)?;
+        let name = join(scope, &declared.name);
+        if declared.constants.is_empty() {
+            refuse!("The enum {name} needs at least one constant.");
+        }
+        check_members(&name, declared.constants.iter().map(|constant| &constant.name).collect())?;
+        self.names.declare(&name, Meaning::Type(Kind::Enum(self.types.enums.len())))?;
+        let constants = declared.constants.iter().map(|constant| (constant.name.clone(), constant.number));
+        self.types.enums.push(Arc::new(EnumType { name, constants: constants.collect() }));
+        Ok(())
+    }
+
+    fn define(&mut self, index: usize, message: &Message) -> Result<(), Invalid> {
+        let scope = &self.types.messages[index].name;
+        let fields = message.fields.iter().chain(&message.extensions).map(|field| &field.name);
+        let members = fields.chain(message.messages.iter().map(|nested| &nested.name));
+        check_members(scope, members.chain(message.enums.iter().map(|nested| &nested.name)).collect())?;
+        check_members(scope, message.oneofs.iter().map(|oneof| &oneof.name).collect())?;
+        let is_map_entry = self.types.messages[index].is_map_entry;
+        let mut fields = Vec::new();
+        for declared in &message.fields {
+            let mut field = self.field(scope, declared, message.oneofs.len())?;
+            if is_map_entry && field.label == Label::Optional {
+                field.label = Label::None;
+            }
+            fields.push(field);
+        }
+        // A number that is used twice belongs to the same field in each printed form.
+        fields.sort_by(|left, right| (left.number, &left.name).cmp(&(right.number, &right.name)));
+        if is_map_entry && !is_key_and_value(message, &fields) {
+            refuse!("The message {scope} has the option map_entry, but more or less than a key and a value.");
+        }
+        Arc::make_mut(&mut self.types.messages[index]).fields = fields;
+        Ok(())
+    }
+
+    fn field(&self, scope: &str, field: &Field, oneofs: usize) -> Result<FieldType, Invalid> {
+        let name = || join(scope, &field.name);
+        self.names.spend(1 + scope.len() / 16)?;
+        if !(1..=MAX_NUMBER).contains(&field.number) || (19_000..20_000).contains(&field.number) {
+            refuse!("The field {} needs a number from 1 to {MAX_NUMBER}, outside 19000 to 19999.", name());
+        }
+        let kind = self.names.field_kind(scope, field)?;
+        let oneof = field.real_oneof();
+        let label = field.written_label(self.is_proto3);
+        if oneof.is_some_and(|oneof| oneof >= oneofs || label != Label::None) {
+            refuse!("The field {} is in a oneof that does not exist, or has a label there.", name());
+        }
+        let is_packed = options::flag(&field.options, Flag::Packed).unwrap_or(self.is_proto3);
+        Ok(FieldType {
+            name: field.name.clone(),
+            json_name: field.json_name.clone().unwrap_or_else(|| names::json_name(&field.name)),
+            number: field.number as u32,
+            kind,
+            label,
+            oneof,
+            is_packed: is_packed && label == Label::Repeated && kind.is_number(),
+            is_extension: false,
+        })
+    }
+
+    /// Adds extensions to their messages, and these messages to `changed`.
+    fn extend(
+        &mut self,
+        scope: &str,
+        extensions: &[Field],
+        changed: &mut BTreeSet<usize>,
+    ) -> Result<(), Invalid> {
+        for extension in extensions {
+            names::check(scope, &extension.name)?;
+            let name = join(scope, &extension.name);
+            let field = self.field(scope, extension, 0)?;
+            let extendee = self.names.message(scope, &extension.extendee)?;
+            let target = &self.types.messages[extendee];
+            self.names.spend(target.extension_ranges.len() / 16)?;
+            if !target.extension_ranges.iter().any(|range| range.contains(&extension.number)) {
+                refuse!("The number of {name} is in no range of extensions of {}.", target.name);
+            }
+            self.names.declare(&name, Meaning::Extension { extendee, number: field.number })?;
+            let label = if field.label == Label::Repeated { Label::Repeated } else { Label::Optional };
+            let field =
+                FieldType { json_name: format!("[{name}]"), name, label, is_extension: true, ..field };
+            Arc::make_mut(&mut self.types.messages[extendee]).fields.push(field);
+            changed.insert(extendee);
+        }
+        Ok(())
+    }
+
+    /// Sorts a message's fields, and makes their rules. Of two fields with one number, the earlier stays.
+    fn finish(&mut self, index: usize) -> Result<(), Invalid> {
+        let message = Arc::make_mut(&mut self.types.messages[index]);
+        self.names.spend(message.fields.len())?;
+        message.fields.sort_by_key(|field| field.number);
+        message.fields.dedup_by_key(|field| field.number);
+        message.rules = Rules::new(&message.name, &message.fields)?;
+        Ok(())
+    }
+}
+
+fn check_members(scope: &str, members: Vec<&String>) -> Result<(), Invalid> {
+    let mut seen = HashSet::new();
+    for name in members {
+        names::check(scope, name)?;
+        if !seen.insert(name) {
+            refuse!("The name {name} is declared twice in {scope}.");
+        }
+    }
+    Ok(())
+}
+
+/// True if a message is what the compiler makes for a map. prost-reflect panics on other entries.
+fn is_key_and_value(message: &Message, fields: &[FieldType]) -> bool {
+    let is =
+        |field: &FieldType, name, number| field.name == name && field.number == number && field.omits_zero();
+    let [key, value] = fields else { return false };
+    is(key, "key", 1)
+        && is(value, "value", 2)
+        && matches!(key.kind, Kind::Scalar(_))
+        && !matches!(key.kind, Kind::Scalar(Scalar::Float | Scalar::Double | Scalar::Bytes))
+        && !matches!(value.kind, Kind::Group(_))
+        && message.messages.is_empty()
+        && message.enums.is_empty()
+        && message.extensions.is_empty()
+        && message.extension_ranges.is_empty()
+}

@@ -1,0 +1,150 @@
+//! Loads the imports of a file, and fills the tables of types.
+//!
+//! prost-reflect's linker does not do here. It misses public imports of public imports, and refuses schemas
+//! that other registries have stored. Its time and its list of errors grow with the square of the input.
+
+mod define;
+
+use std::{
+    cell::RefCell,
+    collections::{HashMap, HashSet},
+    sync::{Arc, LazyLock},
+};
+
+use ottla_schema_format::{
+    Invalid, Referenced,
+    limits::{MAX_DEPTH, MAX_SCHEMA_BYTES, MAX_STEPS, Steps},
+};
+
+use crate::{
+    built_in,
+    descriptor::File,
+    names::{Names, Symbols},
+    refuse, text,
+    types::{MessageType, Types},
+};
+
+/// `descriptor.proto`, linked once. Each schema needs it for the standard options.
+static BASE: LazyLock<(Types, Symbols)> = LazyLock::new(|| {
+    let unknown = MessageType { name: "a group".into(), ..MessageType::default() };
+    let types = Types { messages: vec![Arc::new(unknown)], ..Types::default() };
+    let mut linker = Linker::with(types, Symbols::new());
+    let bytes = built_in::descriptor(built_in::DESCRIPTOR).expect("prost-reflect has this file");
+    File::from_bytes(&bytes).and_then(|file| linker.add(&file, true, 0)).expect("this file is valid");
+    (linker.types, linker.names.symbols)
+});
+
+/// Links one schema. Afterwards, `names` looks from the schema's own file.
+pub(crate) struct Linker<'a> {
+    pub(crate) types: Types,
+    pub(crate) names: Names,
+    references: HashMap<&'a str, &'a str>,
+    /// The index of each imported file. It is `None` while the file's own imports are loaded.
+    loaded: HashMap<String, Option<usize>>,
+    /// For each file, the files that its importers see: itself and its public imports.
+    exports: Vec<HashSet<usize>>,
+}
+
+impl<'a> Linker<'a> {
+    pub(crate) fn new(references: &[Referenced<'a>]) -> Self {
+        Self {
+            references: references.iter().map(|reference| (reference.name, reference.text)).collect(),
+            loaded: HashMap::from([(built_in::DESCRIPTOR.to_owned(), Some(0))]),
+            exports: vec![HashSet::from([0])],
+            ..Self::with(BASE.0.clone(), BASE.1.clone())
+        }
+    }
+
+    fn with(types: Types, symbols: Symbols) -> Self {
+        let steps = RefCell::new(Steps::new(MAX_STEPS));
+        let names = Names { symbols, file: 0, visible: HashSet::new(), missing: Vec::new(), steps };
+        Self { types, names, references: HashMap::new(), loaded: HashMap::new(), exports: Vec::new() }
+    }
+
+    /// Reads and links the schema's own file.
+    pub(crate) fn add_schema(&mut self, text: &str) -> Result<File, Invalid> {
+        let file = self.read(text)?;
+        self.add(&file, false, MAX_DEPTH)?;
+        Ok(file)
+    }
+
+    /// Returns the type of a kind of options, such as `FieldOptions`.
+    pub(crate) fn options_type(&self, name: &str) -> usize {
+        let is_it = |message: &Arc<MessageType>| message.name.strip_prefix("google.protobuf.") == Some(name);
+        BASE.0.messages.iter().position(is_it).unwrap_or(0)
+    }
+
+    fn read(&mut self, text: &str) -> Result<File, Invalid> {
+        if text.len() > MAX_SCHEMA_BYTES {
+            refuse!("The schema is longer than {MAX_SCHEMA_BYTES} bytes.");
+        }
+        let steps = self.names.steps.get_mut();
+        steps.take(100 + text.len() / 8)?;
+        if File::is_base64(text) { File::from_base64(text, steps) } else { text::parse(text, steps) }
+    }
+
+    /// Links a file after its imports, and returns its index.
+    fn add(&mut self, file: &File, is_well_known: bool, depth_left: usize) -> Result<usize, Invalid> {
+        let mut imports = Vec::new();
+        for name in &file.imports {
+            imports.push(self.import(name, depth_left)?);
+        }
+        let index = self.exports.len();
+        let mut marked = file.public_imports.iter().chain(&file.weak_imports);
+        if let Some(import) = marked.find(|&&import| import as usize >= imports.len()) {
+            refuse!("The descriptor marks the import {import} as public or weak, but has no such import.");
+        }
+        let public = file.public_imports.iter().filter_map(|&import| imports[import as usize]).collect();
+        self.names.file = index;
+        self.names.visible = self.seen_through(index, imports.into_iter().flatten().collect())?;
+        self.exports.push(self.seen_through(index, public)?);
+        define::file(&mut self.types, &mut self.names, file, is_well_known)?;
+        Ok(index)
+    }
+
+    /// Returns a file, and the files that these imports show to it.
+    fn seen_through(&self, file: usize, imports: Vec<usize>) -> Result<HashSet<usize>, Invalid> {
+        let mut seen = HashSet::from([file]);
+        for import in imports {
+            self.names.spend(self.exports[import].len())?;
+            seen.extend(&self.exports[import]);
+        }
+        Ok(seen)
+    }
+
+    /// Returns the index of an imported file, or `None` if it is missing.
+    fn import(&mut self, name: &str, depth_left: usize) -> Result<Option<usize>, Invalid> {
+        match self.loaded.get(name) {
+            Some(None) => refuse!("The file '{name:.200}' imports itself, directly or through others."),
+            Some(&loaded) => return Ok(loaded),
+            None if depth_left == 0 => refuse!("The imports are nested deeper than {MAX_DEPTH} files."),
+            None => {}
+        }
+        // The JSON of well-known types depends on their fields, so a reference cannot replace them.
+        let well_known = built_in::descriptor(name);
+        let file = match (&well_known, self.references.get(name).copied(), built_in::text(name)) {
+            (Some(bytes), ..) => File::from_bytes(bytes),
+            (None, Some(text), _) => self.read(text),
+            (None, None, Some(text)) => self.read(&text),
+            (None, None, None) => {
+                self.names.missing.push(name.to_owned());
+                return Ok(None);
+            }
+        };
+        self.loaded.insert(name.to_owned(), None);
+        let index = file.and_then(|file| self.add(&file, well_known.is_some(), depth_left - 1));
+        let index = index.map_err(|error| within(name, error))?;
+        self.loaded.insert(name.to_owned(), Some(index));
+        Ok(Some(index))
+    }
+}
+
+/// Adds the name of the innermost imported file to an error.
+fn within(name: &str, Invalid(error): Invalid) -> Invalid {
+    const START: &str = "The import '";
+    Invalid(if error.starts_with(START) {
+        error
+    } else {
+        format!("{START}{name:.200}' is not valid. {error}")
+    })
+}

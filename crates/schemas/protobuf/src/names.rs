@@ -1,0 +1,177 @@
+//! Names, and Protobuf's rules for finding what they stand for.
+
+use std::{
+    cell::RefCell,
+    collections::{HashMap, HashSet},
+};
+
+use ottla_schema_format::{Invalid, limits::Steps};
+
+use crate::{
+    descriptor::Field,
+    refuse,
+    types::{Kind, Scalar},
+};
+
+/// Maximum bytes of a full name. A longer one is refused, because each member repeats the name of its scope.
+pub(crate) const MAX_NAME_BYTES: usize = 512;
+
+/// The declarations of all files by their full names. Of equal names, the last visible one counts.
+pub(crate) type Symbols = HashMap<String, Vec<Symbol>>;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Symbol {
+    pub(crate) file: usize,
+    pub(crate) meaning: Meaning,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    Type(Kind),
+    Extension { extendee: usize, number: u32 },
+}
+
+/// The declarations, as the file that is being linked sees them.
+pub(crate) struct Names {
+    pub(crate) symbols: Symbols,
+    /// The file that is being linked.
+    pub(crate) file: usize,
+    /// This file, its imports, and their public imports.
+    pub(crate) visible: HashSet<usize>,
+    /// The imports that are neither references nor built in. They only matter if a name is not found.
+    pub(crate) missing: Vec<String>,
+    pub(crate) steps: RefCell<Steps>,
+}
+
+impl Names {
+    pub(crate) fn spend(&self, steps: usize) -> Result<(), Invalid> {
+        self.steps.borrow_mut().take(steps)
+    }
+
+    pub(crate) fn declare(&mut self, full_name: &str, meaning: Meaning) -> Result<(), Invalid> {
+        let symbols = self.symbols.entry(full_name.to_owned()).or_default();
+        if symbols.last().is_some_and(|symbol| symbol.file == self.file) {
+            refuse!("The name {full_name} is declared twice.");
+        }
+        symbols.push(Symbol { file: self.file, meaning });
+        self.spend(1 + full_name.len() / 16)
+    }
+
+    /// Returns the type of a field in a scope.
+    pub(crate) fn field_kind(&self, scope: &str, field: &Field) -> Result<Kind, Invalid> {
+        match (Scalar::try_from(field.kind), field.type_name.as_str()) {
+            (Err(_) | Ok(Scalar::Message | Scalar::Group | Scalar::Enum), "") => {
+                refuse!("The field {} has no type.", join(scope, &field.name))
+            }
+            (Ok(scalar), "") => Ok(Kind::Scalar(scalar)),
+            (Ok(Scalar::Group), name) => self.message(scope, name).map(Kind::Group),
+            (_, name) => self.kind(scope, name),
+        }
+    }
+
+    /// Returns the message or enum that a name stands for in a scope.
+    fn kind(&self, scope: &str, name: &str) -> Result<Kind, Invalid> {
+        if let Some((_, Meaning::Type(kind))) =
+            self.find(scope, name, |found| matches!(found, Meaning::Type(_)))?
+        {
+            return Ok(kind);
+        }
+        let place = if scope.is_empty() { "the file" } else { scope };
+        match self.missing.first() {
+            Some(import) => {
+                refuse!(
+                    "The type {name:.200} in {place} is unknown. \
+                     Add a reference for the import '{import:.200}'."
+                )
+            }
+            None => refuse!("The type {name:.200} in {place} is unknown. Declare it, or import its file."),
+        }
+    }
+
+    /// Returns the message that a name stands for in a scope.
+    pub(crate) fn message(&self, scope: &str, name: &str) -> Result<usize, Invalid> {
+        self.kind(scope, name)?
+            .message()
+            .ok_or_else(|| Invalid(format!("{name} must be a message, not an enum.")))
+    }
+
+    /// Returns the full name and the meaning of the extension that a name stands for in a scope.
+    pub(crate) fn extension(&self, scope: &str, name: &str) -> Option<(&str, Meaning)> {
+        self.find(scope, name, |found| matches!(found, Meaning::Extension { .. })).ok()?
+    }
+
+    /// Looks in the scope, and then in each one around it. A leading dot names the outermost scope.
+    fn find(
+        &self,
+        scope: &str,
+        name: &str,
+        fits: fn(Meaning) -> bool,
+    ) -> Result<Option<(&str, Meaning)>, Invalid> {
+        let (mut scope, name) = name.strip_prefix('.').map_or((scope, name), |full| ("", full));
+        loop {
+            self.spend(1 + (scope.len() + name.len()) / 64)?;
+            if let Some((full_name, symbols)) = self.symbols.get_key_value(&join(scope, name)) {
+                self.spend(symbols.len() / 4)?;
+                let is_found = |symbol: &&Symbol| self.visible.contains(&symbol.file) && fits(symbol.meaning);
+                if let Some(symbol) = symbols.iter().rfind(is_found) {
+                    return Ok(Some((full_name, symbol.meaning)));
+                }
+            }
+            if scope.is_empty() {
+                return Ok(None);
+            }
+            scope = scope.rsplit_once('.').map_or("", |(outer, _)| outer);
+        }
+    }
+}
+
+pub(crate) fn join(scope: &str, name: &str) -> String {
+    if scope.is_empty() { name.to_owned() } else { [scope, ".", name].concat() }
+}
+
+/// Returns the last part of a full name.
+pub(crate) fn short(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(_, last)| last)
+}
+
+pub(crate) fn is_identifier(name: &str) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// Checks the name of a declaration in a scope.
+pub(crate) fn check(scope: &str, name: &str) -> Result<(), Invalid> {
+    if !is_identifier(name) {
+        refuse!("The name '{name:.200}' is not allowed. Use letters, digits and _, and no digit first.");
+    }
+    if scope.len() + 1 + name.len() > MAX_NAME_BYTES {
+        refuse!("The full name of {name:.200} is longer than {MAX_NAME_BYTES} bytes.");
+    }
+    Ok(())
+}
+
+/// Checks the name of a package, which may be empty.
+pub(crate) fn check_package(package: &str) -> Result<(), Invalid> {
+    if package.len() > MAX_NAME_BYTES || !(package.is_empty() || package.split('.').all(is_identifier)) {
+        refuse!("The package '{package:.200}' is no valid name of at most {MAX_NAME_BYTES} bytes.");
+    }
+    Ok(())
+}
+
+/// Returns the name that a field has in JSON by default: `unit_price` gives `unitPrice`.
+pub(crate) fn json_name(field: &str) -> String {
+    let mut out = String::with_capacity(field.len());
+    let mut is_capital = false;
+    for character in field.chars() {
+        if character != '_' {
+            out.push(if is_capital { character.to_ascii_uppercase() } else { character });
+        }
+        is_capital = character == '_';
+    }
+    out
+}
+
+/// Returns the name of a map's hidden message: `unit_price` gives `UnitPriceEntry`.
+pub(crate) fn entry_name(field: &str) -> String {
+    json_name(&format!("_{field}")) + "Entry"
+}

@@ -1,0 +1,145 @@
+//! Turns the fields of an options message into names and values.
+
+use std::collections::BTreeMap;
+
+use ottla_schema_format::Invalid;
+
+use super::{
+    Options,
+    value::{MAX_LEVELS, Setting, Value, sort_by_key},
+};
+use crate::{
+    literal,
+    names::short,
+    refuse,
+    types::{FieldType, Kind, Label, Scalar},
+    wire::{self, Raw},
+};
+
+impl Options<'_> {
+    pub(super) fn decode(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+        let entries = self.entries(self.linker.options_type(self.kind), bytes, MAX_LEVELS)?;
+        let setting = |(key, value): (String, Value)| {
+            let Some(name) = key.strip_prefix('[').and_then(|key| key.strip_suffix(']')) else {
+                return Setting { path: vec![key], value };
+            };
+            let is_hidden =
+                self.linker.names.extension(self.scope, name).is_some_and(|found| found.0 != name);
+            Setting { path: vec![format!("({}{name})", if is_hidden { "." } else { "" })], value }
+        };
+        Ok(entries.into_iter().map(setting).collect())
+    }
+
+    /// Returns a message's keys and values, sorted by key.
+    fn entries(
+        &self,
+        message: usize,
+        bytes: &[u8],
+        levels_left: usize,
+    ) -> Result<Vec<(String, Value)>, Invalid> {
+        let Some(levels_left) = levels_left.checked_sub(1) else {
+            refuse!("An option has more than {MAX_LEVELS} levels.");
+        };
+        let types = &self.linker.types;
+        let mut entries = Vec::new();
+        for (field, occurrences) in self.occurrences(message, bytes)?.into_values() {
+            let key = match field.kind {
+                _ if field.is_extension => format!("[{}]", field.name),
+                Kind::Group(group) => short(&types.messages[group].name).to_owned(),
+                _ => field.name.clone(),
+            };
+            for value in self.values(field, &occurrences, levels_left)? {
+                self.linker.names.spend(4 + key.len() / 8)?;
+                entries.push((key.clone(), value));
+            }
+        }
+        sort_by_key(&mut entries);
+        Ok(entries)
+    }
+
+    /// Returns the raw values of each known field, with packed ones taken apart.
+    fn occurrences<'b>(
+        &self,
+        message: usize,
+        mut rest: &'b [u8],
+    ) -> Result<BTreeMap<u32, (&FieldType, Vec<Raw<'b>>)>, Invalid> {
+        let message = &self.linker.types.messages[message];
+        let broken = || Invalid(format!("The descriptor has broken bytes in an option of {}.", message.name));
+        self.linker.names.spend(1 + rest.len() / 8)?;
+        let mut found = BTreeMap::new();
+        while !rest.is_empty() {
+            let (number, wire_type, raw) = wire::field(&mut rest).ok_or_else(broken)?;
+            let Some(field) = message.field(number) else {
+                // Text has no way to write an option without its name.
+                let Some(import) = self.linker.names.missing.first() else { continue };
+                refuse!("The option {number} is unknown. Add a reference for the import '{import:.200}'.");
+            };
+            let (_, values) = found.entry(number).or_insert((field, Vec::new()));
+            match raw {
+                _ if wire_type == field.kind.wire_type() => values.push(raw),
+                Raw::Bytes(mut packed) if field.kind.is_number() => {
+                    self.linker.names.spend(4 * packed.len())?;
+                    while !packed.is_empty() {
+                        values.push(wire::value(&mut packed, field.kind.wire_type()).ok_or_else(broken)?);
+                    }
+                }
+                _ => return Err(broken()),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the values of a field. Of a single one, the last value counts, and messages are merged.
+    fn values(
+        &self,
+        field: &FieldType,
+        occurrences: &[Raw<'_>],
+        levels_left: usize,
+    ) -> Result<Vec<Value>, Invalid> {
+        let is_repeated = field.label == Label::Repeated;
+        let mut values = Vec::new();
+        let Some(message) = field.kind.message() else {
+            let skipped = if is_repeated { 0 } else { occurrences.len().saturating_sub(1) };
+            for &raw in &occurrences[skipped..] {
+                if !(field.omits_zero() && matches!(raw, Raw::Number(0) | Raw::Bytes([]))) {
+                    values.push(self.scalar(field.kind, raw)?);
+                }
+            }
+            return Ok(values);
+        };
+        let parts = occurrences.iter().map(|&raw| if let Raw::Bytes(bytes) = raw { bytes } else { &[] });
+        let parts: Vec<&[u8]> = parts.collect();
+        for parts in parts.chunks(if is_repeated { 1 } else { usize::MAX }) {
+            values.push(Value::Message(self.entries(message, &parts.concat(), levels_left)?));
+        }
+        if self.linker.types.messages[message].is_map_entry {
+            values.sort_by_cached_key(Value::to_string);
+        }
+        Ok(values)
+    }
+
+    fn scalar(&self, kind: Kind, raw: Raw<'_>) -> Result<Value, Invalid> {
+        let bits = match raw {
+            Raw::Bytes(bytes) => return Ok(Value::Text(bytes.to_vec())),
+            Raw::Number(bits) => bits,
+        };
+        let unzigzag = |bits: u64| i128::from((bits >> 1) as i64 ^ -((bits & 1) as i64));
+        Ok(match kind {
+            Kind::Enum(index) => {
+                let constants = &self.linker.types.enums[index].constants;
+                let name = constants.iter().find(|(_, number)| *number == bits as i32).map(|(name, _)| name);
+                self.linker.names.spend(constants.len() / 16 + name.map_or(0, |name| name.len() / 8))?;
+                name.map_or(Value::Integer((bits as i32).into()), |name| Value::Word(name.clone()))
+            }
+            Kind::Scalar(Scalar::Double) => Value::Float(f64::from_bits(bits)),
+            Kind::Scalar(Scalar::Float) => Value::Float(literal::widen(f32::from_bits(bits as u32))),
+            Kind::Scalar(Scalar::Bool) => Value::Word((bits != 0).to_string()),
+            Kind::Scalar(Scalar::Int32 | Scalar::Sfixed32) => Value::Integer((bits as i32).into()),
+            Kind::Scalar(Scalar::Int64 | Scalar::Sfixed64) => Value::Integer((bits as i64).into()),
+            Kind::Scalar(Scalar::Uint32) => Value::Integer((bits as u32).into()),
+            Kind::Scalar(Scalar::Sint32) => Value::Integer(unzigzag((bits as u32).into())),
+            Kind::Scalar(Scalar::Sint64) => Value::Integer(unzigzag(bits)),
+            _ => Value::Integer(bits.into()),
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! Options, in their two forms within a descriptor.
+//!
+//! The parser of text leaves each option *uninterpreted*: a name and a value, as written. A compiler makes
+//! each a field of an options message. We do that for declared options only, so undeclared ones survive.
+
+mod decode;
+mod encode;
+mod value;
+
+use ottla_schema_format::Invalid;
+use prost_reflect::{prost::Message as _, prost_types::UninterpretedOption};
+
+pub(crate) use self::value::Setting;
+use crate::{
+    link::Linker,
+    refuse,
+    wire::{self, Raw},
+};
+
+/// The field of each options message that holds the uninterpreted options.
+const UNINTERPRETED: u32 = 999;
+
+/// The standard options that the linker needs before any type is known.
+#[derive(Clone, Copy)]
+pub(crate) enum Flag {
+    MapEntry,
+    Packed,
+}
+
+/// Returns the value of a flag, in whichever form it is set.
+pub(crate) fn flag(mut options: &[u8], flag: Flag) -> Option<bool> {
+    let (name, number) = match flag {
+        Flag::MapEntry => ("map_entry", 7),
+        Flag::Packed => ("packed", 2),
+    };
+    let mut value = None;
+    while let Some(field) = wire::field(&mut options) {
+        match field {
+            (found, _, Raw::Number(bits)) if found == number => value = Some(bits != 0),
+            (UNINTERPRETED, _, Raw::Bytes(bytes)) => {
+                let option = UninterpretedOption::decode(bytes).ok()?;
+                if matches!(&option.name[..], [part] if part.name_part == name && !part.is_extension) {
+                    value = option.identifier_value().parse().ok().or(value);
+                }
+            }
+            _ => {}
+        }
+    }
+    value
+}
+
+/// The options of one declaration.
+pub(crate) struct Options<'a> {
+    pub(crate) linker: &'a Linker<'a>,
+    /// The scope in which names of extensions are looked up.
+    pub(crate) scope: &'a str,
+    /// The name of the options message, such as `FieldOptions`.
+    pub(crate) kind: &'a str,
+}
+
+impl Options<'_> {
+    /// Returns the options as they were written. Those that are fields come first, sorted by name.
+    pub(crate) fn written(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+        if bytes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (fields, uninterpreted) = split(bytes)?;
+        let mut settings = self.decode(&fields)?;
+        for option in uninterpreted {
+            settings.push(Setting::parse(option, &self.linker.names)?);
+        }
+        Ok(settings)
+    }
+
+    /// Returns the options in an order and a spelling that do not depend on how they were written.
+    pub(crate) fn normalized(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+        let mut settings = self.written(&self.interpreted(bytes)?)?;
+        settings.iter_mut().for_each(|setting| setting.value.sort());
+        settings.sort_by(|left, right| left.path.cmp(&right.path));
+        Ok(settings)
+    }
+
+    /// Returns the options as a compiler writes them. An option that fits no declaration stays uninterpreted.
+    pub(crate) fn interpreted(&self, bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
+        let (mut out, uninterpreted) = split(bytes)?;
+        for option in uninterpreted {
+            match self.encode(&Setting::parse(option, &self.linker.names)?) {
+                Some(field) => out.extend(field),
+                None => wire::put(&mut out, UNINTERPRETED, wire::LENGTH, Raw::Bytes(option)),
+            }
+        }
+        // A lookup also fails when no steps are left.
+        self.linker.names.spend(0)?;
+        Ok(out)
+    }
+}
+
+/// Returns the bytes of the interpreted options, and each uninterpreted one.
+fn split(mut rest: &[u8]) -> Result<(Vec<u8>, Vec<&[u8]>), Invalid> {
+    let mut fields = Vec::new();
+    let mut uninterpreted = Vec::new();
+    while !rest.is_empty() {
+        match wire::field(&mut rest) {
+            Some((UNINTERPRETED, wire::LENGTH, Raw::Bytes(option))) => uninterpreted.push(option),
+            Some((number, wire_type, value)) => wire::put(&mut fields, number, wire_type, value),
+            None => refuse!("The descriptor has options with broken bytes."),
+        }
+    }
+    Ok((fields, uninterpreted))
+}

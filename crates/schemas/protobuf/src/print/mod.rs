@@ -1,0 +1,201 @@
+//! Prints a linked file as text.
+
+mod body;
+mod field;
+
+use std::collections::HashSet;
+
+use ottla_schema_format::{Form, Invalid};
+
+use self::body::Body;
+use crate::{
+    descriptor::{Enum, File, Range, Service},
+    link::Linker,
+    literal::quote,
+    names::join,
+    options::{Options, Setting},
+    types::Kind,
+};
+
+/// Returns the text of the file that was linked last.
+///
+/// # Errors
+/// An option, a default or a method is not valid, or a descriptor has something that text cannot say.
+pub(crate) fn text(linker: &Linker<'_>, file: &File, form: Form) -> Result<String, Invalid> {
+    let normalize = form == Form::Normalized;
+    let mut printer = Printer {
+        linker,
+        is_proto3: file.is_proto3(),
+        normalize,
+        out: String::new(),
+        depth: 0,
+        wants_gap: false,
+    };
+    printer.file(file)?;
+    linker.names.spend(0)?;
+    Ok(printer.out)
+}
+
+struct Printer<'a> {
+    linker: &'a Linker<'a>,
+    is_proto3: bool,
+    normalize: bool,
+    out: String,
+    depth: usize,
+    /// True if an empty line comes before the next line of the same block.
+    wants_gap: bool,
+}
+
+impl Printer<'_> {
+    fn file(&mut self, file: &File) -> Result<(), Invalid> {
+        self.line(if self.is_proto3 { "syntax = \"proto3\";" } else { "syntax = \"proto2\";" })?;
+        if !file.package.is_empty() {
+            self.line(&format!("package {};", file.package))?;
+        }
+        self.wants_gap = true;
+        self.imports(file)?;
+        self.wants_gap = true;
+        self.option_lines(&file.package, "FileOptions", &file.options)?;
+        self.wants_gap = true;
+        self.body(&Body::of_file(file))?;
+        self.wants_gap = true;
+        for service in self.ordered(&file.services, |service| (0, &service.name)) {
+            self.service(&file.package, service)?;
+        }
+        Ok(())
+    }
+
+    fn imports(&mut self, file: &File) -> Result<(), Invalid> {
+        let public: HashSet<_> = file.public_imports.iter().collect();
+        let weak: HashSet<_> = file.weak_imports.iter().collect();
+        let mut lines = Vec::new();
+        for (index, name) in (0..).zip(&file.imports) {
+            let modifier = match (public.contains(&index), weak.contains(&index)) {
+                (true, _) => "public ",
+                (false, true) => "weak ",
+                (false, false) => "",
+            };
+            lines.push(format!("import {modifier}{};", quote(name.as_bytes())));
+        }
+        self.ordered(&lines, |line| (0, line)).into_iter().try_for_each(|line| self.line(line))
+    }
+
+    fn enumeration(&mut self, scope: &str, declared: &Enum) -> Result<(), Invalid> {
+        self.open(&format!("enum {}", declared.name))?;
+        self.option_lines(scope, "EnumOptions", &declared.options)?;
+        self.reserved(&declared.reserved_ranges, 0, i32::MAX, &declared.reserved_names)?;
+        // The first constant is the default. In proto3, that is the one with the number 0.
+        let first =
+            if self.is_proto3 { 0 } else { declared.constants.first().map_or(0, |first| first.number) };
+        let rank = |number| if number == first { i64::MIN } else { i64::from(number) };
+        for constant in self.ordered(&declared.constants, |constant| (rank(constant.number), "")) {
+            let options = list(Vec::new(), &self.settings(scope, "EnumValueOptions", &constant.options)?);
+            self.line(&format!("{} = {}{options};", constant.name, constant.number))?;
+        }
+        self.close()
+    }
+
+    /// Prints reserved numbers and names. `excess` is 1 if the end of a range is not part of it.
+    fn reserved(&mut self, ranges: &[Range], excess: i64, max: i32, names: &[String]) -> Result<(), Invalid> {
+        let ranges = self.ordered(ranges, |range| (range.start.into(), ""));
+        let ranges = ranges.iter().map(|range| span(range, excess, max)).collect();
+        let names = self.ordered(names, |name| (0, name)).iter().map(|name| quote(name.as_bytes())).collect();
+        let lists: [Vec<String>; 2] = [ranges, names];
+        for list in lists.iter().filter(|list| !list.is_empty()) {
+            self.line(&format!("reserved {};", list.join(", ")))?;
+        }
+        Ok(())
+    }
+
+    fn service(&mut self, package: &str, service: &Service) -> Result<(), Invalid> {
+        let scope = join(package, &service.name);
+        self.open(&format!("service {}", service.name))?;
+        self.option_lines(package, "ServiceOptions", &service.options)?;
+        for method in self.ordered(&service.methods, |method| (0, &method.name)) {
+            let side = |name, streams| {
+                let kind = Kind::Message(self.linker.names.message(&scope, name)?);
+                Ok::<_, Invalid>(format!(
+                    "{}{}",
+                    if streams { "stream " } else { "" },
+                    self.type_name(kind, name)
+                ))
+            };
+            let input = side(&method.input, method.streams_input)?;
+            let output = side(&method.output, method.streams_output)?;
+            let head = format!("rpc {}({input}) returns ({output})", method.name);
+            if self.settings(&scope, "MethodOptions", &method.options)?.is_empty() {
+                self.line(&(head + ";"))?;
+            } else {
+                self.open(&head)?;
+                self.option_lines(&scope, "MethodOptions", &method.options)?;
+                self.close()?;
+            }
+        }
+        self.close()
+    }
+
+    fn type_name(&self, kind: Kind, written: &str) -> String {
+        match kind {
+            Kind::Scalar(_) => self.linker.types.name(kind),
+            _ if self.normalize => {
+                format!(".{}", self.linker.types.name(kind))
+            }
+            _ => written.to_owned(),
+        }
+    }
+
+    fn settings(&self, scope: &str, kind: &str, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+        let options = Options { linker: self.linker, scope, kind };
+        if self.normalize { options.normalized(bytes) } else { options.written(bytes) }
+    }
+
+    fn option_lines(&mut self, scope: &str, kind: &str, bytes: &[u8]) -> Result<(), Invalid> {
+        self.settings(scope, kind, bytes)?
+            .iter()
+            .try_for_each(|setting| self.line(&format!("option {setting};")))
+    }
+
+    /// Returns the items in their order, or sorted by a key for the normalized form.
+    fn ordered<'b, T>(&self, items: &'b [T], key: impl Fn(&'b T) -> (i64, &'b str)) -> Vec<&'b T> {
+        let mut keys: Vec<_> = items.iter().map(key).zip(0..).collect();
+        if self.normalize {
+            keys.sort_unstable();
+        }
+        keys.into_iter().map(|(_, index): (_, usize)| &items[index]).collect()
+    }
+
+    fn line(&mut self, text: &str) -> Result<(), Invalid> {
+        if std::mem::take(&mut self.wants_gap) && !self.out.ends_with("{\n") {
+            self.out.push('\n');
+        }
+        self.out.extend(std::iter::repeat_n("  ", self.depth).chain([text, "\n"]));
+        self.linker.names.spend((self.depth + text.len()) / 16)
+    }
+
+    fn open(&mut self, head: &str) -> Result<(), Invalid> {
+        self.line(&format!("{head} {{"))?;
+        self.depth += 1;
+        Ok(())
+    }
+
+    fn close(&mut self) -> Result<(), Invalid> {
+        self.depth -= 1;
+        self.wants_gap = false;
+        self.line("}")
+    }
+}
+
+/// Returns the options of a field or constant in brackets, or nothing.
+fn list(mut items: Vec<String>, settings: &[Setting]) -> String {
+    items.extend(settings.iter().map(Setting::to_string));
+    if items.is_empty() { String::new() } else { format!(" [{}]", items.join(", ")) }
+}
+
+/// Returns `5`, `5 to 9` or `5 to max`.
+fn span(range: &Range, excess: i64, max: i32) -> String {
+    match i64::from(range.end) - excess {
+        last if last == i64::from(range.start) => last.to_string(),
+        last if last >= i64::from(max) => format!("{} to max", range.start),
+        last => format!("{} to {last}", range.start),
+    }
+}

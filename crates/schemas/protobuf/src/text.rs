@@ -1,0 +1,148 @@
+//! Reads a file's text with protox-parse, after a pass that bounds the library's memory.
+
+use std::fmt::Write as _;
+
+use ottla_schema_format::{Invalid, limits::Steps};
+use prost_reflect::prost::Message as _;
+
+use crate::{
+    descriptor::{File, no_editions},
+    refuse,
+};
+
+/// The steps for one statement or item of a list. The library keeps several structs for each.
+const STEPS_PER_ITEM: usize = 24;
+
+pub(crate) fn parse(text: &str, steps: &mut Steps) -> Result<File, Invalid> {
+    let text = prepare(text.trim_start_matches('\u{FEFF}'), steps)?;
+    if text.trim_start().starts_with("edition") {
+        return Err(no_editions());
+    }
+    match protox_parse::parse("", &text) {
+        Ok(mut file) => {
+            file.source_code_info = None;
+            File::from_bytes(&file.encode_to_vec())
+        }
+        Err(error) => {
+            let before = error.span().map_or(text.len(), |span| span.start);
+            let line = 1 + text.bytes().take(before).filter(|&byte| byte == b'\n').count();
+            refuse!("Line {line} is no valid Protobuf: {:.200}.", error.to_string())
+        }
+    }
+}
+
+/// Returns the text without comments, and takes the steps for parsing it. Each line keeps its number.
+fn prepare(mut rest: &str, steps: &mut Steps) -> Result<String, Invalid> {
+    let mut out = String::with_capacity(rest.len());
+    let mut cost = Cost::default();
+    while let Some(first) = rest.chars().next() {
+        let length = if rest.starts_with("//") {
+            rest.find('\n').unwrap_or(rest.len())
+        } else if let Some(comment) = rest.strip_prefix("/*") {
+            let Some(end) = comment.find("*/") else { refuse!("A comment has no end. Close it with */.") };
+            out.push(' ');
+            out.extend(comment[..end].matches('\n'));
+            end + 4
+        } else if first == '"' || first == '\'' {
+            copy_string(rest.as_bytes(), &mut out)
+        } else if first == '#' {
+            // Only the value of an option may have such a comment. Elsewhere the library reports it.
+            out.push('#');
+            rest.find('\n').unwrap_or(rest.len())
+        } else {
+            out.push(first);
+            steps.take(cost.of(first, out.len()))?;
+            first.len_utf8()
+        };
+        rest = &rest[length..];
+    }
+    Ok(out)
+}
+
+/// Copies the string that `rest` begins with, and returns its length.
+///
+/// It escapes all that is not ASCII. Unoptimised, the library's lexer recurses for each such character.
+fn copy_string(rest: &[u8], out: &mut String) -> usize {
+    let mut escaped = false;
+    for (index, &byte) in rest.iter().enumerate() {
+        if byte.is_ascii() || escaped {
+            out.push(byte.into());
+        } else {
+            _ = write!(out, "\\{byte:03o}");
+        }
+        if byte == b'\n' || (byte == rest[0] && index > 0 && !escaped) {
+            return index + 1;
+        }
+        escaped = byte == b'\\' && !escaped;
+    }
+    rest.len()
+}
+
+/// Follows the punctuation of a text, to tell what the library will spend on it.
+#[derive(Default)]
+struct Cost {
+    depth: usize,
+    /// The commas in the current statement.
+    commas: usize,
+    options: Option<OptionList>,
+    /// The characters of names since the last punctuation.
+    run: usize,
+    /// The longest run before a `{`. The library copies the name after `extend` for each field.
+    longest_head: usize,
+    previous: char,
+}
+
+/// An open `[`. In `extensions 1, 2, 3 [...]`, the library copies the options for each range.
+struct OptionList {
+    start: usize,
+    depth: usize,
+    copies: usize,
+}
+
+impl Cost {
+    /// Returns the steps for a character outside strings and comments.
+    fn of(&mut self, character: char, position: usize) -> usize {
+        let previous = std::mem::replace(&mut self.previous, character);
+        if character.is_ascii_whitespace() || character == '\x0B' {
+            return 0;
+        }
+        if character.is_ascii_alphanumeric() || character == '_' || character == '.' {
+            self.run += 1;
+            // Within braces, the library writes 1e300 with all its digits.
+            let is_exponent = matches!((previous, character), ('0'..='9' | '.', 'e' | 'E'));
+            return if is_exponent { STEPS_PER_ITEM } else { 0 };
+        }
+        let run = std::mem::take(&mut self.run);
+        if character == '{' {
+            self.longest_head = self.longest_head.max(run);
+        }
+        self.of_punctuation(character, position)
+    }
+
+    fn of_punctuation(&mut self, character: char, position: usize) -> usize {
+        match character {
+            '[' if self.options.is_none() => {
+                self.options = Some(OptionList { start: position, depth: self.depth, copies: self.commas });
+                0
+            }
+            ']' => {
+                let closed = self.options.take_if(|list| list.depth == self.depth);
+                closed.map_or(0, |list| list.copies.saturating_mul(4 * (position - list.start)))
+            }
+            '}' => {
+                self.depth = self.depth.saturating_sub(1);
+                self.commas = 0;
+                self.options.take_if(|list| list.depth > self.depth);
+                0
+            }
+            ',' | ';' | '{' => {
+                self.commas = if character == ',' { self.commas + 1 } else { 0 };
+                self.depth += usize::from(character == '{');
+                STEPS_PER_ITEM + self.depth + self.longest_head / 16
+            }
+            '=' | ':' | '(' | ')' | '<' | '>' | '-' | '[' => 0,
+            // The library keeps an error for each character that it does not know.
+            _ => STEPS_PER_ITEM,
+        }
+    }
+}

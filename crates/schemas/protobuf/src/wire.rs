@@ -1,0 +1,117 @@
+//! The pieces of Protobuf's wire format. Each reader advances its slice, and returns `None` for broken bytes.
+
+use prost_reflect::prost::encoding::encode_varint;
+
+pub(crate) const VARINT: u8 = 0;
+pub(crate) const FIXED64: u8 = 1;
+pub(crate) const LENGTH: u8 = 2;
+pub(crate) const START_GROUP: u8 = 3;
+pub(crate) const END_GROUP: u8 = 4;
+pub(crate) const FIXED32: u8 = 5;
+
+/// The highest field number. A field with a higher one is refused.
+pub(crate) const MAX_NUMBER: i32 = (1 << 29) - 1;
+
+/// The value of one field.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Raw<'a> {
+    /// A varint, or the bits of a number with a fixed size.
+    Number(u64),
+    /// The content of a value with a length, or of a group.
+    Bytes(&'a [u8]),
+}
+
+#[inline(always)]
+pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
+    match **rest {
+        [byte @ 0..0x80, ref after @ ..] => {
+            *rest = after;
+            Some(byte.into())
+        }
+        _ => long_varint(rest),
+    }
+}
+
+fn long_varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut value = 0;
+    for (index, &byte) in rest.iter().take(10).enumerate() {
+        value |= u64::from(byte & 0x7F) << (7 * index);
+        if byte < 0x80 {
+            *rest = &rest[index + 1..];
+            return (index < 9 || byte < 2).then_some(value);
+        }
+    }
+    None
+}
+
+/// Returns a field's number and wire type.
+#[inline(always)]
+pub(crate) fn tag(rest: &mut &[u8]) -> Option<(u32, u8)> {
+    let tag = u32::try_from(varint(rest)?).ok()?;
+    (tag >= 8).then_some((tag >> 3, (tag & 7) as u8))
+}
+
+/// Returns the bytes that follow a length.
+#[inline(always)]
+pub(crate) fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(varint(rest)?).ok()?;
+    take(rest, length)
+}
+
+#[inline(always)]
+pub(crate) fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+    let (taken, after) = rest.split_at_checked(length)?;
+    *rest = after;
+    Some(taken)
+}
+
+/// Returns a value of this wire type.
+pub(crate) fn value<'a>(rest: &mut &'a [u8], wire_type: u8) -> Option<Raw<'a>> {
+    Some(match wire_type {
+        VARINT => Raw::Number(varint(rest)?),
+        FIXED64 => Raw::Number(u64::from_le_bytes(take(rest, 8)?.try_into().ok()?)),
+        FIXED32 => Raw::Number(u32::from_le_bytes(take(rest, 4)?.try_into().ok()?).into()),
+        LENGTH => Raw::Bytes(delimited(rest)?),
+        START_GROUP => Raw::Bytes(group(rest)?),
+        _ => return None,
+    })
+}
+
+fn group<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let start = *rest;
+    let mut open = 1_usize;
+    loop {
+        let length = start.len() - rest.len();
+        match tag(rest)?.1 {
+            START_GROUP => open += 1,
+            END_GROUP if open == 1 => return Some(&start[..length]),
+            END_GROUP => open -= 1,
+            other => _ = value(rest, other)?,
+        }
+    }
+}
+
+/// Returns the next field's number, wire type and value.
+pub(crate) fn field<'a>(rest: &mut &'a [u8]) -> Option<(u32, u8, Raw<'a>)> {
+    let (number, wire_type) = tag(rest)?;
+    Some((number, wire_type, value(rest, wire_type)?))
+}
+
+/// Appends a field.
+pub(crate) fn put(out: &mut Vec<u8>, number: u32, wire_type: u8, value: Raw<'_>) {
+    let tag = |wire_type| u64::from(number) << 3 | u64::from(wire_type);
+    encode_varint(tag(wire_type), out);
+    match (value, wire_type) {
+        (Raw::Number(bits), FIXED64) => out.extend(bits.to_le_bytes()),
+        (Raw::Number(bits), FIXED32) => out.extend((bits as u32).to_le_bytes()),
+        (Raw::Number(bits), _) => encode_varint(bits, out),
+        (Raw::Bytes(bytes), START_GROUP) => {
+            out.extend(bytes);
+            encode_varint(tag(END_GROUP), out);
+        }
+        (Raw::Bytes(bytes), _) => {
+            encode_varint(bytes.len() as u64, out);
+            out.extend(bytes);
+        }
+    }
+}
