@@ -1,1 +1,104 @@
 //! JSON Schemas and their payloads, for the schema registry.
+//!
+//! `read` turns the documents of any draft into one `graph` without addresses. `compare` works on two such
+//! graphs. boon checks payloads, but has no limits of its own. So `checker` gives it a flat copy of the
+//! graph, and `work` counts the cost of each payload first.
+
+mod addresses;
+mod checker;
+mod flat;
+mod graph;
+mod pattern;
+mod payload;
+mod print;
+mod read;
+mod value;
+mod work;
+
+use std::sync::OnceLock;
+
+use ottla_schema_format::{
+    Comparison, Form, Invalid, Policy, Referenced, Schema, json::Json, limits::MAX_SCHEMA_BYTES,
+};
+
+use crate::{checker::Checker, graph::Graph};
+
+/// A JSON Schema of draft 4, 6, 7, 2019-09 or 2020-12. Without a known `$schema`, it is draft 7.
+///
+/// `format` is an annotation. A pattern that needs look-around is accepted, and payloads are not checked
+/// against it.
+pub struct JsonSchema {
+    stored: String,
+    title: Option<String>,
+    graph: Graph,
+    /// The first payload compiles it, because most schemas of a registry never see one.
+    checker: OnceLock<Result<Checker, Invalid>>,
+}
+
+impl std::fmt::Debug for JsonSchema {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.stored)
+    }
+}
+
+fn check_size(text: &str) -> Result<(), Invalid> {
+    if text.len() > MAX_SCHEMA_BYTES {
+        return Err(Invalid(format!("The schema has more than {MAX_SCHEMA_BYTES} bytes. Split it.")));
+    }
+    Ok(())
+}
+
+impl Schema for JsonSchema {
+    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+        check_size(text)?;
+        let mut document = Json::parse(text)?;
+        print::rewrite_numbers(&mut document);
+        let stored = document.to_string();
+        check_size(&stored)?;
+        Ok(Self {
+            stored,
+            title: document.get("title").and_then(Json::as_str).map(str::to_owned),
+            graph: read::graph(&document, references)?,
+            checker: OnceLock::new(),
+        })
+    }
+
+    fn print(&self, form: Form) -> String {
+        if form == Form::Normalized
+            && let Ok(mut document) = Json::parse(&self.stored)
+        {
+            print::sort_keys(&mut document);
+            return document.to_string();
+        }
+        self.stored.clone()
+    }
+
+    fn reads(&self, writer: &Self, _: Policy) -> Comparison {
+        let differs = self.print(Form::Normalized) != writer.print(Form::Normalized);
+        let problems = differs.then(|| "The reader's schema differs from the writer's.".to_owned());
+        Comparison { problems: problems.into_iter().collect(), warnings: Vec::new() }
+    }
+
+    fn record_name(&self, _: &[usize]) -> Option<String> {
+        self.title.clone()
+    }
+
+    fn check(&self, _: &[usize], payload: &[u8]) -> Result<(), Invalid> {
+        let value = payload::parse(payload)?;
+        let checker = self.checker.get_or_init(|| Checker::new(&self.graph));
+        checker.as_ref().map_err(Invalid::clone)?.check(&self.graph, &value, payload.len())
+    }
+
+    fn decode(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid> {
+        if payload.len() > max_bytes {
+            return Err(Invalid(format!("The payload's JSON is longer than {max_bytes} bytes.")));
+        }
+        self.check(message, payload)?;
+        Ok(String::from_utf8_lossy(payload).into_owned())
+    }
+
+    fn encode(&self, message: &[usize], json: &str) -> Result<Vec<u8>, Invalid> {
+        self.check(message, json.as_bytes())?;
+        Ok(payload::compact(json.as_bytes()))
+    }
+}

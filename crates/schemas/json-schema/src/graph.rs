@@ -1,0 +1,229 @@
+//! A schema with its references as one graph, in the terms of draft 2020-12 and without annotations.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Deref,
+    sync::OnceLock,
+};
+
+use ottla_schema_format::Invalid;
+use serde_json::Value;
+
+use crate::{
+    pattern::{Pattern, Patterns},
+    value::Kinds,
+};
+
+/// Maximum length of a chain of subschemas that apply to the same value. A longer one is refused.
+const MAX_CHAIN: usize = 40;
+/// The bytes of text that one step may compare or copy.
+pub(crate) const BYTES_PER_STEP: usize = 16;
+
+/// The keyword that leads to a subschema. A `$ref` is an `AllOf`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    AllOf,
+    AnyOf,
+    OneOf,
+    Not,
+    If,
+    Then,
+    Else,
+    /// An entry of `dependentRequired`, as a subschema with `required`.
+    Needs,
+    Dependent,
+    Property,
+    Pattern,
+    Additional,
+    Names,
+    UnevaluatedProperties,
+    Prefix,
+    Items,
+    Contains,
+    UnevaluatedItems,
+}
+
+impl Role {
+    /// True if the subschema applies to the value itself, and not to a value within it.
+    pub(crate) fn is_in_place(self) -> bool {
+        self < Self::Property
+    }
+
+    pub(crate) fn keyword(self) -> &'static str {
+        match self {
+            Self::AllOf => "allOf",
+            Self::AnyOf => "anyOf",
+            Self::OneOf => "oneOf",
+            Self::Not => "not",
+            Self::If => "if",
+            Self::Then => "then",
+            Self::Else => "else",
+            Self::Needs => "dependencies",
+            Self::Dependent => "dependentSchemas",
+            Self::Property => "properties",
+            Self::Pattern => "patternProperties",
+            Self::Additional => "additionalProperties",
+            Self::Names => "propertyNames",
+            Self::UnevaluatedProperties => "unevaluatedProperties",
+            Self::Prefix => "prefixItems",
+            Self::Items => "items",
+            Self::Contains => "contains",
+            Self::UnevaluatedItems => "unevaluatedItems",
+        }
+    }
+}
+
+pub(crate) struct Edge {
+    pub(crate) role: Role,
+    /// The property or the pattern, for the roles that have one.
+    pub(crate) name: String,
+    pub(crate) to: usize,
+}
+
+/// The keywords that have no subschema.
+#[derive(Default, PartialEq)]
+pub(crate) struct Rules {
+    pub(crate) kinds: Kinds,
+    /// The values that both `enum` and `const` allow, by their compact text.
+    pub(crate) values: Option<BTreeMap<String, Value>>,
+    /// The keywords whose value is a number, such as `maxLength`.
+    pub(crate) limits: BTreeMap<&'static str, f64>,
+    pub(crate) pattern: Option<String>,
+    pub(crate) unique: bool,
+    pub(crate) required: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Node {
+    pub(crate) rules: Rules,
+    /// Sorted by role and name. Lists keep their order.
+    pub(crate) edges: Vec<Edge>,
+    pub(crate) has_default: bool,
+    /// The steps that it takes to go through the rules once.
+    pub(crate) weight: usize,
+}
+
+impl Node {
+    pub(crate) fn edges(&self, role: Role) -> &[Edge] {
+        let start = self.edges.partition_point(|edge| edge.role < role);
+        &self.edges[start..self.edges.partition_point(|edge| edge.role <= role)]
+    }
+
+    pub(crate) fn in_place(&self) -> &[Edge] {
+        &self.edges[..self.edges.partition_point(|edge| edge.role.is_in_place())]
+    }
+
+    pub(crate) fn named(&self, role: Role, name: &str) -> Option<&Edge> {
+        let edges = self.edges(role);
+        edges.binary_search_by(|edge| edge.name.as_str().cmp(name)).ok().map(|at| &edges[at])
+    }
+
+    fn finish(&mut self) {
+        self.edges.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
+        let values = self.rules.values.iter().flat_map(BTreeMap::keys).map(|text| 4 + text.len() / 2);
+        let required = self.rules.required.iter().map(|name| BYTES_PER_STEP + name.len());
+        let pattern = self.rules.pattern.iter().map(String::len);
+        self.weight = 1 + values.chain(required).chain(pattern).sum::<usize>() / BYTES_PER_STEP;
+    }
+}
+
+pub(crate) struct Graph {
+    /// The first one is the root.
+    pub(crate) nodes: Vec<Node>,
+    /// For each node, the node with its meaning. That is another one if it has nothing but a `$ref`.
+    meanings: Vec<usize>,
+    patterns: OnceLock<Patterns>,
+}
+
+impl Graph {
+    /// Refuses chains that are endless or too long.
+    pub(crate) fn new(mut nodes: Vec<Node>) -> Result<Self, Invalid> {
+        nodes.iter_mut().for_each(Node::finish);
+        let mut lengths = vec![0; nodes.len()];
+        let mut meanings: Vec<usize> = (0..nodes.len()).collect();
+        for id in 0..nodes.len() {
+            follow(&mut nodes, id, MAX_CHAIN, &mut lengths, &mut meanings)?;
+        }
+        Ok(Self { nodes, meanings, patterns: OnceLock::new() })
+    }
+
+    pub(crate) fn part(&self, id: usize) -> Part<'_> {
+        Part { graph: self, id: self.meanings[id] }
+    }
+
+    /// Returns a pattern of this schema, unless it cannot be matched. The first call compiles all.
+    pub(crate) fn pattern(&self, text: &str) -> Option<&Pattern> {
+        let mut texts = self.nodes.iter().flat_map(|node| {
+            let of_names = node.edges(Role::Pattern).iter().map(|edge| (edge.name.as_str(), true));
+            of_names.chain(node.rules.pattern.as_deref().map(|text| (text, false)))
+        });
+        self.patterns.get_or_init(|| Patterns::new(&mut texts)).get(text)
+    }
+}
+
+/// Finds the meaning of a node, and the length of the longest chain that begins there.
+fn follow(
+    nodes: &mut [Node],
+    id: usize,
+    room: usize,
+    lengths: &mut [usize],
+    meanings: &mut [usize],
+) -> Result<(), Invalid> {
+    if lengths[id].max(1) > room {
+        return Err(Invalid(format!(
+            "More than {MAX_CHAIN} subschemas lead to each other for the same value, by $ref, allOf or the \
+             like. A schema may refer to itself only within a property or an item."
+        )));
+    }
+    if lengths[id] > 0 {
+        return Ok(());
+    }
+    let mut longest = 0;
+    for index in 0..nodes[id].in_place().len() {
+        let to = nodes[id].edges[index].to;
+        follow(nodes, to, room - 1, lengths, meanings)?;
+        longest = longest.max(lengths[to]);
+    }
+    lengths[id] = longest + 1;
+    if let [Edge { role: Role::AllOf, to, .. }] = nodes[id].edges[..]
+        && nodes[id].rules == Rules::default()
+    {
+        meanings[id] = meanings[to];
+        nodes[id].has_default |= nodes[to].has_default;
+    }
+    Ok(())
+}
+
+/// A node together with its graph.
+#[derive(Clone, Copy)]
+pub(crate) struct Part<'a> {
+    pub(crate) graph: &'a Graph,
+    pub(crate) id: usize,
+}
+
+impl<'a> Part<'a> {
+    pub(crate) fn node(self) -> &'a Node {
+        &self.graph.nodes[self.id]
+    }
+
+    pub(crate) fn at(self, edge: &Edge) -> Self {
+        self.graph.part(edge.to)
+    }
+
+    pub(crate) fn child(self, role: Role) -> Option<Self> {
+        self.edges(role).first().map(|edge| self.at(edge))
+    }
+
+    /// Returns the subschema of `prefixItems` or `items` for this index.
+    pub(crate) fn item(self, index: usize) -> Option<Self> {
+        self.edges(Role::Prefix).get(index).map(|edge| self.at(edge)).or_else(|| self.child(Role::Items))
+    }
+}
+
+impl Deref for Part<'_> {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        self.node()
+    }
+}

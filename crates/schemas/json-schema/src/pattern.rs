@@ -1,0 +1,161 @@
+//! Regular expressions of schemas, with a known cost.
+//!
+//! Matching takes linear time, so look-around and backreferences are not available. A pattern that needs
+//! them, or exceeds a limit, is *unchecked*: the schema is accepted, and no payload fails because of it.
+
+use std::collections::HashMap;
+
+use regex::{Regex, RegexBuilder};
+use regex_syntax::{
+    ParserBuilder,
+    ast::{self, ErrorKind},
+    hir::{Class, Hir, HirKind, Look},
+    utf8::Utf8Sequences,
+};
+
+/// Maximum bytes of a pattern. A longer one is unchecked.
+const MAX_PATTERN_BYTES: usize = 2_000;
+/// Maximum nesting of groups and repetitions. A deeper pattern is unchecked.
+const MAX_NESTING: u32 = 40;
+/// Maximum number of different patterns in a schema. Further ones are unchecked.
+const MAX_PATTERNS: usize = 64;
+/// Maximum [`Size::states`] of a schema's patterns together. A pattern that does not fit is unchecked.
+const MAX_STATES: usize = 100_000;
+/// Each compiled pattern counts as at least this many states, for its tables and caches.
+const MIN_STATES: usize = 400;
+/// Maximum bytes of a compiled pattern, which is below the limit in boon. A larger one is unchecked.
+const MAX_COMPILED_BYTES: usize = 4 << 20;
+/// One step moves this many positions of a pattern over one byte.
+const POSITIONS_PER_STEP: usize = 8;
+
+pub(crate) struct Pattern {
+    pub(crate) regex: Regex,
+    positions: usize,
+    /// The bytes after which a match has ended or failed.
+    reach: usize,
+}
+
+impl Pattern {
+    /// Returns the steps of a match in the worst case.
+    pub(crate) fn steps(&self, text: &str) -> usize {
+        2 + self.positions.saturating_mul(text.len().min(self.reach) + 1) / POSITIONS_PER_STEP
+    }
+}
+
+/// The patterns of a schema by their text.
+pub(crate) struct Patterns(HashMap<String, Pattern>);
+
+impl Patterns {
+    /// Compiles patterns. One of `patternProperties` comes with `true`: boon compiles it for each use.
+    pub(crate) fn new(texts: &mut dyn Iterator<Item = (&str, bool)>) -> Self {
+        let mut order = Vec::new();
+        let mut copies = HashMap::new();
+        for (text, is_copied) in texts.filter(|(text, _)| text.len() <= MAX_PATTERN_BYTES) {
+            *copies.entry(text).or_insert_with(|| {
+                order.push(text);
+                1
+            }) += usize::from(is_copied);
+        }
+        let mut states_left = MAX_STATES;
+        let compiled = order
+            .into_iter()
+            .take(MAX_PATTERNS)
+            .filter_map(|text| Some((text.to_owned(), compile(text, copies[text], &mut states_left)?)));
+        Self(compiled.collect())
+    }
+
+    pub(crate) fn get(&self, text: &str) -> Option<&Pattern> {
+        self.0.get(text)
+    }
+}
+
+/// True if a pattern has an error in every dialect.
+pub(crate) fn is_broken(text: &str) -> bool {
+    let is_fatal = |error: ast::Error| {
+        matches!(error.kind(), ErrorKind::GroupUnclosed | ErrorKind::GroupUnopened | ErrorKind::ClassUnclosed)
+    };
+    text.len() <= MAX_PATTERN_BYTES
+        && translate(text).is_some_and(|text| ast::parse::Parser::new().parse(&text).is_err_and(is_fatal))
+}
+
+fn compile(text: &str, copies: usize, states_left: &mut usize) -> Option<Pattern> {
+    let text = translate(text)?;
+    let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&text).ok()?;
+    let size = Size::of(&tree);
+    *states_left = states_left.checked_sub(size.states.max(MIN_STATES).saturating_mul(copies))?;
+    let is_anchored = tree.properties().look_set_prefix().contains(Look::Start);
+    let reach = if is_anchored { tree.properties().maximum_len() } else { None };
+    let regex = RegexBuilder::new(&text).size_limit(MAX_COMPILED_BYTES).build().ok()?;
+    Some(Pattern { regex, positions: size.positions, reach: reach.unwrap_or(usize::MAX) })
+}
+
+/// Rewrites JavaScript's syntax for the crate regex. Returns `None` where dialects disagree.
+///
+/// boon would do part of this, but parses the whole pattern again for each `\d`.
+fn translate(text: &str) -> Option<String> {
+    const SPACES: &str = r"\t-\r \xA0\x{FEFF}\x{2028}\x{2029}\p{Zs}";
+    let mut out = String::new();
+    let mut in_class = false;
+    let mut chars = text.chars();
+    while let Some(char) = chars.next() {
+        let rest = chars.as_str();
+        match char {
+            '\\' => match chars.next()? {
+                'd' => out += "[0-9]",
+                'D' => out += "[^0-9]",
+                'w' => out += "[0-9A-Za-z_]",
+                'W' => out += "[^0-9A-Za-z_]",
+                's' => out.extend(["[", SPACES, "]"]),
+                'S' => out.extend(["[^", SPACES, "]"]),
+                'b' if !in_class => out += r"(?-u:\b)",
+                literal @ ('<' | '>') => out.push(literal),
+                'a' | 'B' => return None,
+                other => out.extend(['\\', other]),
+            },
+            '[' if in_class || rest.starts_with(']') || rest.starts_with("^]") => return None,
+            '&' | '-' | '~' if in_class && rest.starts_with(char) => return None,
+            // Flags are Java's alone, and `(?i)` takes milliseconds for each large class.
+            '(' if !in_class && rest.starts_with('?') && !rest[1..].starts_with([':', '<']) => return None,
+            _ => {
+                in_class = char == '[' || in_class && char != ']';
+                out.push(char);
+            }
+        }
+    }
+    Some(out)
+}
+
+/// The size of a pattern whose repetitions are written out.
+#[derive(Clone, Copy)]
+struct Size {
+    /// Characters, classes and branches. A match may be at all of them at once.
+    positions: usize,
+    /// The same in ranges of bytes, of which a class beyond ASCII has many. Memory grows with them.
+    states: usize,
+}
+
+impl Size {
+    fn of(tree: &Hir) -> Self {
+        let own = |positions, states| Self { positions, states };
+        match tree.kind() {
+            HirKind::Literal(literal) => own(literal.0.len(), literal.0.len()),
+            HirKind::Class(Class::Unicode(class)) => {
+                let sequences = class.iter().flat_map(|range| Utf8Sequences::new(range.start(), range.end()));
+                own(1, sequences.map(|sequence| sequence.len()).sum())
+            }
+            HirKind::Repetition(repetition) => {
+                let times = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+                let once = Self::of(&repetition.sub).plus(own(1, 1));
+                own(once.positions.saturating_mul(times), once.states.saturating_mul(times))
+            }
+            other => other.subs().iter().map(Self::of).fold(own(1, 1), Self::plus),
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            positions: self.positions.saturating_add(other.positions),
+            states: self.states.saturating_add(other.states),
+        }
+    }
+}

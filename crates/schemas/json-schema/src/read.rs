@@ -1,0 +1,302 @@
+//! Reads the keywords of all drafts into a graph, and refuses those of the wrong shape.
+//!
+//! The drafts' meta-schemas would refuse schemas that are in use: with look-around in a pattern, or with
+//! `<` in a `$ref`. Definitions that the schema does not use are not read.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+use ottla_schema_format::{
+    Invalid, Referenced,
+    json::Json,
+    limits::{MAX_STEPS, Steps},
+};
+
+use crate::{
+    addresses::{Addresses, Place, draft_at},
+    graph::{Edge, Graph, Node, Role, Rules},
+    pattern,
+    value::{Kinds, of_json, shown},
+};
+
+/// Maximum number of subschemas in a schema and its references. More are refused.
+const MAX_SUBSCHEMAS: usize = 30_000;
+/// The bytes of a reference that one step parses.
+const PARSED_PER_STEP: usize = 4;
+
+const BOUNDS: [&str; 5] = ["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"];
+const COUNTS: [&str; 8] = [
+    "minLength",
+    "maxLength",
+    "minItems",
+    "maxItems",
+    "minProperties",
+    "maxProperties",
+    "minContains",
+    "maxContains",
+];
+
+pub(crate) fn graph(schema: &Json, references: &[Referenced<'_>]) -> Result<Graph, Invalid> {
+    let mut steps = Steps::new(MAX_STEPS);
+    let mut parsed = Vec::new();
+    for Referenced { name, text } in references {
+        steps.take(1 + (name.len() + text.len()) / PARSED_PER_STEP)?;
+        let failed = |error| Invalid(format!("The reference \"{}\" is no JSON Schema. {error}", shown(name)));
+        parsed.push((*name, Json::parse(text).map_err(failed)?));
+    }
+    let mut documents = vec![("", schema)];
+    documents.extend(parsed.iter().map(|(name, json)| (*name, json)));
+    let addresses = Addresses::new(&documents, &mut steps)?;
+    let root = addresses.root(0);
+    let mut reader = Reader {
+        addresses,
+        steps,
+        nodes: Vec::new(),
+        ids: HashMap::new(),
+        waiting: VecDeque::new(),
+        place: root,
+        path: String::new(),
+        node: Node::default(),
+    };
+    reader.id_of(root, "#")?;
+    while let Some((id, place, path)) = reader.waiting.pop_front() {
+        reader.place = place;
+        reader.path = path;
+        reader.subschema()?;
+        reader.nodes[id] = std::mem::take(&mut reader.node);
+    }
+    Graph::new(reader.nodes)
+}
+
+struct Reader<'a> {
+    addresses: Addresses<'a>,
+    steps: Steps,
+    nodes: Vec<Node>,
+    ids: HashMap<*const Json, usize>,
+    waiting: VecDeque<(usize, Place<'a>, String)>,
+    /// The subschema that is being read, its path for messages, and its node.
+    place: Place<'a>,
+    path: String,
+    node: Node,
+}
+
+impl<'a> Reader<'a> {
+    fn add(&mut self, node: Node) -> Result<usize, Invalid> {
+        if self.nodes.len() == MAX_SUBSCHEMAS {
+            return Err(Invalid(format!("The schema has more than {MAX_SUBSCHEMAS} subschemas. Split it.")));
+        }
+        self.nodes.push(node);
+        Ok(self.nodes.len() - 1)
+    }
+
+    fn id_of(&mut self, place: Place<'a>, path: &str) -> Result<usize, Invalid> {
+        if let Some(id) = self.ids.get(&std::ptr::from_ref(place.json)) {
+            return Ok(*id);
+        }
+        let id = self.add(Node::default())?;
+        self.ids.insert(place.json, id);
+        self.waiting.push_back((id, place, shown(path)));
+        Ok(id)
+    }
+
+    fn wrong(&self, key: &str, shape: &str) -> Invalid {
+        Invalid(format!("At {}, \"{key}\" must be {shape}.", self.path))
+    }
+
+    fn subschema(&mut self) -> Result<(), Invalid> {
+        let json = self.place.json;
+        let members = match json {
+            Json::Object(members) => members,
+            Json::Bool(true) => return Ok(()),
+            Json::Bool(false) => {
+                self.node.rules.kinds = Kinds::NONE;
+                return Ok(());
+            }
+            _ => return Err(Invalid(format!("The schema at {} must be an object or a boolean.", self.path))),
+        };
+        self.steps.take(members.len())?;
+        self.node.has_default = json.get("default").is_some();
+        let draft = self.addresses.draft(self.place);
+        if draft < 2019
+            && let Some(reference) = json.get("$ref")
+        {
+            // These drafts ignore the keywords beside it.
+            return self.reference("$ref", reference);
+        }
+        for (key, value) in members.iter().filter(|(key, _)| is_in_draft(key, draft)) {
+            self.rule(key, value)?;
+            self.applicator(key, value, draft)?;
+        }
+        // Draft 4 makes a bound exclusive with a flag.
+        for (bound, flag) in [("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum")] {
+            if json.get(flag) == Some(&Json::Bool(true))
+                && let Some(number) = self.node.rules.limits.remove(bound)
+            {
+                self.node.rules.limits.insert(flag, number);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a keyword, if it is one without subschemas.
+    fn rule(&mut self, key: &str, value: &Json) -> Result<(), Invalid> {
+        match (key, value) {
+            ("type", _) => {
+                let names = if let Json::Array(names) = value { names } else { std::slice::from_ref(value) };
+                let kinds = names.iter().try_fold(Kinds::NONE, |kinds, name| kinds.with(name.as_str()?));
+                let shape = "null, boolean, integer, number, string, array or object, or a list of these";
+                self.node.rules.kinds = kinds.ok_or_else(|| self.wrong(key, shape))?;
+            }
+            ("const", _) => self.allow_only(std::slice::from_ref(value))?,
+            ("enum", Json::Array(values)) => self.allow_only(values)?,
+            ("enum", _) => return Err(self.wrong(key, "an array")),
+            ("required", _) => self.node.rules.required = self.names(key, value)?,
+            ("pattern", Json::String(text)) => self.node.rules.pattern = Some(self.pattern(key, text)?),
+            ("title" | "description", Json::String(_) | Json::Null) => {}
+            ("pattern" | "title" | "description", _) => return Err(self.wrong(key, "a string")),
+            ("uniqueItems", Json::Bool(unique)) => self.node.rules.unique = *unique,
+            ("uniqueItems", _) => return Err(self.wrong(key, "true or false")),
+            ("exclusiveMinimum" | "exclusiveMaximum", Json::Bool(_)) => {}
+            _ => return self.limit(key, value),
+        }
+        Ok(())
+    }
+
+    fn limit(&mut self, key: &str, value: &Json) -> Result<(), Invalid> {
+        let Some(key) = BOUNDS.into_iter().chain(COUNTS).find(|known| *known == key) else { return Ok(()) };
+        let number = of_json(value).as_f64().ok_or_else(|| self.wrong(key, "a number"))?;
+        if COUNTS.contains(&key) && (number < 0.0 || number.fract() != 0.0) {
+            return Err(self.wrong(key, "a whole number, and not negative"));
+        }
+        if key == "multipleOf" && number <= 0.0 {
+            return Err(self.wrong(key, "above 0"));
+        }
+        self.node.rules.limits.insert(key, number);
+        Ok(())
+    }
+
+    fn allow_only(&mut self, values: &[Json]) -> Result<(), Invalid> {
+        let mut allowed = BTreeMap::new();
+        for value in values.iter().map(of_json) {
+            let text = value.to_string();
+            self.steps.take(1 + text.len() / PARSED_PER_STEP)?;
+            if self.node.rules.values.as_ref().is_none_or(|earlier| earlier.contains_key(&text)) {
+                allowed.insert(text, value);
+            }
+        }
+        self.node.rules.values = Some(allowed);
+        Ok(())
+    }
+
+    fn names(&self, key: &str, value: &Json) -> Result<BTreeSet<String>, Invalid> {
+        let wrong = || self.wrong(key, "an array of names of properties");
+        let Json::Array(names) = value else { return Err(wrong()) };
+        names.iter().map(|name| name.as_str().map(str::to_owned).ok_or_else(wrong)).collect()
+    }
+
+    fn pattern(&self, key: &str, text: &str) -> Result<String, Invalid> {
+        if pattern::is_broken(text) {
+            return Err(self.wrong(key, "a regular expression, but its brackets do not match"));
+        }
+        Ok(text.to_owned())
+    }
+
+    /// Reads a keyword, if it is one with subschemas.
+    fn applicator(&mut self, key: &str, value: &'a Json, draft: u16) -> Result<(), Invalid> {
+        let sibling = |key| self.place.json.get(key);
+        match key {
+            "$ref" | "$dynamicRef" | "$recursiveRef" => self.reference(key, value),
+            "allOf" => self.list(Role::AllOf, key, value),
+            "anyOf" => self.list(Role::AnyOf, key, value),
+            "oneOf" => self.list(Role::OneOf, key, value),
+            "not" => self.edge(Role::Not, "", key, value),
+            "if" => self.edge(Role::If, "", key, value),
+            "then" if sibling("if").is_some() => self.edge(Role::Then, "", key, value),
+            "else" if sibling("if").is_some() => self.edge(Role::Else, "", key, value),
+            "properties" => self.map(Role::Property, key, value),
+            "patternProperties" => self.map(Role::Pattern, key, value),
+            "dependencies" | "dependentSchemas" => self.map(Role::Dependent, key, value),
+            "dependentRequired" => self.map(Role::Needs, key, value),
+            "additionalProperties" => self.edge(Role::Additional, "", key, value),
+            "propertyNames" => self.edge(Role::Names, "", key, value),
+            "unevaluatedProperties" => self.edge(Role::UnevaluatedProperties, "", key, value),
+            "prefixItems" => self.list(Role::Prefix, key, value),
+            "items" if draft < 2020 && matches!(value, Json::Array(_)) => self.list(Role::Prefix, key, value),
+            "items" => self.edge(Role::Items, "", key, value),
+            "additionalItems" if matches!(sibling("items"), Some(Json::Array(_))) => {
+                self.edge(Role::Items, "", key, value)
+            }
+            "contains" => self.edge(Role::Contains, "", key, value),
+            "unevaluatedItems" => self.edge(Role::UnevaluatedItems, "", key, value),
+            _ => Ok(()),
+        }
+    }
+
+    fn edge(&mut self, role: Role, name: &str, step: &str, json: &'a Json) -> Result<(), Invalid> {
+        let to = self.id_of(self.addresses.within(self.place, json), &format!("{}/{step}", self.path))?;
+        self.node.edges.push(Edge { role, name: name.to_owned(), to });
+        Ok(())
+    }
+
+    fn list(&mut self, role: Role, key: &str, value: &'a Json) -> Result<(), Invalid> {
+        match value {
+            Json::Array(items) if !items.is_empty() || matches!(role, Role::Prefix | Role::AllOf) => {
+                (0..).zip(items).try_for_each(|(at, item)| self.edge(role, "", &format!("{key}/{at}"), item))
+            }
+            _ => Err(self.wrong(key, "an array with at least one schema")),
+        }
+    }
+
+    fn map(&mut self, role: Role, key: &str, value: &'a Json) -> Result<(), Invalid> {
+        let Json::Object(members) = value else { return Err(self.wrong(key, "an object")) };
+        for (name, json) in members {
+            if role == Role::Pattern {
+                self.pattern(&shown(name), name)?;
+            }
+            if role == Role::Needs || key == "dependencies" && matches!(json, Json::Array(_)) {
+                let rules = Rules { required: self.names(&shown(name), json)?, ..Rules::default() };
+                let to = self.add(Node { rules, ..Node::default() })?;
+                self.node.edges.push(Edge { role: Role::Needs, name: name.clone(), to });
+            } else {
+                self.edge(role, name, &format!("{key}/{name}"), json)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn reference(&mut self, key: &str, value: &Json) -> Result<(), Invalid> {
+        let reference = value.as_str().ok_or_else(|| self.wrong(key, "a string"))?;
+        let to = match self.addresses.find(self.place, reference, &mut self.steps)? {
+            Some(target) if key == "$ref" => self.id_of(target, reference)?,
+            Some(target) => {
+                let target = self.addresses.outermost(target, reference);
+                self.id_of(target, reference)?
+            }
+            // A value that is itself a schema is not checked.
+            None if draft_at(reference).is_some() => self.add(Node::default())?,
+            None => {
+                return Err(Invalid(format!(
+                    "At {}, \"{key}\" names \"{}\", which is neither in the schema nor in its references. \
+                     Addresses are never fetched: register that schema, and add it as a reference.",
+                    self.path,
+                    shown(reference)
+                )));
+            }
+        };
+        self.node.edges.push(Edge { role: Role::AllOf, name: String::new(), to });
+        Ok(())
+    }
+}
+
+/// True unless the keyword belongs only to other drafts.
+fn is_in_draft(key: &str, draft: u16) -> bool {
+    match key {
+        "const" | "contains" | "propertyNames" => draft >= 6,
+        "if" | "then" | "else" => draft >= 7,
+        "dependencies" => draft < 2019,
+        "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => draft >= 2019,
+        "unevaluatedProperties" | "unevaluatedItems" => draft >= 2019,
+        "$recursiveRef" => draft == 2019,
+        "prefixItems" | "$dynamicRef" => draft == 2020,
+        _ => true,
+    }
+}

@@ -1,0 +1,117 @@
+//! Facts about single JSON values: their kind, their equality and their decimal digits.
+
+use ottla_schema_format::json::Json;
+use serde_json::{Number, Value};
+
+/// Maximum characters of a name, a path or a value in a message. The middle of a longer one is left out.
+const MAX_SHOWN_CHARS: usize = 160;
+
+/// The kinds of values. They do not overlap: the type `number` is `Integer` and `Fraction`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Null,
+    Boolean,
+    Integer,
+    Fraction,
+    String,
+    Array,
+    Object,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Null, Self::Boolean, Self::Integer, Self::Fraction, Self::String, Self::Array, Self::Object];
+
+    pub(crate) fn of(value: &Value) -> Self {
+        match value {
+            Value::Null => Self::Null,
+            Value::Bool(_) => Self::Boolean,
+            Value::Number(number) if float(number).fract() == 0.0 => Self::Integer,
+            Value::Number(_) => Self::Fraction,
+            Value::String(_) => Self::String,
+            Value::Array(_) => Self::Array,
+            Value::Object(_) => Self::Object,
+        }
+    }
+
+    /// Returns the narrowest `type` that has this kind.
+    pub(crate) fn name(self) -> &'static str {
+        ["null", "boolean", "integer", "number", "string", "array", "object"][self as usize]
+    }
+}
+
+/// A set of kinds. The default has all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Kinds(u8);
+
+impl Default for Kinds {
+    fn default() -> Self {
+        Self((1 << Kind::ALL.len()) - 1)
+    }
+}
+
+impl Kinds {
+    pub(crate) const NONE: Self = Self(0);
+
+    /// Adds the kinds of a `type`. Returns `None` for an unknown name.
+    pub(crate) fn with(self, name: &str) -> Option<Self> {
+        let kind = Kind::ALL.into_iter().find(|kind| kind.name() == name)?;
+        let integers = u8::from(kind == Kind::Fraction) << Kind::Integer as u8;
+        Some(Self(self.0 | 1 << kind as u8 | integers))
+    }
+
+    pub(crate) fn has(self, kind: Kind) -> bool {
+        self.0 & 1 << kind as u8 != 0
+    }
+}
+
+pub(crate) fn float(number: &Number) -> f64 {
+    number.as_f64().unwrap_or_default()
+}
+
+/// Converts a schema's value. A number beyond the range of a double becomes the largest double.
+pub(crate) fn of_json(json: &Json) -> Value {
+    match json {
+        Json::Null => Value::Null,
+        Json::Bool(value) => Value::Bool(*value),
+        Json::Number(text) => {
+            let largest = if text.starts_with('-') { f64::MIN } else { f64::MAX };
+            let number = text.parse::<Number>().map_or(largest.into(), Value::Number);
+            // 1.0 and 1 are the same value, so they must print alike.
+            match number.as_f64() {
+                Some(n) if number.is_f64() && n.fract() == 0.0 && n.abs() < 9e18 => (n as i64).into(),
+                _ => number,
+            }
+        }
+        Json::String(text) => Value::String(text.clone()),
+        Json::Array(items) => items.iter().map(of_json).collect(),
+        Json::Object(members) => members.iter().map(|(key, value)| (key.clone(), of_json(value))).collect(),
+    }
+}
+
+/// The absolute value of a number as it is written: `digits` times ten to the power of `exponent`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Decimal {
+    /// It does not end with 0, unless it is 0.
+    pub(crate) digits: u64,
+    pub(crate) exponent: i32,
+}
+
+impl Decimal {
+    pub(crate) fn of(number: f64) -> Self {
+        let text = format!("{:e}", number.abs());
+        let (mantissa, exponent) = text.split_once('e').unwrap_or_default();
+        let digits = mantissa.replace('.', "");
+        let exponent = exponent.parse::<i32>().unwrap_or_default() + 1 - digits.len() as i32;
+        Self { digits: digits.parse().unwrap_or_default(), exponent }
+    }
+}
+
+/// Returns a text that is short enough for a message.
+pub(crate) fn shown(text: &str) -> String {
+    let half = MAX_SHOWN_CHARS / 2;
+    match (text.char_indices().nth(half), text.char_indices().nth_back(half)) {
+        (Some((head, _)), Some((tail, _))) if head < tail => format!("{}…{}", &text[..head], &text[tail..]),
+        _ => text.to_owned(),
+    }
+}
