@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The steps for one field in a descriptor's bytes. Two bytes can become a struct of 250.
-const STEPS_PER_PIECE: usize = 5;
+const STEPS_PER_PIECE: usize = 8;
 
 /// A `FileDescriptorProto`.
 #[derive(Clone, prost::Message)]

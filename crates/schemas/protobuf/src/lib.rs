@@ -15,6 +15,8 @@ mod options;
 mod pool;
 mod print;
 mod serialize;
+#[cfg(test)]
+mod tests;
 mod text;
 mod types;
 mod wire;
