@@ -1,0 +1,183 @@
+//! The API as a function of the state. This file has the dispatch, and the parts that all requests share.
+
+mod compatibility;
+mod delete;
+mod draft;
+mod ids;
+mod lists;
+mod references;
+mod register;
+mod rights;
+mod settings;
+mod versions;
+
+use std::{cell::Cell, sync::Arc};
+
+use crate::{
+    Append, Decision, MAX_APPEND_BYTES, Operation, Record, Registry, Request, Response, Rights,
+    append::batch_bytes,
+    content::FORMATS,
+    json::{Members, Object, array, quoted},
+    query::Query,
+    request::{Action, Fixed, Route, Verb},
+    response::{Answer, Code},
+    version::Version,
+};
+
+/// Maximum bytes of schemas that a request parses and compares. Beyond them, it is refused.
+const MAX_WORK_BYTES: usize = 32 << 20;
+/// The least bytes that a parse or a comparison counts as. So a request makes at most 4,096 of them.
+const MIN_WORK_BYTES: usize = 8 << 10;
+
+/// One request while it is decided.
+pub(crate) struct Call<'a> {
+    registry: &'a Registry,
+    route: &'a Route,
+    query: &'a Query,
+    body: &'a [u8],
+    rights: &'a dyn Rights,
+    /// The end of the log before the first look at the state.
+    offset: i64,
+    work_left: Cell<usize>,
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn new(registry: &'a Registry, request: &'a Request, rights: &'a dyn Rights) -> Self {
+        let Request { route, query, body } = request;
+        let offset = registry.end_offset();
+        Self { registry, route, query, body, rights, offset, work_left: Cell::new(MAX_WORK_BYTES) }
+    }
+
+    pub(crate) fn answer_quickly(&self) -> Option<Response> {
+        match *self.route {
+            Route::Fixed(fixed) => Some(Response::ok(self.fixed(fixed))),
+            Route::Schema(wanted, shape) => self.schema_quickly(wanted, shape).map(Response::ok),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn decide(&self) -> Answer<Decision> {
+        Ok(respond(match self.route {
+            Route::Fixed(fixed) => self.fixed(*fixed),
+            Route::Contexts => self.list_contexts(),
+            Route::DeleteContext(context) => return self.delete_context(context),
+            Route::Subjects => self.list_subjects(),
+            Route::Schemas => self.list_schemas()?,
+            Route::Schema(wanted, shape) => self.schema(*wanted, *shape)?,
+            Route::SubjectsOfId(id) => self.subjects_of_id(*id)?,
+            Route::VersionsOfId(id) => self.versions_of_id(*id)?,
+            Route::IdsOfGuid(guid) => self.ids_of_guid(*guid)?,
+            Route::Subject(subject, action) => return self.on_subject(subject, *action),
+            Route::Config(scope, Verb::Get) => self.get_config(scope)?,
+            Route::Config(scope, Verb::Put) => return self.put_config(scope),
+            Route::Config(scope, Verb::Delete) => return self.delete_config(scope),
+            Route::Mode(scope, Verb::Get) => self.get_mode(scope)?,
+            Route::Mode(scope, Verb::Put) => return self.put_mode(scope),
+            Route::Mode(scope, Verb::Delete) => return self.delete_mode(scope),
+        }))
+    }
+
+    fn on_subject(&self, name: &str, action: Action) -> Answer<Decision> {
+        let operation = match action {
+            Action::Register => Operation::Write,
+            Action::Delete | Action::DeleteVersion(_) => Operation::Delete,
+            _ => Operation::Describe,
+        };
+        let subject = &match self.enter(name, operation) {
+            Ok(subject) => subject,
+            Err(forbidden) => return self.read_as_reference(name, action).map(respond).ok_or(forbidden),
+        };
+        let versions = &self.versions(subject);
+        Ok(respond(match action {
+            Action::List => self.list_versions(subject, versions)?,
+            Action::Get(which, shape) => {
+                self.show(versions::select(subject, versions, which, self.query.deleted)?, shape)
+            }
+            Action::ReferencedBy(which) => {
+                self.referenced_by(versions::select(subject, versions, which, true)?)
+            }
+            Action::WithMetadata => self.with_metadata(subject, versions)?,
+            Action::LookUp => self.look_up(subject, versions)?,
+            Action::Check(which) => self.check(subject, versions, which)?,
+            Action::Register => return self.register(subject, versions),
+            Action::Delete => return self.delete_subject(subject, versions),
+            Action::DeleteVersion(which) => return self.delete_version(subject, versions, which),
+        }))
+    }
+
+    fn fixed(&self, fixed: Fixed) -> String {
+        let settings = &self.registry.settings;
+        match fixed {
+            Fixed::Root => "{}".into(),
+            Fixed::Types => array(FORMATS.map(quoted)),
+            Fixed::Associations => "[]".into(),
+            Fixed::ServerVersion => {
+                Object::new().text("version", &settings.version).text("commitId", "").end()
+            }
+            Fixed::ClusterId => {
+                let clusters = Object::new()
+                    .text("kafka-cluster", &settings.cluster_id)
+                    .text("schema-registry-cluster", "schema-registry");
+                let scope = Object::new().raw("path", &"[]").raw("clusters", &clusters.end());
+                Object::new().raw("scope", &scope.end()).text("id", "").end()
+            }
+        }
+    }
+
+    /// Returns the versions of a subject, with the soft-deleted ones.
+    fn versions(&self, subject: &str) -> Vec<Arc<Version>> {
+        self.registry.state().versions.of(subject).to_vec()
+    }
+
+    fn members(&self) -> Answer<Members<'a>> {
+        Members::parse(self.body).map_err(|error| {
+            Code::BadRequest.says(&format!("The body must be a JSON object: {:.200}.", error.to_string()))
+        })
+    }
+
+    /// Counts a parse or a comparison. True if the request may still do it.
+    fn may_work(&self, bytes: usize) -> bool {
+        self.may_scan(bytes.max(MIN_WORK_BYTES))
+    }
+
+    /// Counts bytes that are only read once. True if the request may still do that.
+    fn may_scan(&self, bytes: usize) -> bool {
+        self.work_left.set(self.work_left.get().saturating_sub(bytes));
+        !self.is_exhausted()
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.work_left.get() == 0
+    }
+
+    /// Checks that the registry has room for records that add to it.
+    fn check_room(&self, records: &[Record]) -> Answer<()> {
+        let max = self.registry.settings.max_state_bytes;
+        if self.registry.stats().bytes + batch_bytes(records) > max {
+            return Err(Code::NotPermitted.says(&format!(
+                "The registry has reached its limit of {max} bytes. Delete unused subjects permanently, or \
+                 give it more memory."
+            )));
+        }
+        Ok(())
+    }
+
+    fn append(&self, records: Vec<Record>, response: Option<Response>, audit: String) -> Answer<Append> {
+        debug_assert!(!records.is_empty());
+        if batch_bytes(&records) > MAX_APPEND_BYTES {
+            return Err(Code::TooLarge.says(&format!(
+                "This change needs more than {MAX_APPEND_BYTES} bytes in the topic. Make it smaller."
+            )));
+        }
+        Ok(Append { expected_offset: self.offset, records, response, audit, warnings: Vec::new() })
+    }
+
+    /// Returns the decision to append records, and then to answer with `body`.
+    fn change(&self, records: Vec<Record>, body: String, audit: String) -> Answer<Decision> {
+        self.append(records, Some(Response::ok(body)), audit).map(Decision::Append)
+    }
+}
+
+fn respond(body: String) -> Decision {
+    Decision::Respond(Response::ok(body))
+}

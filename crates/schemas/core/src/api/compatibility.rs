@@ -1,0 +1,102 @@
+//! Checks a schema against the versions that the compatibility level selects.
+
+use std::sync::Arc;
+
+use ottla_schema_format::{Comparison, limits::MAX_FINDINGS};
+
+use super::{Call, MAX_WORK_BYTES, draft::Draft, versions::select};
+use crate::{
+    config::Config,
+    json::{Object, array, quoted},
+    parsed::Parsed,
+    request::Which,
+    response::Answer,
+    version::Version,
+};
+
+const TOO_MUCH_WORK: &str = "The check of all versions needs too much work. Delete old versions, or choose a \
+                             level that is not transitive.";
+
+impl Call<'_> {
+    pub(super) fn check(
+        &self,
+        subject: &str,
+        versions: &[Arc<Version>],
+        which: Option<Which>,
+    ) -> Answer<String> {
+        let config = self.config(subject);
+        let against = match which {
+            None => versions,
+            Some(Which::Latest) if versions.iter().all(|version| version.is_deleted) => &[],
+            Some(which) => std::slice::from_ref(select(subject, versions, which, false)?),
+        };
+        let Comparison { problems, warnings } =
+            self.compare(&self.draft(subject, versions, &config)?, against, &config)?;
+        let answer = Object::new().raw("is_compatible", &problems.is_empty());
+        if !self.query.verbose {
+            return Ok(answer.end());
+        }
+        let warnings = warnings.iter().map(|warning| quoted(&format!("Warning: {warning}")));
+        Ok(answer.raw("messages", &array(problems.iter().map(|it| quoted(it)).chain(warnings))).end())
+    }
+
+    /// Compares a draft with the live versions of its group. It stops at the newest one that has problems.
+    pub(super) fn compare(
+        &self,
+        draft: &Draft<'_>,
+        versions: &[Arc<Version>],
+        config: &Config,
+    ) -> Answer<Comparison> {
+        let new = self.parse_draft(draft)?;
+        let mut all = Comparison::default();
+        if config.level() == "NONE" {
+            return Ok(all);
+        }
+        // The search before has not counted alike on all nodes.
+        self.work_left.set(MAX_WORK_BYTES);
+        let group = config.group.as_deref().filter(|name| !name.is_empty());
+        let own_group = group.and_then(|name| draft.contract.properties().remove(name));
+        for old in versions.iter().rev().filter(|version| !version.is_deleted) {
+            let contract = &old.content.contract;
+            if let Some(name) = group
+                && self.may_scan(contract.bytes())
+                && contract.properties().remove(name) != own_group
+            {
+                continue;
+            }
+            self.compare_with(new, old, config, &mut all);
+            if self.is_exhausted() {
+                all.problems = vec![TOO_MUCH_WORK.into()];
+            }
+            all.warnings.truncate(MAX_FINDINGS);
+            if !all.problems.is_empty() || !config.level().ends_with("_TRANSITIVE") {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    fn compare_with(&self, new: &Parsed, version: &Version, config: &Config, all: &mut Comparison) {
+        let number = version.number;
+        let old = match self.parse(version) {
+            Ok(old) => old,
+            Err(reason) => {
+                let advice = "Delete that version, or set the level NONE.";
+                return all.problems.push(format!("Version {number} cannot be parsed. {reason} {advice}"));
+            }
+        };
+        let mut read = |reader: &Parsed, writer: &Parsed, roles: String| {
+            if self.may_work(reader.source_bytes + writer.source_bytes) {
+                let Comparison { problems, warnings } = reader.reads(writer, config.policy());
+                all.problems.extend(problems.iter().map(|problem| format!("{roles}: {problem}")));
+                all.warnings.extend(warnings.iter().map(|warning| format!("{roles}: {warning}")));
+            }
+        };
+        if !config.level().starts_with("FORWARD") {
+            read(new, &old, format!("The new schema as reader, version {number} as writer"));
+        }
+        if !config.level().starts_with("BACKWARD") {
+            read(&old, new, format!("Version {number} as reader, the new schema as writer"));
+        }
+    }
+}

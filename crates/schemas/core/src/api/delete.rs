@@ -1,0 +1,167 @@
+//! Deletes versions, subjects and contexts.
+//!
+//! A soft deletion hides a version, and keeps its id readable. Only then can a hard deletion remove it.
+
+use std::sync::Arc;
+
+use super::{
+    Call,
+    versions::{select, subject_not_found},
+};
+use crate::{
+    Decision, MAX_APPEND_BYTES, Record, Response,
+    append::batch_bytes,
+    json::{Object, array},
+    key::{Key, Kind},
+    request::Which,
+    response::{Answer, Code},
+    version::Version,
+};
+
+impl Call<'_> {
+    pub(super) fn delete_subject(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<Decision> {
+        let last = versions.last().ok_or_else(|| subject_not_found(subject))?;
+        self.check_writable(subject)?;
+        let live: Vec<_> = versions.iter().filter(|version| !version.is_deleted).cloned().collect();
+        let numbers = |versions: &[Arc<Version>]| array(versions.iter().map(|it| it.number.to_string()));
+        match (self.query.permanent, live.is_empty()) {
+            (true, true) => {
+                self.check_unreferenced(versions)?;
+                self.remove(subject, versions, true, numbers(versions))
+            }
+            (false, false) => {
+                self.check_unreferenced(&live)?;
+                // Compaction keeps only the last such record, so each one covers all versions.
+                let value = Object::new().text("subject", subject).raw("version", &last.number);
+                let record = Key::new(Kind::DeleteSubject, subject).record(value.end());
+                self.change(vec![record], numbers(&live), format!("soft-delete subject {subject:?}"))
+            }
+            (true, false) => Err(Code::SubjectNotSoftDeleted.says(&format!(
+                "Subject '{subject}' has live versions. Delete it without 'permanent' first."
+            ))),
+            (false, true) => Err(Code::SubjectSoftDeleted
+                .says(&format!("Subject '{subject}' is soft-deleted. Set permanent=true to remove it."))),
+        }
+    }
+
+    pub(super) fn delete_version(
+        &self,
+        subject: &str,
+        versions: &[Arc<Version>],
+        which: Which,
+    ) -> Answer<Decision> {
+        let version = match (which, versions.last()) {
+            // A client deletes `latest` softly, and then permanently. Both mean the same version.
+            (Which::Latest, Some(last)) if self.query.permanent => last,
+            _ => select(subject, versions, which, true)?,
+        };
+        self.check_writable(subject)?;
+        let number = version.number;
+        let name = format!("Version {number} of subject '{subject}'");
+        let one = std::slice::from_ref(version);
+        match (self.query.permanent, version.is_deleted) {
+            (true, true) => {
+                self.check_unreferenced(one)?;
+                self.remove(subject, one, versions.len() == 1, number.to_string())
+            }
+            (false, false) => {
+                self.check_unreferenced(one)?;
+                let audit = format!("soft-delete version {number} of subject {subject:?}");
+                self.change(vec![version.record(true)], number.to_string(), audit)
+            }
+            (true, false) => Err(Code::VersionNotSoftDeleted
+                .says(&format!("{name} is live. Delete it without 'permanent' first."))),
+            (false, true) => Err(Code::VersionSoftDeleted
+                .says(&format!("{name} is soft-deleted. Set permanent=true to remove it."))),
+        }
+    }
+
+    /// Removes an empty context from the list. Its highest id stays.
+    pub(super) fn delete_context(&self, context: &str) -> Answer<Decision> {
+        self.require_cluster()?;
+        let state = self.registry.state();
+        if state.versions.context(context).is_some_and(|ids| !ids.is_empty()) {
+            let message = format!("The context '{context}' has subjects. Delete them permanently first.");
+            return Err(Code::ContextNotEmpty.says(&message));
+        }
+        let records = state.tombstones(&Key::new(Kind::Context, context));
+        let response = Response { status: 204, ..Response::ok(String::new()) };
+        if records.is_empty() {
+            return Ok(Decision::Respond(response));
+        }
+        self.append(records, Some(response), format!("delete context {context:?}")).map(Decision::Append)
+    }
+
+    /// Checks that no other version needs those that are deleted, which are in the order of their numbers.
+    ///
+    /// The id of a soft-deleted version is still served. So its references must outlast a hard deletion.
+    fn check_unreferenced(&self, deleted: &[Arc<Version>]) -> Answer<()> {
+        for version in deleted {
+            let stays = |referrer: &&Arc<Version>| {
+                let goes_too = referrer.subject == version.subject
+                    && deleted.binary_search_by_key(&referrer.number, |it| it.number).is_ok();
+                !goes_too && (self.query.permanent || !referrer.is_deleted)
+            };
+            let referrer = self.registry.state().versions.referrers(version).find(stays).cloned();
+            let Some(referrer) = referrer else { continue };
+            let name = match self.may_read(&referrer.subject) {
+                true => format!("version {} of subject '{}'", referrer.number, referrer.subject),
+                false => "another schema".into(),
+            };
+            let how = if self.query.permanent { " permanently" } else { "" };
+            return Err(Code::Referenced.says(&format!(
+                "Version {} of subject '{}' is referenced by {name}. Delete that one{how} first.",
+                version.number, version.subject
+            )));
+        }
+        Ok(())
+    }
+
+    /// Removes versions for good, and the subject's settings with the last ones.
+    ///
+    /// If the tombstones exceed a batch, it removes the newest versions, and the request is decided again.
+    fn remove(
+        &self,
+        subject: &str,
+        versions: &[Arc<Version>],
+        are_last: bool,
+        body: String,
+    ) -> Answer<Decision> {
+        let mut records = Vec::from_iter(self.mark_before_removal(versions));
+        let mut bytes = batch_bytes(&records);
+        for (count, version) in versions.iter().rev().enumerate() {
+            if bytes > MAX_APPEND_BYTES / 2 {
+                let audit = format!("permanently delete {count} versions of subject {subject:?}");
+                return self.append(records, None, audit).map(Decision::Append);
+            }
+            let tombstones = self.registry.state().tombstones(&version.key());
+            bytes += batch_bytes(&tombstones);
+            records.extend(tombstones);
+        }
+        if are_last {
+            for kind in [Kind::DeleteSubject, Kind::Config, Kind::Mode] {
+                records.extend(self.registry.state().tombstones(&Key::new(kind, subject)));
+            }
+        }
+        let audit = match versions {
+            [only] if !are_last => {
+                format!("permanently delete version {} of subject {subject:?}", only.number)
+            }
+            _ => format!("permanently delete subject {subject:?}"),
+        };
+        if records.is_empty() {
+            // Another node has removed the versions since the first look.
+            return Err(subject_not_found(subject));
+        }
+        self.change(records, body, audit)
+    }
+
+    /// Returns a mark if the highest id of the context may leave the log with these versions.
+    fn mark_before_removal(&self, versions: &[Arc<Version>]) -> Option<Record> {
+        let context = versions.first()?.context();
+        let state = self.registry.state();
+        let ids = state.versions.context(context)?;
+        let is_needed = ids.highest > ids.mark && versions.iter().any(|version| version.id == ids.highest);
+        is_needed.then(|| state.mark(context, 1))
+    }
+}

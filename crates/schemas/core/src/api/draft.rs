@@ -1,0 +1,188 @@
+//! The schema in a request, and the search for it among stored versions.
+
+use std::{
+    cell::OnceCell,
+    hash::{DefaultHasher, Hasher as _},
+    sync::Arc,
+};
+
+use ottla_schema_format::{Form, Invalid, limits::MAX_SCHEMA_BYTES};
+
+use super::{Call, versions::visible};
+use crate::{
+    Response,
+    config::Config,
+    content::{AVRO, Content, FORMATS, Reference},
+    contract::Contract,
+    parsed::Parsed,
+    request::Shape,
+    response::{Answer, Code},
+    subject,
+    version::{Fingerprints, Version},
+};
+
+/// The schema in a request.
+pub(super) struct Draft<'a> {
+    pub(super) context: &'a str,
+    /// The schema as it was sent, with fixed versions in its references.
+    pub(super) sent: Arc<Content>,
+    /// The contract of a new version: the sent or the inherited one, merged with those of the config.
+    pub(super) contract: Contract,
+    /// The form in which the schema is stored and compared.
+    pub(super) form: Form,
+    pub(super) id: Option<i32>,
+    pub(super) version: Option<i32>,
+    parsed: OnceCell<Parsed>,
+}
+
+pub(super) fn invalid_schema(reason: Invalid) -> Response {
+    Code::InvalidSchema.says(&format!("Invalid schema. {reason}"))
+}
+
+fn sorted(references: &[Reference]) -> Vec<&Reference> {
+    let mut sorted = Vec::from_iter(references);
+    sorted.sort();
+    sorted
+}
+
+fn fingerprint(text: &str) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(text.as_bytes());
+    hasher.finish() as u32
+}
+
+impl Call<'_> {
+    /// Reads the body of a request. A request with only a contract takes the schema of the latest version.
+    pub(super) fn draft<'s>(
+        &self,
+        subject: &'s str,
+        versions: &[Arc<Version>],
+        config: &Config,
+    ) -> Answer<Draft<'s>> {
+        let invalid = |reason: String| invalid_schema(Invalid(reason));
+        let context = subject::context_of(subject);
+        let latest = versions.iter().rfind(|version| !version.is_deleted).map(|version| &version.content);
+        let mut members = self.members()?;
+        let own = Contract::requested(&mut members, "metadata", "ruleSet")?;
+        let mut format = members.take::<String>("schemaType").map_err(invalid)?.unwrap_or_default();
+        let mut text = members.take::<String>("schema").map_err(invalid)?.unwrap_or_default();
+        let mut references: Vec<Reference> = members.take("references").map_err(invalid)?.unwrap_or_default();
+        if text.trim().is_empty() {
+            let (Some(latest), false) = (latest, own == Contract::default()) else {
+                return Err(invalid("The field 'schema' is empty.".into()));
+            };
+            format = latest.format.to_string();
+            text = latest.text.to_string();
+            references = latest.references.to_vec();
+        }
+        let format = if format.is_empty() { AVRO } else { &format };
+        if !FORMATS.contains(&format) {
+            return Err(invalid(format!(
+                "The schemaType '{format:.40}' is not one of {}.",
+                FORMATS.join(", ")
+            )));
+        }
+        if text.len() > MAX_SCHEMA_BYTES {
+            return Err(Code::TooLarge.says("The schema is larger than 1 MiB. Split it with references."));
+        }
+        self.pin(context, &mut references).map_err(invalid_schema)?;
+        let normalizes = self.query.normalize || config.normalize == Some(true);
+        if normalizes {
+            references.sort();
+        }
+        let inherited = latest.map_or_else(|| own.clone(), |latest| own.or(&latest.contract));
+        Ok(Draft {
+            context,
+            contract: config.defaults.below(&inherited).below(&config.overrides),
+            sent: Arc::new(Content::new(format, text, references, own)),
+            form: if normalizes { Form::Normalized } else { Form::Stored },
+            id: members.take("id").map_err(invalid)?.filter(|id| *id >= 0),
+            version: members.take("version").map_err(invalid)?.filter(|version| *version > 0),
+            parsed: OnceCell::new(),
+        })
+    }
+
+    /// Parses a draft once. It stays out of the cache, so that requests cannot flush that.
+    pub(super) fn parse_draft<'d>(&self, draft: &'d Draft<'_>) -> Answer<&'d Parsed> {
+        if let Some(parsed) = draft.parsed.get() {
+            return Ok(parsed);
+        }
+        let parsed = self.source(draft.context, &draft.sent).and_then(|source| source.parse());
+        let parsed = parsed.map_err(invalid_schema)?;
+        Ok(draft.parsed.get_or_init(|| parsed))
+    }
+
+    pub(super) fn look_up(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<String> {
+        let mut candidates = visible(subject, versions, self.query.deleted)?;
+        candidates.sort_by_key(|version| version.is_deleted);
+        let draft = self.draft(subject, versions, &self.config(subject))?;
+        let found = self.find(&draft, candidates)?;
+        let not_found = || Code::SchemaNotFound.says(&format!("Schema not found in subject '{subject}'."));
+        Ok(self.show(found.ok_or_else(not_found)?, Shape::Object))
+    }
+
+    /// Returns the first candidate that is the draft's schema.
+    ///
+    /// Another registry may have printed a stored text. So if no text is equal, our forms of both are compared.
+    pub(super) fn find<'v>(
+        &self,
+        draft: &Draft<'_>,
+        mut candidates: Vec<&'v Arc<Version>>,
+    ) -> Answer<Option<&'v Arc<Version>>> {
+        let sent = &draft.sent;
+        let references = sorted(&sent.references);
+        candidates.retain(|version| {
+            let content = &version.content;
+            content.format == sent.format
+                && (content.contract == sent.contract || content.contract == draft.contract)
+                && content.references.len() == references.len()
+                && sorted(&content.references) == references
+        });
+        candidates.sort_by_key(|version| version.content.contract != sent.contract);
+        let with_text =
+            |text: &str| candidates.iter().copied().find(|version| *version.content.text == *text);
+        // This finds even a schema that we cannot parse.
+        if let (Form::Stored, Some(found)) = (draft.form, with_text(&sent.text)) {
+            return Ok(Some(found));
+        }
+        let printed = self.parse_draft(draft)?.print(draft.form);
+        if let Some(found) = with_text(&printed) {
+            return Ok(Some(found));
+        }
+        let wanted = fingerprint(&printed);
+        for version in candidates {
+            let Some(prints) = self.fingerprints(version)? else { continue };
+            let print = if draft.form == Form::Stored { prints.stored } else { prints.normalized };
+            if print == wanted
+                && self.parse_in_search(version)?.is_some_and(|it| it.print(draft.form) == printed)
+            {
+                return Ok(Some(version));
+            }
+        }
+        Ok(None)
+    }
+
+    fn fingerprints(&self, version: &Version) -> Answer<Option<Fingerprints>> {
+        if let Some(known) = version.fingerprints.get() {
+            return Ok(*known);
+        }
+        let prints = self.parse_in_search(version)?.map(|parsed| Fingerprints {
+            stored: fingerprint(&parsed.print(Form::Stored)),
+            normalized: fingerprint(&parsed.print(Form::Normalized)),
+        });
+        // A missing reference may still be imported.
+        if prints.is_some() || version.content.references.is_empty() {
+            version.fingerprints.get_or_init(|| prints);
+        }
+        Ok(prints)
+    }
+
+    /// Returns `None` for a schema that cannot be parsed. The fingerprints let a repeated search get further.
+    fn parse_in_search(&self, version: &Version) -> Answer<Option<Arc<Parsed>>> {
+        let parsed = self.parse(version).ok();
+        if self.is_exhausted() {
+            return Err(Code::Timeout.says("The subject has too many versions for one search. Try again."));
+        }
+        Ok(parsed)
+    }
+}

@@ -1,0 +1,130 @@
+//! Reads by id and by GUID. A schema that the user may not read looks like an unknown one.
+
+use std::sync::Arc;
+
+use super::{Call, rights::Unreadable};
+use crate::{
+    Response,
+    content::Guid,
+    json::{Object, array, quoted},
+    request::{Shape, Wanted},
+    response::{Answer, Code},
+    state::State,
+    subject::{self, DEFAULT_CONTEXT},
+    version::Version,
+};
+
+/// Maximum versions whose rights a light lookup tries. Beyond them, the lookup is heavy.
+const MAX_LIGHT_USERS: usize = 8;
+/// Maximum bytes of the schema in a light lookup. With a larger one, the lookup is heavy.
+const MAX_LIGHT_BYTES: usize = 64 << 10;
+
+fn not_found(name: &dyn std::fmt::Display) -> Response {
+    Code::SchemaNotFound.says(&format!("Schema {name} not found."))
+}
+
+/// Returns the version of a subject that has an id. A live one is preferred.
+fn own_user(state: &State, subject: &str, id: i32) -> Option<Arc<Version>> {
+    let users = state.versions.context(subject::context_of(subject))?.users(id, subject);
+    let own = users.take_while(|user| *user.subject == *subject).take(MAX_LIGHT_USERS);
+    own.min_by_key(|user| user.is_deleted).cloned()
+}
+
+/// Returns at most `max` versions that have a GUID.
+fn users_of_guid(state: &State, guid: Guid, max: usize) -> Vec<Arc<Version>> {
+    let users = state.versions.places(guid).flat_map(|(context, id)| state.versions.users(context, id));
+    users.take(max).filter(|user| user.content.guid == guid).cloned().collect()
+}
+
+impl Call<'_> {
+    pub(super) fn schema_quickly(&self, wanted: Wanted, shape: Shape) -> Option<String> {
+        let state = self.registry.state();
+        let mut users = match wanted {
+            Wanted::Guid(guid) => users_of_guid(&state, guid, MAX_LIGHT_USERS),
+            Wanted::Id(id) => {
+                match (own_user(&state, &self.query.subject, id), subject::split(&self.query.subject)) {
+                    (Some(own), _) => vec![own],
+                    // The subject may have this id in another context, by a record that this copy still lacks.
+                    (None, (DEFAULT_CONTEXT, name)) if !name.is_empty() => return None,
+                    (None, (context, _)) => {
+                        state.versions.users(context, id).take(MAX_LIGHT_USERS).cloned().collect()
+                    }
+                }
+            }
+        };
+        drop(state);
+        users.sort_by_key(|user| user.is_deleted);
+        let version = users.iter().find(|user| self.may_read(&user.subject))?;
+        let is_light = version.content.bytes() <= MAX_LIGHT_BYTES && self.other_form(version).is_none();
+        is_light.then(|| self.show(version, shape))
+    }
+
+    pub(super) fn schema(&self, wanted: Wanted, shape: Shape) -> Answer<String> {
+        let version = match wanted {
+            Wanted::Id(id) => self.find_id(id)?,
+            Wanted::Guid(guid) => {
+                let users = users_of_guid(&self.registry.state(), guid, usize::MAX);
+                self.first_readable(users).ok_or_else(|| not_found(&guid))?
+            }
+        };
+        Ok(self.show(&version, shape))
+    }
+
+    pub(super) fn subjects_of_id(&self, id: i32) -> Answer<String> {
+        let mut users = self.listed_users(id)?;
+        users.dedup_by(|a, b| a.subject == b.subject);
+        Ok(array(self.query.page(users).map(|user| quoted(&user.subject))))
+    }
+
+    pub(super) fn versions_of_id(&self, id: i32) -> Answer<String> {
+        let users = self.query.page(self.listed_users(id)?);
+        Ok(array(users.map(|it| Object::new().text("subject", &it.subject).raw("version", &it.number).end())))
+    }
+
+    pub(super) fn ids_of_guid(&self, guid: Guid) -> Answer<String> {
+        let mut users = users_of_guid(&self.registry.state(), guid, usize::MAX);
+        users.retain(|user| self.may_read(&user.subject));
+        users.dedup_by(|a, b| a.id == b.id && a.context() == b.context());
+        if users.is_empty() {
+            return Err(not_found(&guid));
+        }
+        let users = self.query.page(users);
+        Ok(array(users.map(|it| Object::new().text("context", it.context()).raw("id", &it.id).end())))
+    }
+
+    /// Returns a readable version that has an id.
+    ///
+    /// A subject without a prefix selects the first context in which that subject has the id. So consumers
+    /// find schemas that were copied into another context. Without such a context, the default one counts.
+    fn find_id(&self, id: i32) -> Answer<Arc<Version>> {
+        let (context, name) = subject::split(&self.query.subject);
+        let state = self.registry.state();
+        let mut own = Vec::from_iter(own_user(&state, &self.query.subject, id));
+        if own.is_empty() && context == DEFAULT_CONTEXT && !name.is_empty() {
+            let others = state.versions.contexts().keys();
+            own.extend(others.filter_map(|other| own_user(&state, &subject::join(other, name), id)));
+        }
+        drop(state);
+        // An id of another context must not fall back to the default one, where it names another schema.
+        let context = own.first().map_or(context, |user| user.context()).to_owned();
+        let found = self.first_readable(own).or_else(|| self.first_readable(self.users(&context, id)));
+        found.ok_or_else(|| not_found(&id))
+    }
+
+    fn users(&self, context: &str, id: i32) -> Vec<Arc<Version>> {
+        self.registry.state().versions.users(context, id).cloned().collect()
+    }
+
+    fn listed_users(&self, id: i32) -> Answer<Vec<Arc<Version>>> {
+        let mut users = self.users(self.find_id(id)?.context(), id);
+        users.retain(|user| self.query.lists(user.is_deleted) && self.may_read(&user.subject));
+        Ok(users)
+    }
+
+    fn first_readable(&self, mut users: Vec<Arc<Version>>) -> Option<Arc<Version>> {
+        users.sort_by_key(|user| user.is_deleted);
+        let mut unreadable = Unreadable::new();
+        let direct = users.iter().find(|user| self.may_read(&user.subject));
+        direct.or_else(|| users.iter().find(|user| self.may_read_version(user, &mut unreadable))).cloned()
+    }
+}

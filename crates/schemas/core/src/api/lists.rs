@@ -1,0 +1,111 @@
+//! Lists of subjects, schemas and contexts. They show only those that the user may read.
+
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+
+use super::Call;
+use crate::{
+    Operation, Resource,
+    json::{array, quoted},
+    key::Kind,
+    query::ANY_CONTEXT,
+    response::{Answer, Code},
+    subject::{self, DEFAULT_CONTEXT},
+    version::Version,
+};
+
+/// Maximum subjects that a list reads while it holds the lock. It then lets records be applied.
+const SUBJECTS_PER_LOOK: usize = 256;
+/// Maximum bytes of a list of schemas. A longer one is refused, and must be read in pages.
+const MAX_LIST_BYTES: usize = 32 << 20;
+
+/// Copies the wanted versions of a subject.
+type Pick<'a> = &'a dyn Fn(&[Arc<Version>], &mut Vec<Arc<Version>>);
+
+/// Returns the newest live version, or else the newest one.
+fn latest(versions: &[Arc<Version>]) -> Option<Arc<Version>> {
+    versions.iter().rfind(|version| !version.is_deleted).or(versions.last()).cloned()
+}
+
+impl Call<'_> {
+    pub(super) fn list_subjects(&self) -> String {
+        let latest = self.scan(&self.query.subject_prefix, &|versions, found| found.extend(latest(versions)));
+        let listed = latest.filter(|version| self.query.lists(version.is_deleted));
+        array(self.query.page(listed).map(|version| quoted(&version.subject)))
+    }
+
+    pub(super) fn list_schemas(&self) -> Answer<String> {
+        let pick: Pick<'_> = match self.query.latest_only {
+            true => &|versions, found| found.extend(latest(versions)),
+            false => &|versions, found| found.extend_from_slice(versions),
+        };
+        let listed = self.scan(&self.query.subject_prefix, pick).filter(|it| self.query.lists(it.is_deleted));
+        let mut body = String::from("[");
+        for version in self.query.page(listed) {
+            if body.len() > MAX_LIST_BYTES {
+                return Err(Code::TooLarge.says("The list is too long. Read it with 'offset' and 'limit'."));
+            }
+            if body.len() > 1 {
+                body.push(',');
+            }
+            body += &version.shown(&version.content.text).end();
+        }
+        Ok(body + "]")
+    }
+
+    pub(super) fn list_contexts(&self) -> String {
+        let state = self.registry.state();
+        let existing = state
+            .versions
+            .contexts()
+            .iter()
+            .filter(|(name, context)| !context.is_empty() || state.value(Kind::Context, name).is_some());
+        let mut names: BTreeSet<_> = existing.map(|(name, _)| name.clone()).collect();
+        drop(state);
+        if !self.rights.allows(Operation::Describe, Resource::Cluster) {
+            names.retain(|name| self.latest_in(&subject::join(name, "")).next().is_some());
+        }
+        names.insert(DEFAULT_CONTEXT.into());
+        let listed = names.iter().filter(|name| name.starts_with(&self.query.context_prefix));
+        array(self.query.page(listed).map(|name| quoted(name)))
+    }
+
+    fn latest_in<'s>(&'s self, prefix: &'s str) -> impl Iterator<Item = Arc<Version>> {
+        self.scan(prefix, &|versions, found| found.extend(latest(versions)))
+    }
+
+    /// True if a subject that begins with `prefix` has a live version, whatever the user may read.
+    pub(super) fn has_live_subject(&self, prefix: &str) -> bool {
+        self.scan_all(prefix, &|versions, found| found.extend(latest(versions))).any(|it| !it.is_deleted)
+    }
+
+    fn scan<'s>(&'s self, prefix: &'s str, pick: Pick<'s>) -> impl Iterator<Item = Arc<Version>> {
+        self.scan_all(prefix, pick).filter(|version| self.may_read(&version.subject))
+    }
+
+    /// Returns the picked versions of the subjects that begin with `prefix`, in the order of their names.
+    fn scan_all<'s>(&'s self, prefix: &'s str, pick: Pick<'s>) -> impl Iterator<Item = Arc<Version>> {
+        let in_any_context = prefix.strip_prefix(ANY_CONTEXT);
+        let start = if in_any_context.is_some() { "" } else { prefix };
+        let matches = move |subject: &str| match in_any_context {
+            Some(prefix) => subject::split(subject).1.starts_with(prefix),
+            None => subject::context_of(subject) == subject::context_of(prefix),
+        };
+        let mut last: Option<Arc<str>> = None;
+        let look = move || {
+            let state = self.registry.state();
+            let after = last.take();
+            let subjects =
+                state.versions.subjects(after.as_deref().map_or(Bound::Included(start), Bound::Excluded));
+            let mut found = Vec::new();
+            for (name, versions) in subjects.take(SUBJECTS_PER_LOOK).take_while(|it| it.0.starts_with(start))
+            {
+                last = Some(name.clone());
+                if matches(name) {
+                    pick(versions, &mut found);
+                }
+            }
+            last.is_some().then_some(found)
+        };
+        std::iter::from_fn(look).fuse().flatten()
+    }
+}

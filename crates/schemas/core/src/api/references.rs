@@ -1,0 +1,131 @@
+//! Follows references, and parses schemas with them. Stored references may be missing or form a cycle.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_schema_format::Invalid;
+
+use super::{Call, rights::Unreadable};
+use crate::{
+    content::{Content, Reference},
+    parsed::{Parsed, Source},
+    subject,
+    version::Version,
+};
+
+/// Maximum direct references of a schema in a request. More are refused.
+const MAX_DIRECT_REFERENCES: usize = 200;
+/// Maximum references that are followed for one schema, with repeated ones. More are refused.
+const MAX_REFERENCES: usize = 5_000;
+/// Maximum length of a chain of references. A longer one is refused.
+const MAX_REFERENCE_DEPTH: usize = 50;
+/// Maximum bytes of all schemas that one schema references. More are refused.
+const MAX_REFERENCED_BYTES: usize = 4 << 20;
+
+/// The version in a reference that stands for the latest one.
+const LATEST: i32 = -1;
+
+/// A walk through the references of one schema.
+#[derive(Default)]
+struct Walk {
+    /// The versions that lead to the current one.
+    path: Vec<Arc<Version>>,
+    /// The names that were met. If two versions have one name, the first one counts.
+    names: BTreeSet<String>,
+    found: Vec<(String, Arc<Content>)>,
+    references: usize,
+    bytes: usize,
+}
+
+fn missing(reference: &Reference) -> Invalid {
+    let Reference { name, subject, version } = reference;
+    Invalid(format!(
+        "The reference '{name:.300}' needs version {version} of subject '{subject:.300}', which was not found."
+    ))
+}
+
+impl Call<'_> {
+    /// Returns the version that a reference names, even if it is soft-deleted.
+    fn target(&self, context: &str, reference: &Reference) -> Result<Arc<Version>, Invalid> {
+        let subject = subject::qualify(context, &reference.subject);
+        let state = self.registry.state();
+        let target = match reference.version {
+            LATEST => state.versions.of(&subject).iter().rfind(|version| !version.is_deleted),
+            number => state.versions.get(&subject, number),
+        };
+        target.cloned().ok_or_else(|| missing(reference))
+    }
+
+    /// Checks that the user may read the references of a request, and gives each one a fixed version.
+    pub(super) fn pin(&self, context: &str, references: &mut [Reference]) -> Result<(), Invalid> {
+        if references.len() > MAX_DIRECT_REFERENCES {
+            return Err(Invalid(format!("A schema has at most {MAX_DIRECT_REFERENCES} direct references.")));
+        }
+        for reference in references {
+            let target = self.target(context, reference)?;
+            if !self.may_read_version(&target, &mut Unreadable::new()) {
+                return Err(missing(reference));
+            }
+            reference.version = target.number;
+        }
+        Ok(())
+    }
+
+    /// Checks that no direct reference is soft-deleted.
+    pub(super) fn check_live(&self, context: &str, references: &[Reference]) -> Result<(), Invalid> {
+        for reference in references {
+            if self.target(context, reference)?.is_deleted {
+                return Err(missing(reference));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a stored schema in its parsed form.
+    pub(super) fn parse(&self, version: &Version) -> Result<Arc<Parsed>, Invalid> {
+        self.registry.cache.parse(self.source(version.context(), &version.content)?)
+    }
+
+    /// Returns a schema with all that it references, and counts the work of parsing them.
+    ///
+    /// The cache does not lower the count, so that all nodes decide alike.
+    pub(super) fn source(&self, context: &str, content: &Arc<Content>) -> Result<Source, Invalid> {
+        let mut walk = Walk::default();
+        let walked = self.walk(context, content, &mut walk);
+        if !self.may_work(content.bytes() + walk.bytes) {
+            return Err(Invalid("The request needs too much work.".into()));
+        }
+        walked.map(|()| Source { content: content.clone(), references: walk.found })
+    }
+
+    fn walk(&self, context: &str, content: &Content, walk: &mut Walk) -> Result<(), Invalid> {
+        let exceeded = |limit: String| Err(Invalid(format!("The references exceed the limit of {limit}.")));
+        for reference in &content.references {
+            walk.references += 1;
+            if walk.references > MAX_REFERENCES {
+                return exceeded(format!("{MAX_REFERENCES} direct and indirect ones"));
+            }
+            let target = self.target(context, reference)?;
+            if walk.path.iter().any(|earlier| Arc::ptr_eq(earlier, &target)) {
+                return Err(Invalid(format!(
+                    "The reference '{:.300}' leads back to itself.",
+                    reference.name
+                )));
+            }
+            if !walk.names.insert(reference.name.clone()) {
+                continue;
+            }
+            walk.bytes += target.content.bytes();
+            if walk.bytes > MAX_REFERENCED_BYTES {
+                return exceeded(format!("{MAX_REFERENCED_BYTES} bytes"));
+            }
+            if walk.path.len() == MAX_REFERENCE_DEPTH {
+                return exceeded(format!("{MAX_REFERENCE_DEPTH} levels"));
+            }
+            walk.path.push(target.clone());
+            self.walk(target.context(), &target.content, walk)?;
+            walk.path.pop();
+            walk.found.push((reference.name.clone(), target.content.clone()));
+        }
+        Ok(())
+    }
+}

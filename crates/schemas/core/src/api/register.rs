@@ -1,0 +1,177 @@
+//! Registers a schema, or imports it with its id and version.
+
+use std::sync::Arc;
+
+use ottla_schema_format::Form;
+
+use super::{
+    Call,
+    draft::{Draft, invalid_schema},
+    respond,
+};
+use crate::{
+    Append, Decision, Response,
+    config::{Config, IMPORT},
+    content::{Content, PROTOBUF},
+    json::Object,
+    key::{Key, Kind, TENANT},
+    response::{Answer, Code},
+    subject::{self, DEFAULT_CONTEXT},
+    version::Version,
+};
+
+/// Maximum number of contexts that have ever had an id. A schema in a further one is refused.
+///
+/// The marks of all contexts fit one batch.
+const MAX_CONTEXTS: usize = 1000;
+
+fn not_permitted(message: &str) -> Response {
+    Code::NotPermitted.says(message)
+}
+
+/// Returns the number after that of the last version, even if that one is soft-deleted.
+fn next_number(versions: &[Arc<Version>]) -> Answer<i32> {
+    let last = versions.last().map_or(0, |version| version.number.max(0));
+    last.checked_add(1).ok_or_else(|| not_permitted("The subject has no version number left."))
+}
+
+impl Call<'_> {
+    pub(super) fn register(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<Decision> {
+        let config = self.config(subject);
+        let mut draft = self.draft(subject, versions, &config)?;
+        let imports = self.mode(subject) == IMPORT;
+        if imports && draft.id.is_some() {
+            // An import copies a version as it is.
+            draft.contract = draft.sent.contract.clone();
+        } else {
+            draft.id = draft.id.filter(|id| *id > 0);
+        }
+        let candidates = versions.iter().rev().filter(|version| {
+            !version.is_deleted
+                && draft.id.is_none_or(|id| id == version.id)
+                && draft.version.is_none_or(|number| number == version.number)
+        });
+        // A known schema is answered in every mode, because serializers register at each start.
+        if let Some(known) = self.find(&draft, candidates.collect())? {
+            return Ok(respond(known.registered()));
+        }
+        if subject::is_wide(subject) {
+            return Err(Code::InvalidSubject.says("The subject's name is empty."));
+        }
+        subject::check_scope(subject)?;
+        self.check_writable(subject)?;
+        Ok(Decision::Append(match (imports, draft.id) {
+            (false, None) => self.add(subject, versions, &draft, &config)?,
+            (true, Some(id)) => self.import(subject, versions, &draft, id)?,
+            (false, Some(_)) => {
+                return Err(not_permitted(&format!(
+                    "Subject '{subject}' takes an 'id' only in IMPORT mode."
+                )));
+            }
+            (true, None) => {
+                return Err(not_permitted(&format!(
+                    "Subject '{subject}' is in IMPORT mode, which needs an 'id'."
+                )));
+            }
+        }))
+    }
+
+    fn add(
+        &self,
+        subject: &str,
+        versions: &[Arc<Version>],
+        draft: &Draft<'_>,
+        config: &Config,
+    ) -> Answer<Append> {
+        let number = next_number(versions)?;
+        if draft.version.is_some_and(|wanted| wanted != number) {
+            let message =
+                format!("The next version of '{subject}' is {number}. Only IMPORT mode takes another.");
+            return Err(Code::InvalidSchema.says(&message));
+        }
+        let sent = &draft.sent;
+        self.check_live(draft.context, &sent.references).map_err(invalid_schema)?;
+        let comparison = self.compare(draft, versions, config)?;
+        if !comparison.problems.is_empty() {
+            return Err(Code::Incompatible.says(&format!(
+                "The schema is incompatible with an earlier schema of subject '{subject}', whose level is {}. {}",
+                config.level(),
+                comparison.problems.join(" ")
+            )));
+        }
+        let text = self.parse_draft(draft)?.print(draft.form);
+        let content = Content::new(&sent.format, text, sent.references.to_vec(), draft.contract.clone());
+        let id = self.id_for(draft.context, &content)?;
+        let append = self.store(&Version::new(subject, number, id, Arc::new(content)), "register")?;
+        let warnings =
+            comparison.warnings.iter().map(|it| format!("Subject {subject:?}, version {number}. {it}"));
+        Ok(Append { warnings: warnings.collect(), ..append })
+    }
+
+    /// Returns the id that a schema has in its context, or else the next one.
+    fn id_for(&self, context: &str, content: &Content) -> Answer<i32> {
+        let state = self.registry.state();
+        let mut ids =
+            state.versions.places(content.guid).filter(|place| **place.0 == *context).map(|it| it.1);
+        let known = ids
+            .find(|id| state.versions.users(context, *id).next().is_some_and(|it| *it.content == *content));
+        known.or_else(|| state.versions.highest_id(context).checked_add(1)).ok_or_else(|| {
+            not_permitted(&format!("The context '{context}' has no id left. Use another one."))
+        })
+    }
+
+    fn import(&self, subject: &str, versions: &[Arc<Version>], draft: &Draft<'_>, id: i32) -> Answer<Append> {
+        self.require_cluster()?;
+        let number = draft.version.map_or_else(|| next_number(versions), Ok)?;
+        if versions.iter().any(|version| version.number == number && version.id != id) {
+            return Err(not_permitted(&format!(
+                "Version {number} of subject '{subject}' has another id. Delete that version permanently first."
+            )));
+        }
+        let holder = self.registry.state().versions.users(draft.context, id).next().cloned();
+        let content = match &holder {
+            Some(holder) if self.find(draft, vec![holder])?.is_some() => holder.content.clone(),
+            Some(_) => return Err(not_permitted(&format!("The id {id} belongs to another schema."))),
+            None => self.imported_content(draft)?,
+        };
+        self.store(&Version::new(subject, number, id, content), "import")
+    }
+
+    /// Keeps the sent text if possible, because its GUID may be in records.
+    fn imported_content(&self, draft: &Draft<'_>) -> Answer<Arc<Content>> {
+        let parsed = self.parse_draft(draft)?;
+        let sent = &draft.sent;
+        let is_descriptor = sent.format == PROTOBUF && !sent.text.contains([';', '{']);
+        if draft.form == Form::Stored && !is_descriptor {
+            return Ok(sent.clone());
+        }
+        let text = parsed.print(draft.form);
+        Ok(Arc::new(Content::new(&sent.format, text, sent.references.to_vec(), sent.contract.clone())))
+    }
+
+    fn store(&self, version: &Version, verb: &str) -> Answer<Append> {
+        let Version { subject, number, id, .. } = version;
+        let context = version.context();
+        let mut records = Vec::new();
+        let state = self.registry.state();
+        match state.versions.context(context) {
+            None if state.versions.contexts().len() >= MAX_CONTEXTS => {
+                return Err(not_permitted(&format!(
+                    "The registry has {MAX_CONTEXTS} contexts. Use one of them."
+                )));
+            }
+            // Other registries refuse a log in which two schemas have one id.
+            Some(ids) if ids.mark == *id && *id > 0 => records.push(state.mark(context, 1)),
+            _ => {}
+        }
+        if context != DEFAULT_CONTEXT && state.value(Kind::Context, context).is_none() {
+            let value = Object::new().text("tenant", TENANT).text("context", context);
+            records.push(Key::new(Kind::Context, context).record(value.end()));
+        }
+        drop(state);
+        records.push(version.record(false));
+        self.check_room(&records)?;
+        let audit = format!("{verb} version {number} of subject {subject:?} with id {id}");
+        self.append(records, Some(Response::ok(version.registered())), audit)
+    }
+}

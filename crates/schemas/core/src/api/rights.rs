@@ -1,0 +1,88 @@
+//! The checks of a user's rights. They come before the first look at a subject, so a refusal reveals nothing.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Call, versions::select};
+use crate::{
+    Denied, Operation, Resource, Response,
+    access::topic_of,
+    request::{Action, Which},
+    response::Answer,
+    subject,
+    version::Version,
+};
+
+/// Versions that are known to be unreadable, by subject and number. A search visits each version once.
+pub(super) type Unreadable = BTreeSet<(Arc<str>, i32)>;
+
+impl Call<'_> {
+    pub(super) fn may_read(&self, subject: &str) -> bool {
+        self.rights.allows(Operation::Describe, Resource::Topic(&topic_of(subject)))
+    }
+
+    pub(super) fn require(&self, operation: Operation, subject: &str) -> Answer<()> {
+        let topic = topic_of(subject);
+        if self.rights.allows(operation, Resource::Topic(&topic)) {
+            return Ok(());
+        }
+        Err(Response::forbidden(Denied { operation, topic: Some(topic.into()) }))
+    }
+
+    /// Requires the right for changes that concern more than one subject.
+    pub(super) fn require_cluster(&self) -> Answer<()> {
+        let operation = Operation::AlterConfigs;
+        if self.rights.allows(operation, Resource::Cluster) {
+            return Ok(());
+        }
+        Err(Response::forbidden(Denied { operation, topic: None }))
+    }
+
+    /// Returns the subject that a name stands for. An alias needs the right on both names, and does not chain.
+    pub(super) fn enter(&self, name: &str, operation: Operation) -> Answer<String> {
+        self.require(operation, name)?;
+        match self.own_config(name).and_then(|config| config.alias) {
+            Some(alias) if !alias.is_empty() => {
+                let subject = subject::qualify(subject::context_of(name), &alias);
+                self.require(operation, &subject)?;
+                Ok(subject)
+            }
+            _ => Ok(name.into()),
+        }
+    }
+
+    /// True if the user may read the version's subject, or that of a schema that uses the version.
+    pub(super) fn may_read_version(&self, version: &Arc<Version>, unreadable: &mut Unreadable) -> bool {
+        let mut waiting = vec![version.clone()];
+        while let Some(version) = waiting.pop() {
+            if !unreadable.insert((version.subject.clone(), version.number)) {
+                continue;
+            }
+            if self.may_read(&version.subject) {
+                unreadable.clear();
+                return true;
+            }
+            waiting.extend(self.registry.state().versions.referrers(&version).cloned());
+        }
+        false
+    }
+
+    /// Answers a user without a right on the subject, if one of the user's own schemas references the version.
+    ///
+    /// Deserializers fetch references by subject and number, and serializers look them up by their text.
+    pub(super) fn read_as_reference(&self, subject: &str, action: Action) -> Option<String> {
+        let mut unreadable = Unreadable::new();
+        match action {
+            Action::Get(which @ Which::Number(_), shape) => {
+                let versions = self.versions(subject);
+                let version = select(subject, &versions, which, self.query.deleted).ok()?;
+                self.may_read_version(version, &mut unreadable).then(|| self.show(version, shape))
+            }
+            Action::LookUp => {
+                let mut versions = self.versions(subject);
+                versions.retain(|version| self.may_read_version(version, &mut unreadable));
+                self.look_up(subject, &versions).ok()
+            }
+            _ => None,
+        }
+    }
+}

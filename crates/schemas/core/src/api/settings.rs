@@ -1,0 +1,198 @@
+//! Reads and changes the config and the mode of a subject, of a context, or of all.
+
+use super::{Call, respond};
+use crate::{
+    Decision, Operation, Response,
+    config::{Config, IMPORT, MODES, READONLY_OVERRIDE, READWRITE, lineage, one_of, value_of},
+    json::{Members, Object},
+    key::{Key, Kind},
+    query::ANY_CONTEXT,
+    response::{Answer, Code},
+    subject::{self, ALL_CONTEXTS},
+};
+
+/// Maximum characters of a config in the audit log. The rest is left out.
+const MAX_AUDIT_CHARS: usize = 1000;
+
+/// Returns the words for a scope in the audit log.
+fn describe(scope: &str) -> String {
+    match subject::split(scope) {
+        _ if scope.is_empty() => "the registry".into(),
+        (context, "") => format!("context {context:?}"),
+        _ => format!("subject {scope:?}"),
+    }
+}
+
+fn no_own(code: Code, setting: &str, scope: &str) -> Response {
+    code.says(&format!("Subject '{scope}' has no {setting} of its own."))
+}
+
+fn mode_body(mode: &str) -> String {
+    Object::new().text("mode", mode).end()
+}
+
+impl Call<'_> {
+    pub(super) fn own_config(&self, scope: &str) -> Option<Config> {
+        let value = self.registry.state().value(Kind::Config, scope)?;
+        Some(Config::stored(&value))
+    }
+
+    /// Returns the config that is in effect. Each setting but the alias is inherited on its own.
+    pub(super) fn config(&self, scope: &str) -> Config {
+        let mut config = self.own_config(scope).unwrap_or_default();
+        let alias = config.alias.take();
+        config =
+            lineage(scope)[1..].iter().filter_map(|above| self.own_config(above)).fold(config, Config::or);
+        config.alias = alias;
+        config
+    }
+
+    fn own_mode(&self, scope: &str) -> Option<String> {
+        let value = self.registry.state().value(Kind::Mode, scope)?;
+        Members::parse(&value).ok()?.take("mode").ok()?
+    }
+
+    /// Returns the mode that is in effect.
+    pub(super) fn mode(&self, scope: &str) -> String {
+        let modes = lineage(scope).into_iter().filter_map(|scope| self.own_mode(&scope));
+        modes.min_by_key(|mode| mode != READONLY_OVERRIDE).unwrap_or_else(|| READWRITE.into())
+    }
+
+    /// Checks that the mode allows changes. An unknown mode of another registry does not.
+    pub(super) fn check_writable(&self, scope: &str) -> Answer<()> {
+        match self.mode(scope).as_str() {
+            READWRITE | IMPORT => Ok(()),
+            mode => {
+                let place =
+                    if scope.is_empty() { "The registry".into() } else { format!("Subject '{scope}'") };
+                Err(Code::NotPermitted.says(&format!("{place} is in {mode:.40} mode. Set READWRITE first.")))
+            }
+        }
+    }
+
+    /// Every user may read the settings of a context, because each subject shows them as its defaults.
+    fn require_reading(&self, scope: &str) -> Answer<()> {
+        if subject::is_wide(scope) { Ok(()) } else { self.require(Operation::Describe, scope) }
+    }
+
+    fn require_altering(&self, scope: &str) -> Answer<()> {
+        if subject::is_wide(scope) {
+            self.require_cluster()
+        } else {
+            self.require(Operation::AlterConfigs, scope)
+        }
+    }
+
+    pub(super) fn get_config(&self, scope: &str) -> Answer<String> {
+        self.require_reading(scope)?;
+        self.shown_config(scope, self.query.default_to_global)
+    }
+
+    fn shown_config(&self, scope: &str, inherits: bool) -> Answer<String> {
+        let effective = self.config(scope);
+        let shown = match self.own_config(scope) {
+            _ if inherits || scope.is_empty() => effective.clone(),
+            Some(own) => own,
+            None => return Err(no_own(Code::NoOwnConfig, "config", scope)),
+        };
+        Ok(shown.with_level_of(&effective).write(Object::new(), "compatibilityLevel").end())
+    }
+
+    /// Changes the settings that the request has, and keeps the others.
+    pub(super) fn put_config(&self, scope: &str) -> Answer<Decision> {
+        self.require_altering(scope)?;
+        subject::check_scope(scope)?;
+        let requested = Config::requested(self.members()?)?;
+        if let Some(alias) = requested.alias.as_deref().filter(|alias| !alias.is_empty()) {
+            let target = subject::qualify(subject::context_of(scope), alias);
+            if subject::is_wide(scope) || subject::is_wide(&target) {
+                return Err(Code::InvalidConfig.says("An alias leads from a subject to another subject."));
+            }
+            subject::check_scope(&target)?;
+        }
+        self.check_writable(scope)?;
+        let body = requested.write(Object::new(), "compatibility").end();
+        let old = self.own_config(scope).unwrap_or_default();
+        let new = requested.or(old.clone());
+        if new == old {
+            return Ok(respond(body));
+        }
+        let audit = format!("set the config of {} to {body:.MAX_AUDIT_CHARS$}", describe(scope));
+        self.put(Key::new(Kind::Config, scope), new.value(scope), body, audit)
+    }
+
+    pub(super) fn delete_config(&self, scope: &str) -> Answer<Decision> {
+        self.require_altering(scope)?;
+        let body = self.shown_config(scope, false)?;
+        self.check_writable(scope)?;
+        self.reset(&Key::new(Kind::Config, scope), body, format!("delete the config of {}", describe(scope)))
+    }
+
+    pub(super) fn get_mode(&self, scope: &str) -> Answer<String> {
+        self.require_reading(scope)?;
+        self.shown_mode(scope, self.query.default_to_global)
+    }
+
+    fn shown_mode(&self, scope: &str, inherits: bool) -> Answer<String> {
+        let effective = self.mode(scope);
+        match self.own_mode(scope) {
+            None if !inherits && !scope.is_empty() => Err(no_own(Code::NoOwnMode, "mode", scope)),
+            _ => Ok(mode_body(&effective)),
+        }
+    }
+
+    pub(super) fn put_mode(&self, scope: &str) -> Answer<Decision> {
+        self.require_altering(scope)?;
+        subject::check_scope(scope)?;
+        let word = self.members()?.take::<String>("mode").ok().flatten();
+        let Some(mode) = word.and_then(|word| one_of(&MODES, &word)) else {
+            return Err(Code::InvalidMode.says(&format!("Invalid mode. Use one of {}.", MODES.join(", "))));
+        };
+        if mode == IMPORT {
+            self.require_cluster()?;
+            if !self.query.force && self.mode(scope) != IMPORT && self.has_live_versions(scope) {
+                let message =
+                    "IMPORT mode is refused, because versions exist. Delete them, or set force=true.";
+                return Err(Code::NotPermitted.says(message));
+            }
+        }
+        if self.own_mode(scope).as_deref() == Some(mode) {
+            return Ok(respond(mode_body(mode)));
+        }
+        let audit = format!("set the mode of {} to {mode}", describe(scope));
+        self.put(
+            Key::new(Kind::Mode, scope),
+            value_of(scope).text("mode", mode).end(),
+            mode_body(mode),
+            audit,
+        )
+    }
+
+    pub(super) fn delete_mode(&self, scope: &str) -> Answer<Decision> {
+        self.require_altering(scope)?;
+        let body = self.shown_mode(scope, false)?;
+        self.reset(&Key::new(Kind::Mode, scope), body, format!("delete the mode of {}", describe(scope)))
+    }
+
+    fn has_live_versions(&self, scope: &str) -> bool {
+        match scope {
+            "" | ALL_CONTEXTS => self.has_live_subject(ANY_CONTEXT),
+            _ if subject::is_wide(scope) => self.has_live_subject(scope),
+            _ => self.versions(scope).iter().any(|version| !version.is_deleted),
+        }
+    }
+
+    fn put(&self, key: Key, value: String, body: String, audit: String) -> Answer<Decision> {
+        let records = vec![key.record(value)];
+        // An administrator can still lock a full registry.
+        if !key.name.is_empty() {
+            self.check_room(&records)?;
+        }
+        self.change(records, body, audit)
+    }
+
+    fn reset(&self, key: &Key, body: String, audit: String) -> Answer<Decision> {
+        let records = self.registry.state().tombstones(key);
+        if records.is_empty() { Ok(respond(body)) } else { self.change(records, body, audit) }
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads of a subject's versions.
+
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+
+use ottla_schema_format::Form;
+
+use super::Call;
+use crate::{
+    Response,
+    content::{AVRO, PROTOBUF},
+    json::array,
+    request::{Shape, Which},
+    response::{Answer, Code},
+    version::Version,
+};
+
+pub(super) fn subject_not_found(subject: &str) -> Response {
+    Code::SubjectNotFound.says(&format!("Subject '{subject}' not found."))
+}
+
+/// Returns the versions that a read sees, the newest one first. A subject without any is not found.
+pub(super) fn visible<'a>(
+    subject: &str,
+    versions: &'a [Arc<Version>],
+    with_deleted: bool,
+) -> Answer<Vec<&'a Arc<Version>>> {
+    let visible: Vec<_> = versions.iter().rev().filter(|it| with_deleted || !it.is_deleted).collect();
+    if visible.is_empty() { Err(subject_not_found(subject)) } else { Ok(visible) }
+}
+
+/// Returns the version that a path names.
+pub(super) fn select<'a>(
+    subject: &str,
+    versions: &'a [Arc<Version>],
+    which: Which,
+    with_deleted: bool,
+) -> Answer<&'a Arc<Version>> {
+    let visible = visible(subject, versions, with_deleted)?;
+    match which {
+        // A soft-deleted version is the latest one only if no version is live.
+        Which::Latest => Ok(visible.iter().find(|version| !version.is_deleted).unwrap_or(&visible[0])),
+        Which::Number(number) => {
+            visible.into_iter().find(|version| version.number == number).ok_or_else(|| {
+                Code::VersionNotFound.says(&format!("Version {number} not found in subject '{subject}'."))
+            })
+        }
+    }
+}
+
+impl Call<'_> {
+    /// Returns the form that the parameter `format` asks for, if the version's format has that form.
+    pub(super) fn other_form(&self, version: &Version) -> Option<Form> {
+        self.query.format.filter(|form| {
+            matches!((form, &*version.content.format), (Form::Serialized, PROTOBUF) | (Form::Resolved, AVRO))
+        })
+    }
+
+    /// Returns a version as the body of a response. A schema that cannot be parsed keeps its stored text.
+    pub(super) fn show(&self, version: &Version, shape: Shape) -> String {
+        let printed = self.other_form(version).and_then(|form| Some(self.parse(version).ok()?.print(form)));
+        let text = printed.map_or(Cow::Borrowed(&*version.content.text), Cow::Owned);
+        match shape {
+            Shape::Text => text.into(),
+            Shape::Object if self.query.fetch_max_id => {
+                let highest = self.registry.state().versions.highest_id(version.context());
+                version.shown(&text).raw("maxId", &highest).end()
+            }
+            Shape::Object => version.shown(&text).end(),
+        }
+    }
+
+    pub(super) fn list_versions(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<String> {
+        let visible = visible(subject, versions, self.query.lists(true))?;
+        let listed = visible.iter().rev().filter(|version| self.query.lists(version.is_deleted));
+        Ok(array(self.query.page(listed).map(|version| version.number.to_string())))
+    }
+
+    pub(super) fn referenced_by(&self, version: &Version) -> String {
+        let referrers: Vec<_> = self.registry.state().versions.referrers(version).cloned().collect();
+        let listed =
+            referrers.iter().filter(|it| self.query.lists(it.is_deleted) && self.may_read(&it.subject));
+        let ids: BTreeSet<_> = listed.map(|referrer| referrer.id).collect();
+        array(self.query.page(ids).map(|id| id.to_string()))
+    }
+
+    /// Returns the newest version whose metadata has all the properties of the query.
+    pub(super) fn with_metadata(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<String> {
+        if self.query.keys.len() != self.query.values.len() {
+            return Err(Code::BadRequest.says("Each parameter 'key' needs one parameter 'value'."));
+        }
+        let wanted: BTreeSet<_> = self.query.keys.iter().zip(&self.query.values).collect();
+        for version in visible(subject, versions, self.query.deleted)? {
+            if !self.may_scan(version.content.contract.bytes()) {
+                return Err(Code::TooLarge.says("The subject has too much metadata. Delete old versions."));
+            }
+            let properties = version.content.contract.properties();
+            if wanted.iter().all(|(key, value)| properties.get(*key).is_some_and(|found| found == *value)) {
+                return Ok(self.show(version, Shape::Object));
+            }
+        }
+        Err(Code::SchemaNotFound
+            .says(&format!("Schema not found. No version of '{subject}' has this metadata.")))
+    }
+}

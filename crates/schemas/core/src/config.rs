@@ -1,0 +1,158 @@
+//! The config and the mode of a scope, and their inheritance.
+
+use ottla_schema_format::Policy;
+
+use crate::{
+    contract::Contract,
+    json::{Members, Object, quoted},
+    response::{Answer, Code},
+    subject::{self, ALL_CONTEXTS},
+};
+
+/// The compatibility levels. The first one is the default.
+const LEVELS: [&str; 7] =
+    ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
+const POLICIES: [&str; 2] = ["STRICT", "LENIENT"];
+/// Checks of Confluent's registry that we do not have. A request that switches one on is refused.
+const MISSING_CHECKS: [&str; 2] = ["validateFields", "validateRules"];
+
+pub(crate) const READWRITE: &str = "READWRITE";
+pub(crate) const IMPORT: &str = "IMPORT";
+/// The mode of a context, or of all, that also holds for subjects with their own mode.
+pub(crate) const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
+pub(crate) const MODES: [&str; 4] = [READWRITE, "READONLY", READONLY_OVERRIDE, IMPORT];
+
+/// Returns a scope and those that it inherits from, the nearest one first.
+pub(crate) fn lineage(scope: &str) -> Vec<String> {
+    if scope == ALL_CONTEXTS {
+        return vec![scope.into()];
+    }
+    let context = subject::join(subject::context_of(scope), "");
+    let mut scopes = vec![scope.into(), context, String::new(), ALL_CONTEXTS.into()];
+    scopes.dedup();
+    scopes
+}
+
+/// Returns the word among `known`, whatever its case.
+pub(crate) fn one_of(known: &[&'static str], word: &str) -> Option<&'static str> {
+    known.iter().copied().find(|known| known.eq_ignore_ascii_case(word))
+}
+
+/// The settings of a scope. Each one may be absent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Config {
+    /// The subject that stands in for this one. Empty for none.
+    pub(crate) alias: Option<String>,
+    pub(crate) normalize: Option<bool>,
+    level: Option<&'static str>,
+    policy: Option<&'static str>,
+    /// The property of the metadata whose value selects the versions of a check. Empty for none.
+    pub(crate) group: Option<String>,
+    pub(crate) defaults: Contract,
+    pub(crate) overrides: Contract,
+    /// The members of the record that we do not know.
+    unknown: Option<Box<str>>,
+}
+
+impl Config {
+    /// Reads the value of a record. An unreadable setting counts as absent.
+    pub(crate) fn stored(value: &[u8]) -> Self {
+        let Ok(mut members) = Members::parse(value) else { return Self::default() };
+        members.take_raw("subject");
+        let mut text = |name| members.take::<String>(name).ok().flatten();
+        Self {
+            alias: text("alias"),
+            level: text("compatibilityLevel").and_then(|word| one_of(&LEVELS, &word)),
+            policy: text("compatibilityPolicy").and_then(|word| one_of(&POLICIES, &word)),
+            group: text("compatibilityGroup"),
+            normalize: members.take("normalize").ok().flatten(),
+            defaults: Contract::stored(&mut members, "defaultMetadata", "defaultRuleSet"),
+            overrides: Contract::stored(&mut members, "overrideMetadata", "overrideRuleSet"),
+            unknown: members.rest(),
+        }
+    }
+
+    /// Reads the body of a request.
+    pub(crate) fn requested(mut members: Members<'_>) -> Answer<Self> {
+        let invalid = |message: String| Code::InvalidConfig.says(&message);
+        for name in MISSING_CHECKS {
+            if members.take(name).map_err(invalid)? == Some(true) {
+                return Err(invalid(format!(
+                    "This registry does not have the check '{name}'. Leave it out."
+                )));
+            }
+        }
+        let mut word = |name, what, known: &[&'static str]| {
+            let Some(word) = members.take::<String>(name).map_err(invalid)? else { return Ok(None) };
+            let refuse = || invalid(format!("Invalid {what} '{word:.40}'. Use one of {}.", known.join(", ")));
+            one_of(known, &word).map(Some).ok_or_else(refuse)
+        };
+        // Python's client can send the name that it has read.
+        let read_level = word("compatibilityLevel", "compatibility level", &LEVELS)?;
+        Ok(Self {
+            level: word("compatibility", "compatibility level", &LEVELS)?.or(read_level),
+            policy: word("compatibilityPolicy", "compatibility policy", &POLICIES)?,
+            alias: members.take("alias").map_err(invalid)?,
+            normalize: members.take("normalize").map_err(invalid)?,
+            group: members.take("compatibilityGroup").map_err(invalid)?,
+            defaults: Contract::requested(&mut members, "defaultMetadata", "defaultRuleSet")?,
+            overrides: Contract::requested(&mut members, "overrideMetadata", "overrideRuleSet")?,
+            unknown: None,
+        })
+    }
+
+    /// Returns this config, with the settings of `other` for those that it lacks.
+    pub(crate) fn or(self, other: Self) -> Self {
+        Self {
+            alias: self.alias.or(other.alias),
+            normalize: self.normalize.or(other.normalize),
+            level: self.level.or(other.level),
+            policy: self.policy.or(other.policy),
+            group: self.group.or(other.group),
+            defaults: self.defaults.or(&other.defaults),
+            overrides: self.overrides.or(&other.overrides),
+            unknown: self.unknown.or(other.unknown),
+        }
+    }
+
+    /// Returns this config with the level that is in effect. Clients expect a level in each config.
+    pub(crate) fn with_level_of(self, effective: &Self) -> Self {
+        Self { level: Some(effective.level()), ..self }
+    }
+
+    pub(crate) fn level(&self) -> &'static str {
+        self.level.unwrap_or(LEVELS[0])
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        if self.policy == Some("LENIENT") { Policy::Lenient } else { Policy::Strict }
+    }
+
+    /// Adds the known settings. The level has different names in requests and in answers.
+    pub(crate) fn write(&self, object: Object, level_name: &str) -> Object {
+        object
+            .optional("alias", self.alias.as_deref().map(quoted).as_deref())
+            .optional("normalize", self.normalize.map(|is_on| is_on.to_string()).as_deref())
+            .optional(level_name, self.level.map(quoted).as_deref())
+            .optional("compatibilityPolicy", self.policy.map(quoted).as_deref())
+            .optional("compatibilityGroup", self.group.as_deref().map(quoted).as_deref())
+            .optional("defaultMetadata", self.defaults.metadata.as_deref())
+            .optional("overrideMetadata", self.overrides.metadata.as_deref())
+            .optional("defaultRuleSet", self.defaults.rule_set.as_deref())
+            .optional("overrideRuleSet", self.overrides.rule_set.as_deref())
+    }
+
+    /// Returns the value of the record.
+    pub(crate) fn value(&self, scope: &str) -> String {
+        let value = self.write(value_of(scope), "compatibilityLevel");
+        match &self.unknown {
+            Some(unknown) => value.members(unknown).end(),
+            None => value.end(),
+        }
+    }
+}
+
+/// Begins the value of a config's or a mode's record.
+pub(crate) fn value_of(scope: &str) -> Object {
+    if scope.is_empty() { Object::new() } else { Object::new().text("subject", scope) }
+}

@@ -1,0 +1,94 @@
+//! The identity of a schema: its text, its references and its contract. Equal ones share an id.
+
+use std::{borrow::Cow, fmt};
+
+use md5::{Digest as _, Md5};
+use serde::{Deserialize, Serialize};
+
+use crate::{contract::Contract, json::Object};
+
+pub(crate) const AVRO: &str = "AVRO";
+pub(crate) const JSON: &str = "JSON";
+pub(crate) const PROTOBUF: &str = "PROTOBUF";
+/// The values of `schemaType` that can be parsed.
+pub(crate) const FORMATS: [&str; 3] = [AVRO, JSON, PROTOBUF];
+
+/// The MD5 of a schema. Records may carry it in a header, so a stored text must never be rewritten.
+///
+/// Its input has no separators. So different schemas can share a GUID, and it never stands for equality.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Guid(u128);
+
+impl Guid {
+    /// Parses the form of a UUID.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let guid = Self(u128::from_str_radix(&text.replace('-', ""), 16).ok()?);
+        guid.to_string().eq_ignore_ascii_case(text).then_some(guid)
+    }
+}
+
+impl fmt::Display for Guid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hex = format!("{:032x}", self.0);
+        write!(f, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+    }
+}
+
+/// The use of another subject's version.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Reference {
+    pub(crate) name: String,
+    /// The subject. Without a prefix, it is in the context of the schema that uses it.
+    pub(crate) subject: String,
+    pub(crate) version: i32,
+}
+
+/// A schema. The GUID comes first, so that most comparisons end there.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Content {
+    pub(crate) guid: Guid,
+    /// The `schemaType`. Another registry may have stored an unknown one.
+    pub(crate) format: Cow<'static, str>,
+    pub(crate) text: Box<str>,
+    pub(crate) references: Box<[Reference]>,
+    pub(crate) contract: Contract,
+}
+
+impl Content {
+    pub(crate) fn new(format: &str, text: String, references: Vec<Reference>, contract: Contract) -> Self {
+        let mut hash = Md5::new();
+        hash.update(&text);
+        for reference in &references {
+            hash.update(&reference.name);
+            hash.update(&reference.subject);
+            hash.update(reference.version.to_be_bytes());
+        }
+        contract.hash_into(&mut hash);
+        let known = FORMATS.into_iter().find(|known| *known == format);
+        Self {
+            guid: Guid(u128::from_be_bytes(hash.finalize().into())),
+            format: known.map_or_else(|| format.to_owned().into(), Cow::Borrowed),
+            text: text.into(),
+            references: references.into(),
+            contract,
+        }
+    }
+
+    /// Returns the estimated memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let references = self.references.iter().map(|it| 96 + it.name.len() + it.subject.len());
+        192 + self.format.len() + self.text.len() + self.contract.bytes() + references.sum::<usize>()
+    }
+
+    /// Adds the members that records and responses share. `text` is the schema in the wanted form.
+    pub(crate) fn write(&self, mut object: Object, text: &str) -> Object {
+        if !self.references.is_empty() {
+            let references = serde_json::to_string(&self.references).expect("they have a form in JSON");
+            object = object.raw("references", &references);
+        }
+        object
+            .optional("metadata", self.contract.metadata.as_deref())
+            .optional("ruleSet", self.contract.rule_set.as_deref())
+            .text("schema", text)
+    }
+}

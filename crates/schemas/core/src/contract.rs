@@ -1,0 +1,211 @@
+//! The metadata and the rule set of a schema. The registry stores the rules, and clients run them.
+
+use std::collections::BTreeSet;
+
+use md5::{Digest as _, Md5};
+use serde_json::{Map, Value};
+
+use crate::{
+    json::Members,
+    response::{Answer, Code},
+};
+
+/// Maximum bytes of the metadata, or of the rule set, in a request. A larger one is refused.
+const MAX_PART_BYTES: usize = 64 << 10;
+
+/// The lists of a rule set.
+const PHASES: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+/// The fields of a rule, in the order in which the GUID takes them.
+const RULE_FIELDS: [&str; 11] =
+    ["name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure", "disabled"];
+
+/// Metadata and rule set as JSON in one fixed form, so that equal ones have equal texts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Contract {
+    pub(crate) metadata: Option<Box<str>>,
+    pub(crate) rule_set: Option<Box<str>>,
+}
+
+impl Contract {
+    /// Takes the two parts from a record, without judging them.
+    pub(crate) fn stored(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Self {
+        let mut part = |name| members.take_raw(name).map(|json| object(json).map_or(json.into(), print));
+        Self { metadata: part(metadata), rule_set: part(rule_set) }
+    }
+
+    /// Takes the two parts from a request, and checks their shapes.
+    pub(crate) fn requested(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Answer<Self> {
+        let mut part = |name, code: Code, check: fn(&Value) -> Result<(), &'static str>| {
+            let Some(json) = members.take_raw(name) else { return Ok(None) };
+            let refuse = |rule| code.says(&format!("The field '{name}' is not valid. {rule}."));
+            if json.len() > MAX_PART_BYTES {
+                return Err(refuse("It may have at most 64 KiB"));
+            }
+            let part = object(json).ok_or_else(|| refuse("It must be an object"))?;
+            check(&Value::Object(part.clone())).map_err(refuse)?;
+            Ok(Some(print(part)))
+        };
+        Ok(Self {
+            metadata: part(metadata, Code::InvalidSchema, check_metadata)?,
+            rule_set: part(rule_set, Code::InvalidRuleSet, check_rule_set)?,
+        })
+    }
+
+    /// Returns this contract, with the parts of `other` for those that it lacks.
+    pub(crate) fn or(&self, other: &Self) -> Self {
+        Self {
+            metadata: self.metadata.clone().or_else(|| other.metadata.clone()),
+            rule_set: self.rule_set.clone().or_else(|| other.rule_set.clone()),
+        }
+    }
+
+    /// Returns the entries of both contracts. Where their names are equal, `upper` wins.
+    pub(crate) fn below(&self, upper: &Self) -> Self {
+        Self {
+            metadata: merge(self.metadata.as_deref(), upper.metadata.as_deref()),
+            rule_set: merge(self.rule_set.as_deref(), upper.rule_set.as_deref()),
+        }
+    }
+
+    /// Returns the properties of the metadata.
+    pub(crate) fn properties(&self) -> Map<String, Value> {
+        match self.metadata.as_deref().and_then(object).and_then(|mut it| it.remove("properties")) {
+            Some(Value::Object(properties)) => properties,
+            _ => Map::new(),
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        [&self.metadata, &self.rule_set].into_iter().flatten().map(|part| part.len()).sum()
+    }
+
+    /// Adds the contract to the input of a GUID.
+    pub(crate) fn hash_into(&self, hash: &mut Md5) {
+        let parse = |json: &str| serde_json::from_str::<Value>(json).unwrap_or_default();
+        if let Some(metadata) = self.metadata.as_deref().map(parse) {
+            hash.update([1]);
+            for name in ["tags", "properties", "sensitive"] {
+                hash_value(&metadata[name], hash);
+            }
+        }
+        if let Some(rule_set) = self.rule_set.as_deref().map(parse) {
+            hash.update([1]);
+            for rule in PHASES.iter().filter_map(|phase| rule_set[phase].as_array()).flatten() {
+                for name in RULE_FIELDS {
+                    hash_value(&rule[name], hash);
+                }
+            }
+        }
+    }
+}
+
+/// The parser limits the depth of the recursion, here and in `drop_nulls`.
+fn hash_value(value: &Value, hash: &mut Md5) {
+    match value {
+        Value::String(text) => hash.update(text),
+        Value::Bool(true) => hash.update([1]),
+        Value::Array(items) => items.iter().for_each(|item| hash_value(item, hash)),
+        Value::Object(members) => {
+            for (name, value) in members {
+                hash.update(name);
+                hash_value(value, hash);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        Value::Object(members) => {
+            members.retain(|_, value| !value.is_null());
+            members.values_mut().for_each(drop_nulls);
+        }
+        _ => {}
+    }
+}
+
+fn object(json: &str) -> Option<Map<String, Value>> {
+    let mut value = serde_json::from_str(json).ok()?;
+    drop_nulls(&mut value);
+    if let Value::Object(members) = value { Some(members) } else { None }
+}
+
+/// Prints a part without empty members, and with its sets in order. Clients differ in both.
+fn print(mut part: Map<String, Value>) -> Box<str> {
+    let sort = |set: &mut Value| {
+        if let Value::Array(items) = set {
+            items.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+            items.dedup();
+        }
+    };
+    part.retain(|_, it| {
+        !it.as_array().is_some_and(Vec::is_empty) && !it.as_object().is_some_and(Map::is_empty)
+    });
+    part.get_mut("sensitive").into_iter().for_each(sort);
+    part.get_mut("tags").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut).for_each(sort);
+    Value::Object(part).to_string().into()
+}
+
+fn merge(lower: Option<&str>, upper: Option<&str>) -> Option<Box<str>> {
+    let (Some(mut merged), Some(added)) = (lower.and_then(object), upper.and_then(object)) else {
+        return upper.or(lower).map(Box::from);
+    };
+    for (name, value) in added {
+        match (merged.entry(name).or_insert(Value::Null), value) {
+            (Value::Object(old), Value::Object(new)) => old.extend(new),
+            (Value::Array(old), Value::Array(new)) => {
+                let names: BTreeSet<_> = new.iter().filter_map(|rule| rule["name"].as_str()).collect();
+                old.retain(|rule| !rule["name"].as_str().is_some_and(|name| names.contains(name)));
+                old.extend(new);
+            }
+            (old, new) => *old = new,
+        }
+    }
+    Some(print(merged))
+}
+
+fn is_strings(value: &Value) -> bool {
+    value.is_null() || value.as_array().is_some_and(|items| items.iter().all(Value::is_string))
+}
+
+fn is_map_of(value: &Value, fits: fn(&Value) -> bool) -> bool {
+    value.is_null() || value.as_object().is_some_and(|members| members.values().all(fits))
+}
+
+fn check_metadata(metadata: &Value) -> Result<(), &'static str> {
+    if !is_map_of(&metadata["tags"], is_strings) {
+        Err("Its 'tags' must map paths to arrays of strings")
+    } else if !is_map_of(&metadata["properties"], Value::is_string) {
+        Err("Its 'properties' must map names to strings")
+    } else if !is_strings(&metadata["sensitive"]) {
+        Err("Its 'sensitive' must be an array of strings")
+    } else {
+        Ok(())
+    }
+}
+
+/// A rule of another shape would stop each client that reads the schema.
+fn check_rule_set(rule_set: &Value) -> Result<(), &'static str> {
+    for rules in PHASES.iter().filter_map(|phase| rule_set.get(phase)) {
+        let mut names = BTreeSet::new();
+        for rule in rules.as_array().ok_or("Its rules must be in arrays")? {
+            if !names.insert(rule["name"].as_str().ok_or("Each rule needs a 'name'")?) {
+                return Err("Two rules have the same 'name'");
+            }
+            let fits = |name: &&str| match *name {
+                "tags" => is_strings(&rule[name]),
+                "params" => is_map_of(&rule[name], Value::is_string),
+                "disabled" => rule.get(name).is_none_or(Value::is_boolean),
+                _ => rule.get(name).is_none_or(Value::is_string),
+            };
+            if !RULE_FIELDS.iter().all(fits) {
+                return Err(
+                    "A rule has strings, an array 'tags', an object 'params' and a boolean 'disabled'",
+                );
+            }
+        }
+    }
+    Ok(())
+}

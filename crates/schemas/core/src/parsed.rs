@@ -1,0 +1,132 @@
+//! Parsed schemas of all formats, and their cache.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use ottla_avro::Avro;
+use ottla_json_schema::JsonSchema;
+use ottla_protobuf::Protobuf;
+use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema as _};
+
+use crate::content::{AVRO, Content, JSON, PROTOBUF};
+
+/// Estimated memory of a parsed schema for each byte of its texts.
+const BYTES_PER_BYTE: usize = 32;
+/// Estimated memory of a small parsed schema.
+const BASE_BYTES: usize = 16 << 10;
+
+/// A schema with all that it references. Equal sources parse to equal schemas.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Source {
+    pub(crate) content: Arc<Content>,
+    /// The names and schemas of direct and indirect references, each after those that it uses.
+    pub(crate) references: Vec<(String, Arc<Content>)>,
+}
+
+impl Source {
+    /// Returns the bytes of all its schemas.
+    pub(crate) fn bytes(&self) -> usize {
+        self.content.bytes() + self.references.iter().map(|(_, content)| content.bytes()).sum::<usize>()
+    }
+
+    pub(crate) fn parse(&self) -> Result<Parsed, Invalid> {
+        let references = self.references.iter().map(|(name, it)| Referenced { name, text: &it.text });
+        let references: Vec<_> = references.collect();
+        let text = &self.content.text;
+        let schema = match &*self.content.format {
+            AVRO => Any::Avro(Box::new(Avro::parse(text, &references)?)),
+            JSON => Any::Json(Box::new(JsonSchema::parse(text, &references)?)),
+            PROTOBUF => Any::Protobuf(Box::new(Protobuf::parse(text, &references)?)),
+            other => return Err(Invalid(format!("The schemaType '{other:.100}' is not known."))),
+        };
+        Ok(Parsed { schema, source_bytes: self.bytes() })
+    }
+}
+
+enum Any {
+    Avro(Box<Avro>),
+    Json(Box<JsonSchema>),
+    Protobuf(Box<Protobuf>),
+}
+
+pub(crate) struct Parsed {
+    schema: Any,
+    pub(crate) source_bytes: usize,
+}
+
+impl Parsed {
+    pub(crate) fn print(&self, form: Form) -> String {
+        match &self.schema {
+            Any::Avro(schema) => schema.print(form),
+            Any::Json(schema) => schema.print(form),
+            Any::Protobuf(schema) => schema.print(form),
+        }
+    }
+
+    /// Tells whether this schema can read the data of `writer`.
+    pub(crate) fn reads(&self, writer: &Self, policy: Policy) -> Comparison {
+        match (&self.schema, &writer.schema) {
+            (Any::Avro(reader), Any::Avro(writer)) => reader.reads(writer, policy),
+            (Any::Json(reader), Any::Json(writer)) => reader.reads(writer, policy),
+            (Any::Protobuf(reader), Any::Protobuf(writer)) => reader.reads(writer, policy),
+            _ => Comparison {
+                problems: vec!["The schemaType differs. Only the level NONE allows that.".into()],
+                warnings: Vec::new(),
+            },
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        BASE_BYTES + BYTES_PER_BYTE * self.source_bytes
+    }
+}
+
+/// The stored schemas that were parsed last. An entry never gets stale, because its key is its whole source.
+pub(crate) struct Cache {
+    max_bytes: usize,
+    entries: Mutex<Entries>,
+}
+
+#[derive(Default)]
+struct Entries {
+    parsed: BTreeMap<Arc<Source>, Arc<Parsed>>,
+    oldest_first: VecDeque<Arc<Source>>,
+    bytes: usize,
+}
+
+impl Cache {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self { max_bytes, entries: Mutex::default() }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.entries().bytes
+    }
+
+    /// Returns the parsed schema. It parses without the lock.
+    pub(crate) fn parse(&self, source: Source) -> Result<Arc<Parsed>, Invalid> {
+        if let Some(parsed) = self.entries().parsed.get(&source) {
+            return Ok(parsed.clone());
+        }
+        let parsed = Arc::new(source.parse()?);
+        let source = Arc::new(source);
+        let mut entries = self.entries();
+        if parsed.bytes() <= self.max_bytes && entries.parsed.insert(source.clone(), parsed.clone()).is_none()
+        {
+            entries.oldest_first.push_back(source);
+            entries.bytes += parsed.bytes();
+        }
+        while entries.bytes > self.max_bytes
+            && let Some(oldest) = entries.oldest_first.pop_front()
+        {
+            entries.bytes -= entries.parsed.remove(&oldest).map_or(0, |dropped| dropped.bytes());
+        }
+        Ok(parsed)
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,109 @@
+//! The registry that the threads of a node share.
+
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use crate::{Append, Decision, Request, Response, Rights, State, Stats, api::Call, parsed::Cache};
+
+/// The facts and limits that a registry gets from its node.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The id that `/v1/metadata/id` shows.
+    pub cluster_id: String,
+    /// The version that `/v1/metadata/version` shows.
+    pub version: String,
+    /// Maximum of [`Stats::bytes`]. Requests that would add more are refused. Records are always applied.
+    pub max_state_bytes: usize,
+    /// Maximum estimated bytes of parsed schemas. Beyond them, the oldest ones are dropped.
+    pub max_cache_bytes: usize,
+}
+
+/// A copy of the topic, with the API on top.
+///
+/// A request holds the lock only to copy pointers, and parses and compares without it. Records may be applied
+/// between two such looks. The log then ends later than the decision has seen it, and refuses the append.
+pub struct Registry {
+    pub(crate) settings: Settings,
+    pub(crate) cache: Cache,
+    state: RwLock<State>,
+}
+
+impl Registry {
+    /// Returns a registry that answers from a loaded state.
+    pub fn new(settings: Settings, state: State) -> Self {
+        Self { cache: Cache::new(settings.max_cache_bytes), settings, state: RwLock::new(state) }
+    }
+
+    /// Applies a record, as [`State::apply`] does. See [`replace`](Self::replace) for gaps between offsets.
+    pub fn apply(&self, offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
+        self.state_mut().apply(offset, timestamp, key, value);
+    }
+
+    /// Notes that no record before `offset` is left to apply, as after a control batch.
+    pub fn advance_to(&self, offset: i64) {
+        self.state_mut().advance_to(offset);
+    }
+
+    /// Returns the offset after the last applied record.
+    pub fn end_offset(&self) -> i64 {
+        self.state().end_offset()
+    }
+
+    /// Returns the counts and the memory of the state.
+    pub fn stats(&self) -> Stats {
+        self.state().stats()
+    }
+
+    /// Returns the estimated bytes of the parsed schemas.
+    pub fn cache_bytes(&self) -> usize {
+        self.cache.bytes()
+    }
+
+    /// Swaps in a state that was loaded anew.
+    ///
+    /// A loaded copy that meets a gap between offsets was overtaken by compaction. It may have missed a
+    /// tombstone, so the driver must load anew. Gaps during a load are normal, but a load must take less time
+    /// than `delete.retention.ms`.
+    pub fn replace(&self, state: State) {
+        let old = std::mem::replace(&mut *self.state_mut(), state);
+        // Freeing takes long, and the lock is released by now.
+        drop(old);
+    }
+
+    /// Answers a light request within microseconds, without a need to catch up.
+    ///
+    /// Light requests are successful lookups by id or GUID, and those that do not depend on the state. With
+    /// `None`, the driver catches up, and calls [`decide`](Self::decide) on a blocking thread.
+    pub fn answer_quickly(&self, request: &Request, rights: &dyn Rights) -> Option<Response> {
+        Call::new(self, request, rights).answer_quickly()
+    }
+
+    /// Decides any request, and changes nothing. It may parse and compare schemas for seconds.
+    pub fn decide(&self, request: &Request, rights: &dyn Rights) -> Decision {
+        match Call::new(self, request, rights).decide() {
+            Ok(Decision::Append(append)) => Decision::Append(self.upkeep().unwrap_or(append)),
+            Ok(Decision::Respond(response)) | Err(response) => Decision::Respond(response),
+        }
+    }
+
+    /// Returns records that make the topic of another registry safe against compaction.
+    ///
+    /// The driver appends them, and asks again. [`decide`](Self::decide) also returns them before any change.
+    pub fn upkeep(&self) -> Option<Append> {
+        self.state().upkeep()
+    }
+
+    /// Returns records that move the next id of every context ahead by `distance`, also of future contexts.
+    ///
+    /// A backup may lack the newest ids. So a restore appends these records before any registration.
+    pub fn move_ids_ahead(&self, distance: i32) -> Append {
+        self.state().move_ids_ahead(distance)
+    }
+
+    pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

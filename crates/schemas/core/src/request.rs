@@ -1,0 +1,256 @@
+//! The paths of the API.
+
+use crate::{
+    Response,
+    content::Guid,
+    query::Query,
+    response::{Answer, Code},
+    subject::{self, DEFAULT_CONTEXT},
+};
+
+/// Maximum bytes of a request's body. The driver stops reading there, and sends [`Response::too_large`].
+pub const MAX_BODY_BYTES: usize = 2 << 20;
+
+const METHODS: [&str; 4] = ["GET", "POST", "PUT", "DELETE"];
+
+/// A request with its route. Its body is not parsed yet.
+#[derive(Debug)]
+pub struct Request {
+    pub(crate) route: Route,
+    pub(crate) query: Query,
+    pub(crate) body: Vec<u8>,
+}
+
+/// The need of a request for a copy that has all committed records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CatchUp {
+    /// The driver catches up first. If that fails, it may still send a decided response with status 200.
+    IfPossible,
+    /// The driver catches up first. If that fails, it answers with status 503.
+    Always,
+}
+
+#[derive(Debug)]
+pub(crate) enum Route {
+    Fixed(Fixed),
+    Contexts,
+    DeleteContext(String),
+    Subjects,
+    Schemas,
+    Schema(Wanted, Shape),
+    SubjectsOfId(i32),
+    VersionsOfId(i32),
+    IdsOfGuid(Guid),
+    Subject(String, Action),
+    Config(String, Verb),
+    Mode(String, Verb),
+}
+
+/// A request that does not depend on the state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fixed {
+    Root,
+    Types,
+    ClusterId,
+    ServerVersion,
+    Associations,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wanted {
+    Id(i32),
+    Guid(Guid),
+}
+
+/// The form of a schema in a response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shape {
+    Object,
+    Text,
+}
+
+/// A version in a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Which {
+    Latest,
+    Number(i32),
+}
+
+/// A request to a subject.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    List,
+    Get(Which, Shape),
+    ReferencedBy(Which),
+    WithMetadata,
+    Register,
+    LookUp,
+    Check(Option<Which>),
+    Delete,
+    DeleteVersion(Which),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verb {
+    Get,
+    Put,
+    Delete,
+}
+
+impl Request {
+    /// Finds the route. `path` and `query` still have their percent-encoding, and `query` has no `?`.
+    ///
+    /// # Errors
+    /// The response for an unknown path, a wrong method, a bad version or parameter, or too large a body.
+    pub fn new(method: &str, path: &str, query: &str, body: Vec<u8>) -> Result<Self, Response> {
+        if body.len() > MAX_BODY_BYTES {
+            return Err(Response::too_large());
+        }
+        // No route has that many segments, so the rest of a longer path stays in the last one.
+        let segments: Vec<_> = path.trim_matches('/').splitn(9, '/').map(decode).collect();
+        let segments: Vec<_> = segments.iter().map(String::as_str).collect();
+        let (context, segments) = match &segments[..] {
+            ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(context_name(context)?), rest),
+            all => (None, all),
+        };
+        let find = |method| route(method, segments, context.as_deref().unwrap_or(DEFAULT_CONTEXT));
+        let Some(route) = find(if method == "HEAD" { "GET" } else { method })? else {
+            return Err(if METHODS.into_iter().any(|other| !matches!(find(other), Ok(None))) {
+                Code::WrongMethod.says(&format!("This path does not take the method {method:.20}."))
+            } else {
+                Code::UnknownPath.says("The schema registry has no such path.")
+            });
+        };
+        Ok(Self { route, query: Query::parse(query, context.as_deref())?, body })
+    }
+
+    /// Tells what the copy needs before [`Registry::decide`](crate::Registry::decide).
+    pub fn catch_up(&self) -> CatchUp {
+        match self.route {
+            Route::Fixed(_)
+            | Route::Schema(..)
+            | Route::Subject(_, Action::Get(Which::Number(_), _) | Action::Register | Action::LookUp) => {
+                CatchUp::IfPossible
+            }
+            _ => CatchUp::Always,
+        }
+    }
+
+    /// True if the decision may be an [`Append`](crate::Append).
+    pub fn may_write(&self) -> bool {
+        match self.route {
+            Route::Subject(_, action) => {
+                matches!(action, Action::Register | Action::Delete | Action::DeleteVersion(_))
+            }
+            Route::Config(_, verb) | Route::Mode(_, verb) => verb != Verb::Get,
+            Route::DeleteContext(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Returns one of a few fixed names, for metrics.
+    pub fn name(&self) -> &'static str {
+        match self.route {
+            Route::Fixed(_) => "get_server_facts",
+            Route::Contexts => "list_contexts",
+            Route::DeleteContext(_) => "delete_context",
+            Route::Subjects => "list_subjects",
+            Route::Schemas => "list_schemas",
+            Route::Schema(Wanted::Id(_), _) => "get_schema_by_id",
+            Route::Schema(Wanted::Guid(_), _) => "get_schema_by_guid",
+            Route::SubjectsOfId(_) | Route::VersionsOfId(_) | Route::IdsOfGuid(_) => "list_uses_of_schema",
+            Route::Subject(_, Action::List) => "list_versions",
+            Route::Subject(_, Action::Get(..) | Action::WithMetadata) => "get_version",
+            Route::Subject(_, Action::ReferencedBy(_)) => "list_referrers",
+            Route::Subject(_, Action::Register) => "register",
+            Route::Subject(_, Action::LookUp) => "look_up",
+            Route::Subject(_, Action::Check(_)) => "check_compatibility",
+            Route::Subject(_, Action::Delete) => "delete_subject",
+            Route::Subject(_, Action::DeleteVersion(_)) => "delete_version",
+            Route::Config(_, Verb::Get) => "get_config",
+            Route::Config(..) => "change_config",
+            Route::Mode(_, Verb::Get) => "get_mode",
+            Route::Mode(..) => "change_mode",
+        }
+    }
+}
+
+fn route(method: &str, path: &[&str], context: &str) -> Answer<Option<Route>> {
+    let on = |name: &str, action| Route::Subject(subject::qualify(context, name), action);
+    Ok(Some(match (method, path) {
+        ("GET", [""]) => Route::Fixed(Fixed::Root),
+        ("GET", ["schemas", "types"]) => Route::Fixed(Fixed::Types),
+        ("GET", ["v1", "metadata", "id"]) => Route::Fixed(Fixed::ClusterId),
+        ("GET", ["v1", "metadata", "version"]) => Route::Fixed(Fixed::ServerVersion),
+        ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed(Fixed::Associations),
+        ("GET", ["contexts"]) => Route::Contexts,
+        ("DELETE", ["contexts", name]) => Route::DeleteContext(context_name(name)?),
+        ("GET", ["subjects"]) => Route::Subjects,
+        ("GET", ["schemas"]) => Route::Schemas,
+        ("GET", ["schemas", "ids", n]) => Route::Schema(Wanted::Id(id(n)?), Shape::Object),
+        ("GET", ["schemas", "ids", n, "schema"]) => Route::Schema(Wanted::Id(id(n)?), Shape::Text),
+        ("GET", ["schemas", "ids", n, "subjects"]) => Route::SubjectsOfId(id(n)?),
+        ("GET", ["schemas", "ids", n, "versions"]) => Route::VersionsOfId(id(n)?),
+        ("GET", ["schemas", "guids", g]) => Route::Schema(Wanted::Guid(guid(g)?), Shape::Object),
+        ("GET", ["schemas", "guids", g, "ids"]) => Route::IdsOfGuid(guid(g)?),
+        ("POST", ["subjects", s]) => on(s, Action::LookUp),
+        ("DELETE", ["subjects", s]) => on(s, Action::Delete),
+        ("GET", ["subjects", s, "metadata"]) => on(s, Action::WithMetadata),
+        ("GET", ["subjects", s, "versions"]) => on(s, Action::List),
+        ("POST", ["subjects", s, "versions"]) => on(s, Action::Register),
+        ("GET", ["subjects", s, "versions", v]) => on(s, Action::Get(which(v)?, Shape::Object)),
+        ("DELETE", ["subjects", s, "versions", v]) => on(s, Action::DeleteVersion(which(v)?)),
+        ("GET", ["subjects", s, "versions", v, "schema"]) => on(s, Action::Get(which(v)?, Shape::Text)),
+        ("GET", ["subjects", s, "versions", v, "referencedby"]) => on(s, Action::ReferencedBy(which(v)?)),
+        ("POST", ["compatibility", "subjects", s, "versions"]) => on(s, Action::Check(None)),
+        ("POST", ["compatibility", "subjects", s, "versions", v]) => on(s, Action::Check(Some(which(v)?))),
+        (_, [setting @ ("config" | "mode"), scope @ ..]) if scope.len() <= 1 => {
+            let verb = match method {
+                "GET" => Verb::Get,
+                "PUT" => Verb::Put,
+                "DELETE" => Verb::Delete,
+                _ => return Ok(None),
+            };
+            let scope = subject::qualify(context, scope.first().unwrap_or(&""));
+            if *setting == "config" { Route::Config(scope, verb) } else { Route::Mode(scope, verb) }
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// Decodes a segment of a path. Three characters have a meaning only in the queries that the library decodes.
+fn decode(segment: &str) -> String {
+    if !segment.contains('%') {
+        return segment.into();
+    }
+    let escaped = segment.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
+    form_urlencoded::parse(escaped.as_bytes()).map(|(name, _)| name).collect()
+}
+
+/// Accepts `.team`, `team` and `:.team:`.
+fn context_name(text: &str) -> Answer<String> {
+    let name = text.trim_matches(':');
+    if name.contains(':') {
+        return Err(Code::InvalidSubject.says("The name of a context has no colon."));
+    }
+    Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
+}
+
+fn which(text: &str) -> Answer<Which> {
+    match text.parse() {
+        Ok(number @ 1..) => Ok(Which::Number(number)),
+        Ok(-1) => Ok(Which::Latest),
+        _ if text.eq_ignore_ascii_case("latest") => Ok(Which::Latest),
+        _ => Err(Code::InvalidVersion
+            .says(&format!("The version '{text:.40}' is not valid. Use 1 to {}, or 'latest'.", i32::MAX))),
+    }
+}
+
+fn id(text: &str) -> Answer<i32> {
+    text.parse().map_err(|_| Code::SchemaNotFound.says("Schema not found. An id is a number of 32 bits."))
+}
+
+fn guid(text: &str) -> Answer<Guid> {
+    Guid::parse(text)
+        .ok_or_else(|| Code::SchemaNotFound.says("Schema not found. A GUID has the form of a UUID."))
+}

@@ -1,0 +1,89 @@
+//! Responses, and the one format of errors.
+
+use crate::{Denied, Operation, json::Object};
+
+/// The `Content-Type` of all responses.
+pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
+/// The answer to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Response {
+    /// The status of HTTP.
+    pub status: u16,
+    /// JSON, or the bare text of a schema for the paths that end in `/schema`. Empty with status 204.
+    pub body: String,
+    /// With status 403, the missing right.
+    pub denied: Option<Denied>,
+}
+
+/// A result, or the response that refuses the request.
+pub(crate) type Answer<T> = Result<T, Response>;
+
+/// The values of `error_code`, on which clients depend. The first three digits are the status.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Code {
+    BadRequest = 400,
+    UnknownPath = 404,
+    WrongMethod = 405,
+    BodyTooLarge = 413,
+    Forbidden = 40301,
+    SubjectNotFound = 40401,
+    VersionNotFound = 40402,
+    SchemaNotFound = 40403,
+    SubjectSoftDeleted = 40404,
+    SubjectNotSoftDeleted = 40405,
+    VersionSoftDeleted = 40406,
+    VersionNotSoftDeleted = 40407,
+    NoOwnConfig = 40408,
+    NoOwnMode = 40409,
+    Incompatible = 40901,
+    InvalidSchema = 42201,
+    InvalidVersion = 42202,
+    InvalidConfig = 42203,
+    InvalidMode = 42204,
+    NotPermitted = 42205,
+    Referenced = 42206,
+    InvalidSubject = 42208,
+    TooLarge = 42209,
+    InvalidRuleSet = 42210,
+    ContextNotEmpty = 42211,
+    Timeout = 50002,
+}
+
+impl Code {
+    /// Returns the error with this code.
+    pub(crate) fn says(self, message: &str) -> Response {
+        let code = self as u16;
+        Response::error(if code < 1000 { code } else { code / 100 }, code.into(), message)
+    }
+}
+
+impl Response {
+    /// Returns an error in the format of the API: `{"error_code":code,"message":message}`.
+    pub fn error(status: u16, code: u32, message: &str) -> Self {
+        let body = Object::new().raw("error_code", &code).text("message", message).end();
+        Self { status, body, denied: None }
+    }
+
+    /// Returns the error for a body beyond [`MAX_BODY_BYTES`](crate::MAX_BODY_BYTES).
+    pub fn too_large() -> Self {
+        Code::BodyTooLarge.says("The request's body is larger than 2 MiB. Split the schema with references.")
+    }
+
+    pub(crate) fn ok(body: String) -> Self {
+        Self { status: 200, body, denied: None }
+    }
+
+    pub(crate) fn forbidden(denied: Denied) -> Self {
+        let operation = match denied.operation {
+            Operation::Describe => "DESCRIBE",
+            Operation::Write => "WRITE",
+            Operation::Delete => "DELETE",
+            Operation::AlterConfigs => "ALTER_CONFIGS",
+        };
+        let resource =
+            denied.topic.as_ref().map_or("the cluster".into(), |name| format!("the topic '{name}'"));
+        let error = Code::Forbidden.says(&format!("The user needs an ACL for {operation} on {resource}."));
+        Self { denied: Some(denied), ..error }
+    }
+}

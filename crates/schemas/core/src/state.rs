@@ -1,0 +1,156 @@
+//! The state that follows from the records of `_schemas`.
+
+mod spellings;
+mod upkeep;
+mod versions;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use self::{spellings::Spellings, versions::Versions};
+use crate::{
+    Record,
+    json::Members,
+    key::{Key, Kind},
+    subject::{self, ID_MARK},
+    version::Version,
+};
+
+/// Estimated memory of a config, a mode or a context's record, besides its texts.
+const VALUE_BYTES: usize = 160;
+
+/// A copy of the topic. Load it, and then give it to a [`Registry`](crate::Registry).
+#[derive(Debug, Default)]
+pub struct State {
+    end_offset: i64,
+    skipped_records: u64,
+    pub(crate) versions: Versions,
+    /// The JSON of configs, modes and contexts.
+    values: BTreeMap<Key, Arc<[u8]>>,
+    value_bytes: usize,
+    spellings: Spellings,
+}
+
+/// The size of a [`State`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    /// Subjects, with the soft-deleted ones.
+    pub subjects: usize,
+    /// Versions, with the soft-deleted ones.
+    pub versions: usize,
+    /// Ids of all contexts.
+    pub ids: usize,
+    /// The estimated memory.
+    pub bytes: usize,
+    /// Records that were unreadable, or of an unknown type.
+    pub skipped_records: u64,
+}
+
+impl State {
+    /// Applies a record, without parsing a schema. Offsets before [`end_offset`](Self::end_offset) are ignored.
+    pub fn apply(&mut self, offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
+        if offset < self.end_offset {
+            return;
+        }
+        self.end_offset = offset.saturating_add(1);
+        let Some((bytes, key)) = key.and_then(|bytes| Some((bytes, Key::parse(bytes)?))) else {
+            self.skipped_records += 1;
+            return;
+        };
+        if key.kind == Kind::Noop {
+            return;
+        }
+        // Compaction drops the earlier value for an unreadable one, too.
+        let had_version = self.remove(&key);
+        if let Some(value) = value
+            && self.put(&key, timestamp, value).is_none()
+        {
+            self.skipped_records += 1;
+        }
+        let has_version = key.kind == Kind::Schema && self.versions.get(&key.name, key.version).is_some();
+        if had_version {
+            self.spellings.imply(&key);
+        }
+        match value {
+            Some(_) => self.spellings.add(key, bytes, has_version),
+            None => self.spellings.remove(key, bytes),
+        }
+    }
+
+    /// Notes that no record before `offset` is left to apply, as after a control batch.
+    pub fn advance_to(&mut self, offset: i64) {
+        self.end_offset = self.end_offset.max(offset);
+    }
+
+    /// Returns the offset after the last applied record.
+    pub fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
+    /// Returns the counts and the memory.
+    pub fn stats(&self) -> Stats {
+        let stats = self.versions.stats();
+        let bytes = stats.bytes + self.value_bytes + self.spellings.bytes();
+        Stats { bytes, skipped_records: self.skipped_records, ..stats }
+    }
+
+    /// Returns the JSON of a config, a mode or a context.
+    pub(crate) fn value(&self, kind: Kind, name: &str) -> Option<Arc<[u8]>> {
+        self.values.get(&Key::new(kind, name)).cloned()
+    }
+
+    /// Returns a tombstone for each spelling of a key that has a value in the log.
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let has_version = key.kind == Kind::Schema && self.versions.get(&key.name, key.version).is_some();
+        self.spellings.tombstones(key, has_version)
+    }
+
+    /// Removes the value of a key. True if that was a version.
+    fn remove(&mut self, key: &Key) -> bool {
+        if key.kind != Kind::Schema {
+            if let Some(old) = self.values.remove(key) {
+                self.value_bytes -= VALUE_BYTES + key.name.len() + old.len();
+            }
+            return false;
+        }
+        if let (context, ID_MARK) = subject::split(&key.name) {
+            self.versions.set_mark(context, 0);
+        }
+        self.versions.remove(&key.name, key.version)
+    }
+
+    /// Returns `None` if the value is unreadable.
+    fn put(&mut self, key: &Key, timestamp: i64, value: &[u8]) -> Option<()> {
+        let mut members = Members::parse(value).ok()?;
+        match key.kind {
+            Kind::Schema => {
+                let id = members.take("id").ok()??;
+                let (context, name) = subject::split(&key.name);
+                // The id is taken, even if the rest is unreadable.
+                self.versions.note_id(context, id);
+                if name == ID_MARK {
+                    self.versions.set_mark(context, id);
+                } else {
+                    self.versions.insert(Version::read(key, id, timestamp, members)?);
+                }
+            }
+            Kind::Config | Kind::Mode | Kind::Context => {
+                self.value_bytes += VALUE_BYTES + key.name.len() + value.len();
+                self.values.insert(key.clone(), value.into());
+            }
+            Kind::DeleteSubject => self.versions.soft_delete(&key.name, members.take("version").ok()??),
+            Kind::ClearSubject => self.clear(&key.name),
+            Kind::Noop => {}
+        }
+        Some(())
+    }
+
+    /// Removes the soft-deleted versions of a scope. Their records stay in the log until the upkeep.
+    fn clear(&mut self, scope: &str) {
+        let deleted = self.versions.in_scope(scope).filter(|version| version.is_deleted);
+        for key in deleted.map(|version| version.key()).collect::<Vec<_>>() {
+            self.versions.remove(&key.name, key.version);
+            self.spellings.imply(&key);
+            self.spellings.abandon(key);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The bytes of the keys that have a value in the log.
+//!
+//! Compaction compares bytes, and registries spell keys differently. A deletion needs a tombstone for each
+//! spelling. Otherwise the value comes back when the tombstone is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Record, key::Key};
+
+/// Estimated memory of a spelling, besides its texts.
+const SPELLING_BYTES: usize = 400;
+
+/// Nearly all versions have only our own spelling. It is implied, and takes no memory.
+#[derive(Debug, Default)]
+pub(super) struct Spellings {
+    known: BTreeMap<Key, BTreeSet<Box<[u8]>>>,
+    /// Keys that are deleted, but still have a value in the log.
+    strays: BTreeSet<Key>,
+    bytes: usize,
+}
+
+impl Spellings {
+    /// Lists the implied spelling of a version that is about to change.
+    pub(super) fn imply(&mut self, key: &Key) {
+        if !self.known.contains_key(key) {
+            self.insert(key.clone(), &key.bytes());
+        }
+    }
+
+    /// Notes a record with a value.
+    pub(super) fn add(&mut self, key: Key, bytes: &[u8], has_version: bool) {
+        self.strays.remove(&key);
+        let is_alone = self.known.get(&key).is_none_or(|all| all.len() == 1 && all.contains(bytes));
+        if has_version && is_alone && bytes == key.bytes() {
+            self.forget(&key, bytes);
+        } else {
+            self.insert(key, bytes);
+        }
+    }
+
+    /// Notes a tombstone.
+    pub(super) fn remove(&mut self, key: Key, bytes: &[u8]) {
+        self.forget(&key, bytes);
+        self.abandon(key);
+    }
+
+    /// Notes that a key is deleted, so that its remaining spellings need tombstones.
+    pub(super) fn abandon(&mut self, key: Key) {
+        if self.known.contains_key(&key) {
+            self.strays.insert(key);
+        } else {
+            self.strays.remove(&key);
+        }
+    }
+
+    pub(super) fn tombstones(&self, key: &Key, has_version: bool) -> Vec<Record> {
+        match self.known.get(key) {
+            Some(all) => all.iter().map(|bytes| tombstone(bytes)).collect(),
+            None if has_version => vec![tombstone(&key.bytes())],
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the tombstones that other registries have left out.
+    pub(super) fn missing_tombstones(&self) -> impl Iterator<Item = Record> {
+        self.strays.iter().filter_map(|key| self.known.get(key)).flatten().map(|bytes| tombstone(bytes))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn insert(&mut self, key: Key, bytes: &[u8]) {
+        let size = SPELLING_BYTES + key.name.len() + bytes.len();
+        if self.known.entry(key).or_default().insert(bytes.into()) {
+            self.bytes += size;
+        }
+    }
+
+    fn forget(&mut self, key: &Key, bytes: &[u8]) {
+        let Some(all) = self.known.get_mut(key) else { return };
+        if all.remove(bytes) {
+            self.bytes -= SPELLING_BYTES + key.name.len() + bytes.len();
+        }
+        if all.is_empty() {
+            self.known.remove(key);
+        }
+    }
+}
+
+fn tombstone(key: &[u8]) -> Record {
+    Record { key: key.into(), value: None }
+}

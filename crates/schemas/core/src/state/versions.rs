@@ -1,0 +1,239 @@
+//! All versions, by subject, by id, by GUID, and by the versions that they reference.
+//!
+//! The tables are trees, because a hash table stalls its readers while it grows.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    ops::Bound,
+    sync::Arc,
+};
+
+use crate::{
+    Stats,
+    content::{Content, Guid, Reference},
+    subject::{self, DEFAULT_CONTEXT, FLOOR_CONTEXT},
+    version::Version,
+};
+
+/// Estimated memory of a version with its entries in the tables, besides its texts.
+const VERSION_BYTES: usize = 384;
+/// Estimated memory of a subject, a context, or an entry of `referrers`, besides its name.
+const ENTRY_BYTES: usize = 160;
+
+/// The ids of a context.
+#[derive(Debug, Default)]
+pub(crate) struct Context {
+    /// The highest id that a record has ever had.
+    pub(crate) highest: i32,
+    /// The id in the record of [`subject::ID_MARK`], or 0.
+    pub(crate) mark: i32,
+    /// The versions by id, subject and number.
+    users: BTreeMap<(i32, Arc<str>, i32), Arc<Version>>,
+}
+
+impl Context {
+    /// Returns the versions that have an id, from the subject `first` on.
+    pub(crate) fn users(&self, id: i32, first: &str) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
+        let from = self.users.range((id, Arc::from(first), i32::MIN)..);
+        from.map(|(_, version)| version).take_while(move |version| version.id == id)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.users.is_empty()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Versions {
+    /// The versions of each subject, in the order of their numbers. No list is empty.
+    subjects: BTreeMap<Arc<str>, Vec<Arc<Version>>>,
+    contexts: BTreeMap<Arc<str>, Context>,
+    /// The number of versions for each GUID, context and id.
+    guids: BTreeMap<(Guid, Arc<str>, i32), usize>,
+    /// The number of versions that share each schema.
+    contents: BTreeMap<Arc<Content>, usize>,
+    /// The versions by the subject and number that they reference, and then by their own.
+    referrers: BTreeMap<(String, i32, Arc<str>, i32), Arc<Version>>,
+    stats: Stats,
+}
+
+impl Versions {
+    pub(crate) fn of(&self, subject: &str) -> &[Arc<Version>] {
+        self.subjects.get(subject).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn get(&self, subject: &str, number: i32) -> Option<&Arc<Version>> {
+        let versions = self.of(subject);
+        versions.binary_search_by_key(&number, |version| version.number).ok().map(|at| &versions[at])
+    }
+
+    /// Returns the subjects from `start` on, with their versions.
+    pub(crate) fn subjects(
+        &self,
+        start: Bound<&str>,
+    ) -> impl Iterator<Item = (&Arc<str>, &Vec<Arc<Version>>)> {
+        self.subjects.range::<str, _>((start, Bound::Unbounded))
+    }
+
+    /// Returns the versions of a subject or a context. The empty scope is the default context.
+    pub(super) fn in_scope<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = &'a Arc<Version>> {
+        let (context, name) = subject::split(scope);
+        let whole = if name.is_empty() { self.context(context) } else { None };
+        let own = if name.is_empty() { &[] } else { self.of(scope) };
+        whole.into_iter().flat_map(|context| context.users.values()).chain(own)
+    }
+
+    pub(crate) fn context(&self, name: &str) -> Option<&Context> {
+        self.contexts.get(name)
+    }
+
+    /// Returns all contexts that have ever had an id.
+    pub(crate) fn contexts(&self) -> &BTreeMap<Arc<str>, Context> {
+        &self.contexts
+    }
+
+    /// Returns the id above which a context gives out new ones.
+    pub(crate) fn highest_id(&self, context: &str) -> i32 {
+        let highest = |name| self.context(name).map_or(0, |context| context.highest);
+        highest(context).max(highest(FLOOR_CONTEXT))
+    }
+
+    /// Returns the versions that have an id.
+    pub(crate) fn users(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
+        self.context(context).into_iter().flat_map(move |context| context.users(id, ""))
+    }
+
+    /// Returns the contexts and ids that have a GUID. The default context comes first.
+    pub(crate) fn places(&self, guid: Guid) -> impl Iterator<Item = (&Arc<str>, i32)> {
+        let from = self.guids.range((guid, Arc::from(DEFAULT_CONTEXT), i32::MIN)..);
+        from.take_while(move |(key, _)| key.0 == guid).map(|(key, _)| (&key.1, key.2))
+    }
+
+    /// Returns the versions that reference a version, with the soft-deleted ones.
+    pub(crate) fn referrers<'a>(&'a self, of: &'a Version) -> impl Iterator<Item = &'a Arc<Version>> {
+        let from = self.referrers.range((of.subject.to_string(), of.number, Arc::default(), i32::MIN)..);
+        from.take_while(|(key, _)| *key.0 == *of.subject && key.1 == of.number).map(|(_, version)| version)
+    }
+
+    pub(super) fn stats(&self) -> Stats {
+        Stats { subjects: self.subjects.len(), ..self.stats }
+    }
+
+    pub(super) fn note_id(&mut self, context: &str, id: i32) {
+        match self.contexts.get_mut(context) {
+            Some(context) => context.highest = context.highest.max(id),
+            None => {
+                self.stats.bytes += ENTRY_BYTES + context.len();
+                self.contexts.insert(context.into(), Context { highest: id.max(0), ..Context::default() });
+            }
+        }
+    }
+
+    pub(super) fn set_mark(&mut self, context: &str, id: i32) {
+        if let Some(context) = self.contexts.get_mut(context) {
+            context.mark = id;
+        }
+    }
+
+    /// Adds a version whose id is noted, and whose number is free.
+    pub(super) fn insert(&mut self, mut version: Version) {
+        debug_assert!(self.get(&version.subject, version.number).is_none());
+        let shared = self.contents.entry(version.content.clone());
+        version.content = shared.key().clone();
+        if count_up(shared) {
+            self.stats.bytes += version.content.bytes();
+        }
+        let of_subject = self.subjects.entry(version.subject.clone());
+        version.subject = of_subject.key().clone();
+        let versions = of_subject.or_default();
+        if versions.is_empty() {
+            self.stats.bytes += ENTRY_BYTES + version.subject.len();
+        }
+        let version = Arc::new(version);
+        versions.insert(versions.partition_point(|other| other.number < version.number), version.clone());
+        for reference in &version.content.references {
+            self.referrers.insert(referrer_key(&version, reference), version.clone());
+        }
+        self.stats.versions += 1;
+        self.stats.bytes += bytes_of(&version);
+        let (name, context) = context_of(&mut self.contexts, &version);
+        self.stats.ids += usize::from(context.users(version.id, "").next().is_none());
+        count_up(self.guids.entry((version.content.guid, name, version.id)));
+        context.users.insert((version.id, version.subject.clone(), version.number), version);
+    }
+
+    /// Removes a version. True if it was there.
+    pub(super) fn remove(&mut self, subject: &str, number: i32) -> bool {
+        let Some(versions) = self.subjects.get_mut(subject) else { return false };
+        let Ok(at) = versions.binary_search_by_key(&number, |version| version.number) else { return false };
+        let version = versions.remove(at);
+        if versions.is_empty() {
+            self.subjects.remove(subject);
+            self.stats.bytes -= ENTRY_BYTES + subject.len();
+        }
+        if count_down(self.contents.entry(version.content.clone())) {
+            self.stats.bytes -= version.content.bytes();
+        }
+        for reference in &version.content.references {
+            self.referrers.remove(&referrer_key(&version, reference));
+        }
+        self.stats.versions -= 1;
+        self.stats.bytes -= bytes_of(&version);
+        let (name, context) = context_of(&mut self.contexts, &version);
+        context.users.remove(&(version.id, version.subject.clone(), number));
+        self.stats.ids -= usize::from(context.users(version.id, "").next().is_none());
+        count_down(self.guids.entry((version.content.guid, name, version.id)));
+        true
+    }
+
+    /// Marks the versions of a subject as deleted, up to the number `last`.
+    pub(super) fn soft_delete(&mut self, subject: &str, last: i32) {
+        let Some(versions) = self.subjects.get_mut(subject) else { return };
+        for version in versions.iter_mut().filter(|version| version.number <= last && !version.is_deleted) {
+            *version = Arc::new(Version { is_deleted: true, ..Version::clone(version) });
+            for reference in &version.content.references {
+                self.referrers.insert(referrer_key(version, reference), version.clone());
+            }
+            let (_, context) = context_of(&mut self.contexts, version);
+            context.users.insert((version.id, version.subject.clone(), version.number), version.clone());
+        }
+    }
+}
+
+fn context_of<'a>(
+    contexts: &'a mut BTreeMap<Arc<str>, Context>,
+    version: &Version,
+) -> (Arc<str>, &'a mut Context) {
+    let name = Bound::Included(version.context());
+    let (name, context) = contexts.range_mut::<str, _>((name, name)).next().expect("the id was noted");
+    (name.clone(), context)
+}
+
+fn referrer_key(version: &Version, reference: &Reference) -> (String, i32, Arc<str>, i32) {
+    let target = subject::qualify(version.context(), &reference.subject);
+    (target, reference.version, version.subject.clone(), version.number)
+}
+
+fn bytes_of(version: &Version) -> usize {
+    let references = version.content.references.iter();
+    let references = references.map(|it| ENTRY_BYTES + version.context().len() + it.subject.len());
+    VERSION_BYTES + version.unknown.as_ref().map_or(0, |unknown| unknown.len()) + references.sum::<usize>()
+}
+
+/// Counts one more user. True if it is the first one.
+fn count_up<K: Ord>(entry: Entry<'_, K, usize>) -> bool {
+    let count = entry.or_default();
+    *count += 1;
+    *count == 1
+}
+
+/// Counts one user less. True if it was the last one.
+fn count_down<K: Ord>(entry: Entry<'_, K, usize>) -> bool {
+    let Entry::Occupied(mut entry) = entry else { return false };
+    *entry.get_mut() -= 1;
+    let is_last = *entry.get() == 0;
+    if is_last {
+        entry.remove();
+    }
+    is_last
+}

@@ -1,0 +1,70 @@
+//! Names of subjects and contexts.
+//!
+//! `:.team:orders` is the subject `orders` in the context `.team`. Subjects of the default context have no
+//! prefix. A *scope* of settings is a subject, a context such as `:.team:`, or the empty name for all.
+
+use crate::response::{Answer, Code};
+
+/// The context of subjects without a prefix.
+pub(crate) const DEFAULT_CONTEXT: &str = ".";
+/// The subject whose record keeps the highest id of its context.
+pub(crate) const ID_MARK: &str = "__ottla_ids";
+/// The context whose highest id counts for all contexts, also for future ones.
+pub(crate) const FLOOR_CONTEXT: &str = ".__ottla";
+/// The scope in which newer versions of Confluent's registry keep settings for all contexts.
+pub(crate) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
+
+/// Maximum bytes of a new subject's name, without its context. A longer one is refused.
+const MAX_NAME_BYTES: usize = 1024;
+/// Maximum bytes of a new context's name. A longer one is refused.
+const MAX_CONTEXT_BYTES: usize = 255;
+
+/// Returns the context and the name within it.
+pub(crate) fn split(subject: &str) -> (&str, &str) {
+    let mut parts = (DEFAULT_CONTEXT, subject);
+    while parts.0 == DEFAULT_CONTEXT && parts.1.starts_with(":.") {
+        let rest = &parts.1[1..];
+        parts = rest.split_once(':').unwrap_or((rest, ""));
+    }
+    parts
+}
+
+pub(crate) fn context_of(subject: &str) -> &str {
+    split(subject).0
+}
+
+/// Returns the full name of a subject.
+pub(crate) fn join(context: &str, name: &str) -> String {
+    if context == DEFAULT_CONTEXT { name.into() } else { format!(":{context}:{name}") }
+}
+
+/// Returns the full name of a subject, which is in `context` unless it names its own.
+pub(crate) fn qualify(context: &str, subject: &str) -> String {
+    let (own, name) = split(subject);
+    join(if subject.starts_with(":.") { own } else { context }, name)
+}
+
+/// True if a scope is a whole context, or all of them.
+pub(crate) fn is_wide(scope: &str) -> bool {
+    split(scope).1.is_empty()
+}
+
+/// Checks the name of a scope before something is stored in it.
+pub(crate) fn check_scope(scope: &str) -> Answer<()> {
+    let (context, name) = split(scope);
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let rule = if context.len() > MAX_CONTEXT_BYTES || !context.bytes().all(is_legal) {
+        format!("A context has at most {MAX_CONTEXT_BYTES} letters, digits, dots, hyphens and underscores")
+    } else if name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
+        format!("A subject has at most {MAX_NAME_BYTES} bytes, and no control characters")
+    } else if [ID_MARK, "__GLOBAL", "__EMPTY"].contains(&name)
+        || name.starts_with(":*:")
+        || context == FLOOR_CONTEXT
+        || (context == context_of(ALL_CONTEXTS) && !name.is_empty())
+    {
+        "This name is reserved".into()
+    } else {
+        return Ok(());
+    };
+    Err(Code::InvalidSubject.says(&format!("The subject '{scope:.300}' is not valid. {rule}.")))
+}

@@ -1,0 +1,105 @@
+//! A version of a subject, and its forms in a record and in a response.
+
+use std::sync::{Arc, OnceLock};
+
+use crate::{
+    Record,
+    content::{AVRO, Content},
+    contract::Contract,
+    json::{Members, Object},
+    key::Key,
+    subject,
+};
+
+/// Hashes of a schema's text as our printers give it. They spare most parsing in a lookup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fingerprints {
+    pub(crate) stored: u32,
+    pub(crate) normalized: u32,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Version {
+    pub(crate) subject: Arc<str>,
+    pub(crate) number: i32,
+    pub(crate) id: i32,
+    pub(crate) is_deleted: bool,
+    /// The timestamp of its record, in milliseconds.
+    pub(crate) timestamp: i64,
+    pub(crate) content: Arc<Content>,
+    /// The members of its record that we do not know. A soft deletion writes them again.
+    pub(crate) unknown: Option<Box<str>>,
+    /// The result of the first lookup that has parsed the schema. `None` if it cannot be parsed.
+    pub(crate) fingerprints: OnceLock<Option<Fingerprints>>,
+}
+
+impl Version {
+    pub(crate) fn new(subject: &str, number: i32, id: i32, content: Arc<Content>) -> Self {
+        Self {
+            subject: subject.into(),
+            number,
+            id,
+            is_deleted: false,
+            timestamp: 0,
+            content,
+            unknown: None,
+            fingerprints: OnceLock::new(),
+        }
+    }
+
+    /// Reads the value of a record, whose id is taken already. It does not parse the schema.
+    pub(crate) fn read(key: &Key, id: i32, timestamp: i64, mut value: Members<'_>) -> Option<Self> {
+        value.take_raw("subject");
+        value.take_raw("version");
+        let format: Option<String> = value.take("schemaType").ok()?;
+        let content = Content::new(
+            format.as_deref().unwrap_or(AVRO),
+            value.take("schema").ok()??,
+            value.take("references").ok()?.unwrap_or_default(),
+            Contract::stored(&mut value, "metadata", "ruleSet"),
+        );
+        let is_deleted = value.take("deleted").ok()?.unwrap_or(false);
+        let version = Self::new(&key.name, key.version, id, Arc::new(content));
+        Some(Self { is_deleted, timestamp, unknown: value.rest(), ..version })
+    }
+
+    pub(crate) fn context(&self) -> &str {
+        subject::context_of(&self.subject)
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        Key::schema(&self.subject, self.number)
+    }
+
+    /// Returns the record that stores this version as live or as soft-deleted.
+    pub(crate) fn record(&self, is_deleted: bool) -> Record {
+        let mut value = self.head();
+        if self.content.format != AVRO {
+            value = value.text("schemaType", &self.content.format);
+        }
+        value = self.content.write(value, &self.content.text).raw("deleted", &is_deleted);
+        if let Some(unknown) = &self.unknown {
+            value = value.members(unknown);
+        }
+        self.key().record(value.end())
+    }
+
+    /// Returns the answer to a registration.
+    pub(crate) fn registered(&self) -> String {
+        self.body(Object::new().raw("id", &self.id).raw("version", &self.number), &self.content.text).end()
+    }
+
+    /// Returns the answer to a read. `text` is the schema in the wanted form.
+    pub(crate) fn shown(&self, text: &str) -> Object {
+        self.body(self.head(), text).raw("ts", &self.timestamp).raw("deleted", &self.is_deleted)
+    }
+
+    fn head(&self) -> Object {
+        Object::new().text("subject", &self.subject).raw("version", &self.number).raw("id", &self.id)
+    }
+
+    fn body(&self, head: Object, text: &str) -> Object {
+        let head = head.raw("guid", &format_args!("\"{}\"", self.content.guid));
+        self.content.write(head.text("schemaType", &self.content.format), text)
+    }
+}
