@@ -207,9 +207,7 @@ impl<'a> Comparer<'a> {
         }
         let change = match (ours, theirs) {
             (Some(Unit::Scale(new)), Some(Unit::Scale(old))) => {
-                format!(
-                    "The decimal has the scale {new} in the reader's schema, and {old} in the writer's schema."
-                )
+                format!("The scale is {new} in the reader's schema, and {old} in the writer's schema.")
             }
             (Some(Unit::Time(new)), Some(Unit::Time(old))) => {
                 format!("The logical type is {new} in the reader's schema, and {old} in the writer's schema.")

@@ -11,36 +11,36 @@ use crate::{
     text,
 };
 
-/// Returns the default for a field of the type `of`. As in Java, any branch of a union may take it.
-pub(crate) fn parse(model: &Model, steps: &mut Steps, of: Id, value: &Json) -> Result<DefaultValue, Fault> {
-    let mut stored = text::reprinted(value);
-    let mut normalized = match (&model[of].kind, &stored) {
-        // Only the field itself can have a number in a string, such as "NaN".
-        (Kind::Float | Kind::Double, Json::String(digits)) => {
-            let Some(number) = text::number_in(digits) else {
-                refuse!("The default \"{digits:.100}\" is no number.");
-            };
-            stored = text::double(number);
-            Fitting { model, steps }.fit(of, &stored)?.unwrap_or_else(|| stored.clone())
-        }
-        _ => match (Fitting { model, steps }).fit(of, value)? {
-            Some(fitted) => fitted,
-            None => {
-                let label = model[of].label();
-                refuse!("The default {:.100} is no value of the type `{label:.200}`.", value.to_string());
-            }
-        },
-    };
-    text::sort_keys(&mut normalized);
-    Ok(DefaultValue { stored, normalized })
-}
-
-struct Fitting<'a> {
-    model: &'a Model,
-    steps: &'a mut Steps,
+/// Checks defaults against the types that are known so far.
+pub(crate) struct Fitting<'a> {
+    pub(crate) model: &'a Model,
+    /// The full names of the records around the field. Java refuses a default with a value of one.
+    pub(crate) open_records: &'a [String],
+    pub(crate) steps: &'a mut Steps,
 }
 
 impl Fitting<'_> {
+    /// Returns the default for a field of the type `of`. As in Java, any branch of a union may take it.
+    pub(crate) fn default(&mut self, of: Id, value: &Json) -> Result<DefaultValue, Fault> {
+        let mut stored = text::reprinted(value);
+        let fitted = match (&self.model[of].kind, &stored) {
+            // Only the field itself can have a number in a string, such as "NaN".
+            (kind @ (Kind::Float | Kind::Double), Json::String(digits)) => {
+                text::number_in(digits).map(|number| {
+                    stored = text::double(number);
+                    floating(kind, &stored).unwrap_or_else(|| stored.clone())
+                })
+            }
+            _ => self.fit(of, value)?,
+        };
+        let Some(mut normalized) = fitted else {
+            let label = self.model[of].label();
+            refuse!("The default {:.100} is no value of the type `{label:.200}`.", value.to_string());
+        };
+        text::sort_keys(&mut normalized);
+        Ok(DefaultValue { stored, normalized })
+    }
+
     /// Returns the value with floating point numbers where the type has them. `None` if it does not fit.
     ///
     /// The depth of the value limits the recursion.
@@ -66,9 +66,15 @@ impl Fitting<'_> {
                 return branches.iter().find_map(|of| self.fit(*of, value).transpose()).transpose();
             }
             (Kind::Early(name), Json::Object(_)) => {
-                refuse!(
-                    "The default has a value of `{name:.200}`, but that type is not completely defined here."
-                );
+                self.steps.take(weight(name) * self.open_records.len())?;
+                if self.open_records.contains(name) {
+                    refuse!("The default has a value of `{name:.200}`, which is a record around this field.");
+                }
+                return match self.model.names.get(name) {
+                    Some(defined) => self.fit(*defined, value),
+                    // The stored text has the definition first. Parsing that text checks the value.
+                    None => self.untyped(value).map(Some),
+                };
             }
             _ => false,
         };
@@ -98,15 +104,17 @@ impl Fitting<'_> {
             self.steps.take(weight(key))?;
             let value = match type_of(key) {
                 Some(of) => self.fit(of, value)?,
-                None => {
-                    self.steps.take(value.to_string().len())?;
-                    Some(text::reprinted(value))
-                }
+                None => Some(self.untyped(value)?),
             };
             let Some(value) = value else { return Ok(None) };
             fitted.push((key.clone(), value));
         }
         Ok(Some(Json::Object(fitted)))
+    }
+
+    fn untyped(&mut self, value: &Json) -> Result<Json, Fault> {
+        self.steps.take(value.to_string().len())?;
+        Ok(text::reprinted(value))
     }
 }
 

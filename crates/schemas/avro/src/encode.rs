@@ -90,8 +90,8 @@ impl Encoder<'_> {
         }
         let labels: Vec<_> = labels().take(10).map(|label| format!("`{label:.100}`")).collect();
         refuse!(
-            "{:.100} names no branch of the union. Write {{\"BRANCH\": value}}, or null for the branch `null`. \
-             Its first branches are: {}.",
+            "{:.100} names no branch of the union. \
+             Write {{\"BRANCH\": value}}, or null for the branch `null`. Its first branches are: {}.",
             json.to_string(),
             labels.join(", ")
         );

@@ -89,7 +89,7 @@ impl Pair<'_> {
     fn has_same_field(&self, a: &Field, b: &Field) -> bool {
         a.name == b.name
             && a.order == b.order
-            && a.default.as_ref().map(|it| &it.normalized) == b.default.as_ref().map(|it| &it.normalized)
+            && sorted_default(a) == sorted_default(b)
             && sorted(&a.properties) == sorted(&b.properties)
             && self.has_same_use(a.of, b.of)
     }
@@ -99,4 +99,10 @@ fn sorted(properties: &[(String, Json)]) -> Vec<(String, Json)> {
     let mut properties = properties.to_vec();
     text::sort_members(&mut properties);
     properties
+}
+
+fn sorted_default(field: &Field) -> Option<Json> {
+    let mut value = field.default.as_ref()?.stored.clone();
+    text::sort_keys(&mut value);
+    Some(value)
 }

@@ -9,7 +9,7 @@ use ottla_schema_format::{
 };
 
 use crate::{
-    defaults,
+    defaults::Fitting,
     fault::{Fault, refuse},
     link,
     model::{Field, Id, Kind, Members, Model, Named, Type, Unit},
@@ -27,7 +27,8 @@ const MAX_FIXED_BYTES: usize = i32::MAX as usize - 8;
 
 /// Parses a schema after its references.
 pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
-    let mut parser = Parser { model: Model::default(), steps: Steps::new(MAX_STEPS) };
+    let mut parser =
+        Parser { model: Model::default(), open_records: Vec::new(), steps: Steps::new(MAX_STEPS) };
     for reference in references {
         let root = parser.text(reference.text).map_err(|fault| {
             Invalid(format!("The reference `{:.200}` is invalid. {}", reference.name, Invalid::from(fault)))
@@ -41,6 +42,8 @@ pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, 
 /// The depth of the JSON limits the recursion of its methods. `space` is always the current namespace.
 struct Parser {
     model: Model,
+    /// The full names of the records around the current field.
+    open_records: Vec<String>,
     steps: Steps,
 }
 
@@ -102,7 +105,10 @@ impl Parser {
         let owner = || named.as_ref().map_or(format!("The {word}"), |it| format!("The {word} {}", it.name));
         let kind = match (word, json.get(content_key(word))) {
             ("record" | "error", Some(Json::Array(fields))) => {
-                Kind::Record { fields: self.fields(fields, space)?, is_error: word == "error" }
+                self.open_records.extend(named.iter().map(|named| named.name.full().to_owned()));
+                let fields = self.fields(fields, space)?;
+                self.open_records.pop();
+                Kind::Record { fields, is_error: word == "error" }
             }
             ("enum", Some(Json::Array(symbols))) => enumeration(symbols, optional_text(json, "default"))?,
             ("record" | "error" | "enum", _) => {
@@ -171,8 +177,9 @@ impl Parser {
             Some("ignore") => Some("ignore"),
             Some(_) => refuse!("The `order` must be \"ascending\", \"descending\" or \"ignore\"."),
         };
-        let default =
-            json.get("default").map(|value| defaults::parse(&self.model, &mut self.steps, of, value));
+        let mut fitting =
+            Fitting { model: &self.model, open_records: &self.open_records, steps: &mut self.steps };
+        let default = json.get("default").map(|value| fitting.default(of, value));
         Ok(Field {
             name: name.to_owned(),
             of,

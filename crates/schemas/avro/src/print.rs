@@ -23,23 +23,19 @@ pub(crate) fn print(model: &Model, form: Form) -> Result<String, Invalid> {
     Ok(printer.any(model.root, "", 0)?.to_string())
 }
 
-/// Checks that each form can be printed, and that the stored text parses to the same schema.
+/// Returns a schema if each form can be printed, and if its stored text parses to the same schema.
 ///
 /// Java moves a definition to the first use of its name, and shortens names. Both can spoil the text.
-pub(crate) fn check_printable(
-    model: &Model,
-    text: &str,
-    references: &[Referenced<'_>],
-) -> Result<(), Invalid> {
-    let stored = print(model, Form::Stored)?;
+pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
+    let stored = print(&model, Form::Stored)?;
     if stored.len() > MAX_SCHEMA_BYTES {
         return Err(Invalid(format!("The printed schema is longer than {MAX_SCHEMA_BYTES} bytes.")));
     }
     if !references.is_empty() {
-        print(model, Form::Resolved)?;
+        print(&model, Form::Resolved)?;
     }
     if stored == text || (references.is_empty() && !model.has_early_uses) {
-        return Ok(());
+        return Ok(model);
     }
     let spoiled = |reason: &str| {
         Invalid(format!(
@@ -49,11 +45,11 @@ pub(crate) fn check_printable(
     };
     let again = parse::parse(&stored, references).map_err(|invalid| spoiled(&invalid.0))?;
     let differs = |(name, id): &(&String, &Id)| {
-        !again.names.get(*name).is_some_and(|other| Pair(model, &again).has_same_definition(**id, *other))
+        !again.names.get(*name).is_some_and(|other| Pair(&model, &again).has_same_definition(**id, *other))
     };
     match model.names.iter().filter(differs).min() {
         Some((name, _)) => Err(spoiled(&format!("The type `{name:.200}` would change."))),
-        None => Ok(()),
+        None => Ok(again),
     }
 }
 

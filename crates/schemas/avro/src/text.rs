@@ -32,7 +32,7 @@ fn comment_len(text: &str) -> Option<usize> {
     Some(text.strip_prefix("/*")?.find("*/")? + "/**/".len())
 }
 
-/// Returns the length of the string at the start. Without one it takes all, and leaves the error to the parser.
+/// Returns the length of the string at the start. Broken text counts whole, and the parser refuses it.
 fn string_len(text: &str) -> usize {
     let mut is_escaped = true;
     let is_end = |byte| {

@@ -10,7 +10,7 @@ use crate::{
     text,
 };
 
-/// Maximum fields and items for each byte of a payload, beyond [`FREE_VALUES`]. A payload with more is refused.
+/// Maximum fields and items per byte of a payload, beyond [`FREE_VALUES`]. A payload with more is refused.
 ///
 /// Nulls and records take no bytes, so a few bytes could otherwise stand for billions of values.
 const VALUES_PER_BYTE: usize = 16;
