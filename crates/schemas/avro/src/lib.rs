@@ -12,6 +12,8 @@ mod model;
 mod name;
 mod parse;
 mod print;
+#[cfg(test)]
+mod tests;
 mod text;
 mod walk;
 
@@ -25,9 +27,7 @@ pub struct Avro(Model);
 
 impl Schema for Avro {
     fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
-        let model = parse::parse(text, references)?;
-        print::check_printable(&model, text, references)?;
-        Ok(Self(model))
+        print::printable(parse::parse(text, references)?, text, references).map(Self)
     }
 
     fn print(&self, form: Form) -> String {
