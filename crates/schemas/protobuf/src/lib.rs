@@ -33,6 +33,9 @@ macro_rules! refuse {
 }
 pub(crate) use refuse;
 
+/// Maximum bytes of a stored text that is not parsed once more. A longer one may exceed a limit as printed.
+const LARGE_BYTES: usize = 64 << 10;
+
 /// A schema in proto2 or proto3, with all files that it imports.
 #[derive(Debug)]
 pub struct Protobuf {
@@ -79,11 +82,11 @@ impl Schema for Protobuf {
         let mut linker = Linker::new(references);
         let mut file = linker.add_schema(text)?;
         let mut stored = print::text(&linker, &file, Form::Stored)?;
-        if File::is_base64(text) {
-            // The parser of text knows the rules of the language, and the stored text must pass it later.
+        // The stored text must parse later. Only the parser of text knows all rules for a descriptor's text.
+        if File::is_base64(text) || stored.len() > LARGE_BYTES {
             linker = Linker::new(references);
             file = linker.add_schema(&stored).map_err(|Invalid(error)| {
-                Invalid(format!("The descriptor has no valid form as text. {error}"))
+                Invalid(format!("The schema has no valid form as stored text. {error}"))
             })?;
             stored = print::text(&linker, &file, Form::Stored)?;
         }

@@ -169,9 +169,9 @@ fn sees_types_when_public_imports_form_a_chain() {
 #[test]
 fn knows_files_when_clients_register_no_reference() {
     let google = "calendar_period:CalendarPeriod color:Color date:Date datetime:DateTime dayofweek:DayOfWeek \
-        decimal:Decimal expr:Expr fraction:Fraction interval:Interval latlng:LatLng localized_text:LocalizedText \
-        money:Money month:Month phone_number:PhoneNumber postal_address:PostalAddress quaternion:Quaternion \
-        timeofday:TimeOfDay";
+        decimal:Decimal expr:Expr fraction:Fraction interval:Interval latlng:LatLng \
+        localized_text:LocalizedText money:Money month:Month phone_number:PhoneNumber \
+        postal_address:PostalAddress quaternion:Quaternion timeofday:TimeOfDay";
     let google = google.split(' ').map(|file| format!("google/type/{}", file.replace(':', ":google.type.")));
     let others = "confluent/meta:confluent.Meta confluent/type/variant:confluent.type.Variant \
         confluent/types/decimal:confluent.type.Decimal google/protobuf/api:google.protobuf.Api \

@@ -74,8 +74,14 @@ fn refuses_descriptor_when_it_has_countless_empty_parts() {
 }
 
 #[test]
+fn refuses_text_when_its_stored_form_would_exceed_a_limit() {
+    let unescaped = format!("option (a) = '{}';", "\x01".repeat(270_000));
+    assert_refused(&unescaped, "no valid form as stored text. The schema is longer");
+}
+
+#[test]
 fn parses_text_when_tokens_and_ranges_are_huge() {
-    let long = "ö".repeat(20_000);
+    let long = "ö".repeat(12_000);
     let ranges =
         "message M { reserved 2 to 536870911; optional bool a = 1; } message N { extensions 1 to max; }";
     parse(&format!("// {long}\n/* {long} */ option (a) = '{long}'; {ranges}"));
@@ -98,7 +104,7 @@ fn refuses_descriptor_when_its_parts_do_not_fit_together() {
         (field(b"\x28\x0C\x3A\x04\\777"), "does not fit its type"),
         (field(b"\x28\x0C\x3A\x05\\x\xE2\x82\xAC"), "does not fit its type"),
         (in_message(&delimited(7, b"\x38\x01")), "has the option map_entry"),
-        (in_message(&delimited(9, b"\x08\x00\x10\x80\x80\x80\x80\x08")), "has no valid form as text"),
+        (in_message(&delimited(9, b"\x08\x00\x10\x80\x80\x80\x80\x08")), "has no valid form as stored text"),
     ] {
         assert_refused(&base64(&bytes), expected);
     }

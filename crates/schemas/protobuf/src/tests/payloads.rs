@@ -16,11 +16,14 @@ fn any(name: &str, content: &[u8]) -> Vec<u8> {
     [delimited(1, format!("t/{name}").as_bytes()), delimited(2, content)].concat()
 }
 
-fn with_well_known_types() -> Protobuf {
+pub(super) fn with_well_known_types() -> Protobuf {
     parse(&proto3(
         "import 'google/protobuf/any.proto'; import 'google/protobuf/struct.proto';
-         import 'google/protobuf/timestamp.proto';
-         message M { repeated M list = 1; google.protobuf.Any any = 2; repeated google.protobuf.Value values = 3;
+         import 'google/protobuf/timestamp.proto'; import 'google/protobuf/duration.proto';
+         import 'google/protobuf/field_mask.proto';
+         message M { repeated M list = 1; google.protobuf.Any any = 2;
+           google.protobuf.Duration took = 10; google.protobuf.FieldMask mask = 11;
+           repeated google.protobuf.Value values = 3;
            google.protobuf.Timestamp at = 4; int64 big_number = 5; optional int32 zero = 6;
            map<int32, bytes> blobs = 7; google.protobuf.NullValue nothing = 8; repeated bool flags = 9; }",
     ))
@@ -29,8 +32,9 @@ fn with_well_known_types() -> Protobuf {
 #[test]
 fn names_the_field_when_a_payload_does_not_fit() {
     let schema = parse(
-        "message M { optional string s = 1; repeated fixed32 f = 2; optional group G = 3 { required bool b = 3; }
-           repeated int32 v = 4; extensions 500; } extend M { optional string far = 500; }",
+        "message M { optional string s = 1; repeated fixed32 f = 2;
+           optional group G = 3 { required bool b = 3; } repeated int32 v = 4; extensions 500; }
+         extend M { optional string far = 500; }",
     );
     let valid: [&[u8]; 6] = [
         b"",

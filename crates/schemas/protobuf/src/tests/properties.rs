@@ -10,6 +10,7 @@ use prost_reflect::{
 
 use super::{
     assert_stable, base64, compile, parse,
+    payloads::with_well_known_types,
     random::{self, Model, dice},
     references,
     size::sized,
@@ -33,7 +34,7 @@ fn outline(messages: &mut dyn Iterator<Item = MessageDescriptor>) -> String {
         .collect()
 }
 
-/// True if no required field is missing. A map's value is left out, because the library invents a missing one.
+/// True if no required field is missing. It skips maps, because the library invents a missing value.
 fn is_complete(value: &Value) -> bool {
     match value {
         Value::List(items) => items.iter().all(is_complete),
@@ -92,9 +93,13 @@ proptest! {
                 let decoded = DynamicMessage::decode(descriptor.clone(), &*payload);
                 let is_valid = decoded.is_ok_and(|message| is_complete(&Value::Message(message)));
                 match schema.check(&[index], &payload) {
-                    Ok(()) => assert!(is_valid && schema.decode(&[index], &payload, 1 << 20).is_ok(), "{text}\n{payload:?}"),
-                    // The library ignores the wire type of a map. It also merges or replaces incomplete messages.
-                    Err(error) if error.0.contains("Entry) has the wrong") || error.0.contains("required") => {}
+                    Ok(()) => {
+                        assert!(is_valid, "{text}\n{payload:?}");
+                        schema.decode(&[index], &payload, 1 << 20).unwrap();
+                    }
+                    // The library ignores the wire type of a map, and merges or replaces incomplete messages.
+                    Err(error) if error.0.contains("Entry) has the wrong") => {}
+                    Err(error) if error.0.contains("is required") => {}
                     Err(error) => assert!(!is_valid, "{error}\n{text}\n{payload:?}"),
                 }
             }
@@ -135,7 +140,8 @@ proptest! {
             0 => (include_str!("proto2.proto").to_owned(), &rules[..]),
             _ => (Model::new(&mut dice).text(), &[][..]),
         };
-        let descriptor = STANDARD.decode(Protobuf::parse(&text, references).unwrap().print(Form::Serialized)).unwrap();
+        let serialized = Protobuf::parse(&text, references).unwrap().print(Form::Serialized);
+        let descriptor = STANDARD.decode(serialized).unwrap();
         for _ in 0..3 {
             let text = String::from_utf8_lossy(&dice.mutate(text.as_bytes())).into_owned();
             for text in [text, base64(&dice.mutate(&descriptor))] {
@@ -148,8 +154,22 @@ proptest! {
     }
 
     #[test]
+    fn never_panics_when_well_known_values_are_mutated(mut dice in dice()) {
+        let schema = with_well_known_types();
+        let json = r#"{"any":{"value":{"a":[null,1.5]},"@type":"t/google.protobuf.Struct"},"nothing":null,
+            "values":[null,{"b":true}],"at":"9999-12-31T23:59:59.5+01:00","blobs":{"-1":"YQ=="},
+            "list":[{"any":{"@type":"t/M","at":"0001-01-01T00:00:00Z","took":"-1.5s","mask":"aB.c,d"}}]}"#;
+        let payload = schema.encode(&[0], json).unwrap();
+        for _ in 0..20 {
+            _ = schema.decode(&[0], &dice.mutate(&payload), 9999);
+            _ = schema.encode(&[0], &String::from_utf8_lossy(&dice.mutate(json.as_bytes())));
+        }
+    }
+
+    #[test]
     fn never_panics_when_input_is_arbitrary(text in "[ -~\\nö]{0,40}", bytes: Vec<u8>) {
-        for text in [format!("option (a) = {{{text}}};"), format!("message M {{{text}"), text, base64(&bytes)] {
+        let option = format!("option (a) = {{{text}}};");
+        for text in [option, format!("message M {{{text}"), text, base64(&bytes)] {
             if let Ok(schema) = Protobuf::parse(&text, &[]) {
                 assert_stable(&schema, &[]);
             }

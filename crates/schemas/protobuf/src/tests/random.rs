@@ -88,7 +88,7 @@ impl Model {
         model
     }
 
-    /// Adds a member. With `replaces`, it removes one, moves one into a oneof, or gives its number to a new one.
+    /// Adds a member. With `replaces`, it removes one, moves one into a oneof, or replaces one.
     pub(super) fn change(&mut self, dice: &mut Dice, replaces: bool) {
         let member = self.member(dice);
         let members = &mut self.messages[dice.below(2)];
