@@ -24,9 +24,9 @@ use crate::{
     version::Version,
 };
 
-/// Maximum bytes of schemas that a request parses and compares. Beyond them, it is refused.
+/// Maximum bytes of schemas that a search, or a check, parses and compares. Beyond them, the request fails.
 const MAX_WORK_BYTES: usize = 32 << 20;
-/// The least bytes that a parse or a comparison counts as. So a request makes at most 4,096 of them.
+/// The least bytes that a parse or a comparison counts as. So a check makes at most 4,096 of them.
 const MIN_WORK_BYTES: usize = 8 << 10;
 
 /// One request while it is decided.

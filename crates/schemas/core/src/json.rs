@@ -15,6 +15,27 @@ pub(crate) fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("each string has a form in JSON")
 }
 
+/// Returns the string that a valid JSON value stands for.
+///
+/// A schema has a quote in every few bytes. serde_json makes several calls for each, which dominated a load.
+pub(crate) fn unquoted(json: &str) -> Option<String> {
+    let mut bytes = json.strip_prefix('"')?.strip_suffix('"')?.as_bytes().to_vec();
+    let mut read = 0;
+    let mut written = 0;
+    while let Some(&byte) = bytes.get(read) {
+        bytes[written] = match (byte, bytes.get(read + 1)) {
+            (b'\\', Some(&escaped @ (b'"' | b'\\'))) => escaped,
+            (b'\\', Some(b'n')) => b'\n',
+            (b'\\', _) => return serde_json::from_str(json).ok(),
+            _ => byte,
+        };
+        read += 1 + usize::from(byte == b'\\');
+        written += 1;
+    }
+    bytes.truncate(written);
+    String::from_utf8(bytes).ok()
+}
+
 /// Returns the array of items that are JSON already.
 pub(crate) fn array(items: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", items.into_iter().collect::<Vec<_>>().join(","))
@@ -25,19 +46,23 @@ pub(crate) struct Object(String);
 
 impl Object {
     pub(crate) fn new() -> Self {
-        Self(String::new())
+        Self(String::with_capacity(128))
     }
 
     /// Adds members that are JSON already, with commas between them.
-    pub(crate) fn members(mut self, members: &dyn Display) -> Self {
+    pub(crate) fn members(mut self, members: &str) -> Self {
         self.0.push(if self.0.is_empty() { '{' } else { ',' });
-        write!(self.0, "{members}").expect("a string takes all");
+        self.0.push_str(members);
         self
     }
 
     /// Adds a number, a boolean, or a value that is JSON already.
-    pub(crate) fn raw(self, name: &str, value: &dyn Display) -> Self {
-        self.members(&format_args!("\"{name}\":{value}"))
+    pub(crate) fn raw(mut self, name: &str, value: &dyn Display) -> Self {
+        self = self.members("\"");
+        self.0.push_str(name);
+        self.0.push_str("\":");
+        write!(self.0, "{value}").expect("a string takes all");
+        self
     }
 
     /// Adds a value that is JSON already, if there is one.
@@ -83,5 +108,20 @@ impl<'a> Members<'a> {
         let members: Vec<_> =
             self.0.iter().map(|(name, value)| format!("{}:{value}", quoted(name))).collect();
         (!members.is_empty()).then(|| members.join(",").into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn unquotes_as_the_library_does(text in "[\"\\\\\nnö]{0,8}\t?", number: u8) {
+            prop_assert_eq!(unquoted(&quoted(&text)), Some(text));
+            prop_assert_eq!(unquoted(&number.to_string()), None);
+        }
     }
 }

@@ -60,20 +60,14 @@ impl State {
             return;
         }
         // Compaction drops the earlier value for an unreadable one, too.
-        let had_version = self.remove(&key);
-        if let Some(value) = value
-            && self.put(&key, timestamp, value).is_none()
-        {
-            self.skipped_records += 1;
-        }
-        let has_version = key.kind == Kind::Schema && self.versions.get(&key.name, key.version).is_some();
-        if had_version {
+        if self.remove(&key) {
             self.spellings.imply(&key);
         }
-        match value {
-            Some(_) => self.spellings.add(key, bytes, has_version),
-            None => self.spellings.remove(key, bytes),
-        }
+        let Some(value) = value else { return self.spellings.remove(key, bytes) };
+        let is_read = self.put(&key, timestamp, value).is_some();
+        self.skipped_records += u64::from(!is_read);
+        let has_version = is_read && key.kind == Kind::Schema && subject::split(&key.name).1 != ID_MARK;
+        self.spellings.add(key, bytes, has_version);
     }
 
     /// Notes that no record before `offset` is left to apply, as after a control batch.

@@ -6,7 +6,7 @@ use crate::{
     Record,
     content::{AVRO, Content},
     contract::Contract,
-    json::{Members, Object},
+    json::{Members, Object, unquoted},
     key::Key,
     subject,
 };
@@ -54,7 +54,7 @@ impl Version {
         let format: Option<String> = value.take("schemaType").ok()?;
         let content = Content::new(
             format.as_deref().unwrap_or(AVRO),
-            value.take("schema").ok()??,
+            unquoted(value.take_raw("schema")?)?,
             value.take("references").ok()?.unwrap_or_default(),
             Contract::stored(&mut value, "metadata", "ruleSet"),
         );

@@ -52,7 +52,7 @@ impl Call<'_> {
         if config.level() == "NONE" {
             return Ok(all);
         }
-        // The search before has not counted alike on all nodes.
+        // The work of an earlier search differs between nodes, and must not change the verdict.
         self.work_left.set(MAX_WORK_BYTES);
         let group = config.group.as_deref().filter(|name| !name.is_empty());
         let own_group = group.and_then(|name| draft.contract.properties().remove(name));

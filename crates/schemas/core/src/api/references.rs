@@ -74,7 +74,10 @@ impl Call<'_> {
     pub(super) fn check_live(&self, context: &str, references: &[Reference]) -> Result<(), Invalid> {
         for reference in references {
             if self.target(context, reference)?.is_deleted {
-                return Err(missing(reference));
+                let Reference { subject, version, .. } = reference;
+                return Err(Invalid(format!(
+                    "The referenced version {version} of subject '{subject:.300}' is soft-deleted."
+                )));
             }
         }
         Ok(())

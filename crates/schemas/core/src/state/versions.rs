@@ -50,8 +50,8 @@ pub(crate) struct Versions {
     contexts: BTreeMap<Arc<str>, Context>,
     /// The number of versions for each GUID, context and id.
     guids: BTreeMap<(Guid, Arc<str>, i32), usize>,
-    /// The number of versions that share each schema.
-    contents: BTreeMap<Arc<Content>, usize>,
+    /// The number of versions that share each schema. With the GUID, a search follows few pointers.
+    contents: BTreeMap<(Guid, Arc<Content>), usize>,
     /// The versions by the subject and number that they reference, and then by their own.
     referrers: BTreeMap<(String, i32, Arc<str>, i32), Arc<Version>>,
     stats: Stats,
@@ -138,8 +138,8 @@ impl Versions {
     /// Adds a version whose id is noted, and whose number is free.
     pub(super) fn insert(&mut self, mut version: Version) {
         debug_assert!(self.get(&version.subject, version.number).is_none());
-        let shared = self.contents.entry(version.content.clone());
-        version.content = shared.key().clone();
+        let shared = self.contents.entry((version.content.guid, version.content.clone()));
+        version.content = shared.key().1.clone();
         if count_up(shared) {
             self.stats.bytes += version.content.bytes();
         }
@@ -171,7 +171,7 @@ impl Versions {
             self.subjects.remove(subject);
             self.stats.bytes -= ENTRY_BYTES + subject.len();
         }
-        if count_down(self.contents.entry(version.content.clone())) {
+        if count_down(self.contents.entry((version.content.guid, version.content.clone()))) {
             self.stats.bytes -= version.content.bytes();
         }
         for reference in &version.content.references {
