@@ -1,0 +1,149 @@
+//! Inputs that are too large for a golden script.
+
+use ottla_schemas_core::{MAX_BODY_BYTES, Response, Settings};
+use serde_json::{Value, json};
+
+use crate::{
+    log::{Node, json, settings},
+    size::sized,
+};
+
+fn fixed(name: &str, size: usize) -> String {
+    format!(r#"{{"type":"fixed","name":"{name}","size":{size}}}"#)
+}
+
+fn documented(bytes: usize) -> String {
+    format!(r#"{{"type":"record","name":"R","doc":"{}","fields":[]}}"#, "x".repeat(bytes))
+}
+
+fn reference(name: &str) -> Value {
+    json!({"name": name, "subject": name, "version": 1})
+}
+
+/// Stores a version as another registry would, without any check.
+fn store(node: &mut Node, subject: &str, version: usize, schema: &str, references: &[Value]) {
+    let key = format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":{version},"magic":1}}"#);
+    let value = json!({"id": node.log.end + 1, "schema": schema, "references": references});
+    node.put(key, Some(&value.to_string()));
+}
+
+fn register(node: &mut Node, subject: &str, schema: &str, references: &[Value]) -> Response {
+    let body = json!({"schema": schema, "references": references}).to_string();
+    node.send("POST", &format!("/subjects/{subject}/versions"), &body)
+}
+
+#[track_caller]
+fn assert_error(response: &Response, code: u32, words: &str) {
+    assert!(
+        json(&response.body)["error_code"] == code && response.body.contains(words),
+        "{:.500}",
+        response.body
+    );
+}
+
+#[test]
+fn refuses_request_when_it_is_too_large() {
+    let node = &mut Node::new(settings());
+    assert_error(&node.send("POST", "/subjects/a", &" ".repeat(MAX_BODY_BYTES + 1)), 413, "2 MiB");
+    assert_error(&register(node, "a", &documented(1 << 20), &[]), 42209, "1 MiB");
+    assert_error(&register(node, "a", &documented(1_045_000), &[]), 42209, "bytes in the topic");
+    assert_error(&register(node, &"a".repeat(1025), "\"int\"", &[]), 42208, "1024 bytes");
+    let metadata = json!({"schema": "\"int\"", "metadata": {"properties": {"k": "v".repeat(65_536)}}});
+    assert_error(&node.send("POST", "/subjects/a/versions", &metadata.to_string()), 42201, "64 KiB");
+    let deep = format!(r#"{{"ruleSet":{}1{}}}"#, r#"{"a":"#.repeat(10_000), "}".repeat(10_000));
+    assert_error(&node.send("POST", "/subjects/a/versions", &deep), 42210, "ruleSet");
+    assert_eq!(node.log.end, 0);
+}
+
+#[test]
+fn refuses_references_when_they_exceed_a_limit() {
+    let node = &mut Node::new(settings());
+    store(node, "D0", 1, &fixed("D0", 1), &[]);
+    // Each level has two ways down, so a walk without memory would take 2^50 steps.
+    for level in 1..=50 {
+        let name = format!("D{level}");
+        store(node, &name, 1, &fixed(&name, 1), &vec![reference(&format!("D{}", level - 1)); 2]);
+    }
+    assert_eq!(register(node, "a", "\"D49\"", &[reference("D49")]).status, 200);
+    assert_error(&register(node, "b", "\"D50\"", &[reference("D50")]), 42201, "50 levels");
+    assert_error(&register(node, "b", "\"D0\"", &vec![reference("D0"); 201]), 42201, "200 direct");
+
+    store(node, "Wide", 1, &fixed("Wide", 1), &vec![reference("D0"); 5000]);
+    assert_error(&register(node, "b", "\"Wide\"", &[reference("Wide")]), 42201, "5000 direct and indirect");
+
+    store(node, "large", 1, &documented(100_000), &[]);
+    let names: Vec<_> =
+        (0..50).map(|at| json!({"name": at.to_string(), "subject": "large", "version": 1})).collect();
+    assert_error(&register(node, "b", "\"int\"", &names), 42201, "4194304 bytes");
+
+    store(node, "X", 1, &fixed("X", 1), &[reference("Y")]);
+    store(node, "Y", 1, &fixed("Y", 1), &[reference("X")]);
+    assert_error(&register(node, "b", "\"X\"", &[reference("X")]), 42201, "back to itself");
+}
+
+#[test]
+fn limits_work_and_cache_when_a_subject_has_many_versions() {
+    let node = &mut Node::new(settings());
+    for version in 1..=4500 {
+        store(node, "a", version, &format!(r#"{{"type":"int","n":{version}}}"#), &[]);
+    }
+    node.send("PUT", "/config/a", r#"{"compatibility":"BACKWARD_TRANSITIVE"}"#);
+    assert_error(&register(node, "a", "\"long\"", &[]), 50002, "Try again");
+    assert_error(&register(node, "a", "\"long\"", &[]), 40901, "too much work");
+    node.send("PUT", "/config/a", r#"{"compatibility":"BACKWARD"}"#);
+    assert_eq!(json(register(node, "a", "\"long\"", &[]).body)["version"], 4501);
+    assert!((1..=settings().max_cache_bytes).contains(&node.registry.cache_bytes()));
+}
+
+#[test]
+fn deletes_in_parts_when_tombstones_exceed_a_batch() {
+    let node = &mut Node::new(settings());
+    let subject = "s".repeat(1000);
+    for version in 1..=1000 {
+        store(node, &subject, version, "\"int\"", &[]);
+    }
+    assert_eq!(node.send("DELETE", &format!("/subjects/{subject}"), "").status, 200);
+    assert_eq!(node.send("DELETE", &format!("/subjects/{subject}?permanent=true"), "").status, 200);
+    node.log.compact(node.log.end, node.log.end);
+    assert_eq!(node.log.records.len(), 1, "only the mark is left");
+    assert_eq!(node.registry.stats(), node.log.load().stats());
+    assert!(json(register(node, "a", "\"int\"", &[]).body)["id"].as_i64() > Some(1000));
+}
+
+#[test]
+fn refuses_additions_when_the_registry_is_full() {
+    let node = &mut Node::new(Settings { max_state_bytes: 15_000, ..settings() });
+    assert_eq!(register(node, "a", &documented(10_000), &[]).status, 200);
+    assert_error(&register(node, "b", &documented(10_001), &[]), 42205, "limit of 15000 bytes");
+    assert_eq!(register(node, "a", &documented(10_000), &[]).status, 200);
+    node.send("DELETE", "/subjects/a", "");
+    node.send("DELETE", "/subjects/a?permanent=true", "");
+    assert_eq!(register(node, "b", &documented(10_001), &[]).status, 200);
+}
+
+#[test]
+fn moves_ids_in_one_batch_when_contexts_are_at_their_limit() {
+    let node = &mut Node::new(settings());
+    for context in 0..1000 {
+        store(node, &format!(":.{context:0>254}:a"), 1, "\"int\"", &[]);
+    }
+    assert_error(&register(node, ":.more:a", "\"int\"", &[]), 42205, "1000 contexts");
+    node.commit(node.registry.move_ids_ahead(1_000_000));
+}
+
+#[test]
+fn shares_texts_and_lists_all_when_many_versions_are_loaded() {
+    let node = &mut Node::new(settings());
+    let count = sized(2_000, 100_000);
+    for subject in 0..count {
+        store(node, &format!("s{subject:06}"), 1, &documented(1000 + subject % 10), &[]);
+    }
+    let stats = node.registry.stats();
+    assert_eq!((stats.subjects, stats.versions, stats.ids), (count, count, count));
+    assert!(stats.bytes < count * 600, "{stats:?}");
+    assert_eq!(node.registry.cache_bytes(), 0, "a load parses no schema");
+    let expected: Vec<_> = (0..count).map(|subject| format!("s{subject:06}")).collect();
+    assert_eq!(json(node.send("GET", "/subjects", "").body), json!(expected));
+    let page = node.send("GET", "/subjects?subjectPrefix=s001&offset=250&limit=300", "");
+    assert_eq!(json(page.body), json!(expected[1250..1550]));
+}

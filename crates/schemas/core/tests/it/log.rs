@@ -1,0 +1,163 @@
+//! A model of the topic with Kafka's compaction, and a node that writes to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_schemas_core::{
+    AllRights, Append, Decision, MAX_APPEND_BYTES, Record, Registry, Request, Response, Rights, Settings,
+    State,
+};
+use serde_json::Value;
+
+pub(crate) fn settings() -> Settings {
+    Settings {
+        cluster_id: "cluster-1".into(),
+        version: "1.2.3".into(),
+        max_state_bytes: 1 << 30,
+        max_cache_bytes: 1 << 20,
+    }
+}
+
+/// Returns the request for a path that may have a query.
+pub(crate) fn request(method: &str, target: &str, body: &str) -> Result<Request, Response> {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    Request::new(method, path, query, body.into())
+}
+
+pub(crate) fn json(text: impl AsRef<[u8]>) -> Value {
+    serde_json::from_slice(text.as_ref()).expect("JSON")
+}
+
+/// Returns the response to a request that writes nothing.
+pub(crate) fn read(registry: &Registry, target: &str) -> Response {
+    match request("GET", target, "").map(|request| registry.decide(&request, &AllRights)) {
+        Ok(Decision::Respond(response)) | Err(response) => response,
+        Ok(Decision::Append(append)) => panic!("a read writes: {append:?}"),
+    }
+}
+
+/// The records by offset. A record's timestamp is 1000 plus its offset.
+#[derive(Clone, Default)]
+pub(crate) struct Log {
+    pub(crate) records: BTreeMap<i64, Record>,
+    pub(crate) end: i64,
+}
+
+impl Log {
+    pub(crate) fn push(&mut self, record: Record) {
+        self.records.insert(self.end, record);
+        self.end += 1;
+    }
+
+    /// Keeps only the last record of each key before `end`, and no tombstone before `horizon`.
+    pub(crate) fn compact(&mut self, end: i64, horizon: i64) {
+        let last: BTreeMap<_, _> = self.records.range(..end).map(|(at, it)| (it.key.clone(), *at)).collect();
+        self.records.retain(|&offset, record| {
+            offset >= end || (last[&record.key] == offset && (record.value.is_some() || offset >= horizon))
+        });
+    }
+
+    pub(crate) fn load(&self) -> State {
+        let mut state = State::default();
+        for (&offset, record) in &self.records {
+            state.apply(offset, 1000 + offset, Some(&record.key), record.value.as_deref());
+        }
+        state.advance_to(self.end);
+        state
+    }
+
+    /// Applies the records from the registry's end up to `end`, even across gaps.
+    pub(crate) fn feed(&self, registry: &Registry, end: i64) {
+        for (&offset, record) in self.records.range(registry.end_offset()..end) {
+            registry.apply(offset, 1000 + offset, Some(&record.key), record.value.as_deref());
+        }
+        registry.advance_to(end);
+    }
+
+    /// Returns all that a registry shows of the subjects in this log, and the next id of each context.
+    pub(crate) fn view(&self, registry: &Registry) -> Vec<String> {
+        let keys = self.records.values().filter_map(|it| serde_json::from_slice::<Value>(&it.key).ok());
+        let subjects: BTreeSet<_> = keys.filter_map(|key| key["subject"].as_str().map(encode)).collect();
+        let mut targets = vec!["/schemas?deleted=true".to_owned(), "/contexts".into()];
+        for subject in subjects.iter().map(String::as_str).chain([""]) {
+            targets.extend([format!("/config/{subject}"), format!("/mode/{subject}")]);
+        }
+        let mut view: Vec<_> = targets.iter().map(|it| format!("{it} {}", read(registry, it).body)).collect();
+        // The marks show the highest id of each context.
+        let marks = registry.move_ids_ahead(1).records.into_iter().filter_map(|mark| mark.value).map(json);
+        view.extend(
+            marks.filter(|mark| mark["id"] != 1).map(|mark| format!("{} {}", mark["subject"], mark["id"])),
+        );
+        view
+    }
+}
+
+fn encode(subject: &str) -> String {
+    subject.bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
+/// A registry that is the only writer of its log.
+pub(crate) struct Node {
+    pub(crate) log: Log,
+    pub(crate) registry: Registry,
+    /// The appends so far.
+    pub(crate) appends: Vec<Append>,
+}
+
+impl Node {
+    pub(crate) fn new(settings: Settings) -> Self {
+        Self { log: Log::default(), registry: Registry::new(settings, State::default()), appends: Vec::new() }
+    }
+
+    /// Appends a record of another registry.
+    pub(crate) fn put(&mut self, key: impl Into<Vec<u8>>, value: Option<&str>) {
+        self.log.push(Record { key: key.into(), value: value.map(Vec::from) });
+        self.log.feed(&self.registry, self.log.end);
+    }
+
+    pub(crate) fn commit(&mut self, append: Append) {
+        assert_eq!(append.expected_offset, self.log.end);
+        assert!(!append.records.is_empty() && !append.audit.contains('\n'));
+        let bytes = append.records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, Vec::len));
+        assert!(bytes.sum::<usize>() <= MAX_APPEND_BYTES);
+        append.records.iter().for_each(|record| self.log.push(record.clone()));
+        self.log.feed(&self.registry, self.log.end);
+        self.appends.push(append);
+    }
+
+    pub(crate) fn keep_up(&mut self) {
+        while let Some(append) = self.registry.upkeep() {
+            self.commit(append);
+        }
+    }
+
+    /// Serves a request as the driver does. The light path must agree with the heavy one.
+    pub(crate) fn serve(&mut self, request: &Request, rights: &dyn Rights) -> Response {
+        let quick = self.registry.answer_quickly(request, rights);
+        let response = loop {
+            match self.registry.decide(request, rights) {
+                Decision::Respond(response) => break response,
+                Decision::Append(append) => {
+                    assert!(request.may_write());
+                    self.commit(append.clone());
+                    if let Some(response) = append.response {
+                        break response;
+                    }
+                }
+            }
+        };
+        assert!(quick.is_none_or(|quick| quick == response));
+        response
+    }
+
+    pub(crate) fn send(&mut self, method: &str, target: &str, body: &str) -> Response {
+        request(method, target, body).map_or_else(|error| error, |request| self.serve(&request, &AllRights))
+    }
+
+    /// Checks that a load shows the same after a compaction up to `end`.
+    pub(crate) fn check_compaction(&self, end: i64, horizon: i64) {
+        let mut compacted = self.log.clone();
+        compacted.compact(end, horizon);
+        let loaded = Registry::new(settings(), compacted.load());
+        assert_eq!(self.log.view(&loaded), self.log.view(&self.registry), "compacted up to {end}");
+    }
+}

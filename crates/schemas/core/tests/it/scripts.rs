@@ -1,0 +1,117 @@
+//! Golden scripts of the API. Each command is a literal line:
+//!
+//! - `METHOD PATH [BODY]` sends a request. A text between backticks becomes a JSON string.
+//! - `RECORD KEY [=> VALUE]` appends a record of another registry.
+//! - `USER [OPERATION:TOPIC ...]` sets the rights. `USER all` has all, and the topic `!` is the cluster.
+//! - `COMPACT` compacts the whole log, drops its tombstones, and loads it anew.
+//! - `UPKEEP` and `MOVE DISTANCE` append the registry's own records.
+//! - `SKIPPED` prints the number of skipped records.
+//!
+//! The tag `quiet` prints nothing, and requires success. `how` prints the needs of a request.
+//! After each block, a compacted log must load to the same state.
+
+use std::{error::Error, fmt::Write as _, path::Path};
+
+use goldenscript::{Block, Command, Context, Runner};
+use ottla_schemas_core::{Operation, Resource};
+use serde_json::Value;
+use test_each_file::test_each_path;
+
+use crate::log::{Node, request, settings};
+
+test_each_path! { in "crates/schemas/core/tests/golden" => run }
+
+fn run(path: &Path) {
+    let mut script = Script { node: Node::new(settings()), rights: "all".into() };
+    goldenscript::run(&mut script, path).expect("golden script");
+}
+
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+struct Line(String);
+
+impl TryFrom<&Command> for Line {
+    type Error = Box<dyn Error>;
+
+    fn try_from(command: &Command) -> Outcome<Self> {
+        let parts = command.name.split('`').enumerate();
+        let quote =
+            |(at, part): (usize, &str)| if at % 2 == 1 { Value::from(part).to_string() } else { part.into() };
+        Ok(Self(parts.map(quote).collect()))
+    }
+}
+
+struct Script {
+    node: Node,
+    rights: String,
+}
+
+impl Script {
+    fn send(&mut self, method: &str, rest: &str, context: &Context) -> Outcome<String> {
+        let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let rights = |operation: Operation, resource: Resource<'_>| {
+            let name = if let Resource::Topic(topic) = resource { topic } else { "!" };
+            self.rights.split(' ').any(|right| right == "all" || right == format!("{operation:?}:{name}"))
+        };
+        let mut out = String::new();
+        let response = match request(method, target, body) {
+            Ok(request) => {
+                if context.tags.contains("how") {
+                    let is_light = self.node.registry.answer_quickly(&request, &rights).is_some();
+                    let need =
+                        if is_light { "light".into() } else { format!("catch up: {:?}", request.catch_up()) };
+                    return Ok(format!("{}: {need}", request.name()));
+                }
+                self.node.serve(&request, &rights)
+            }
+            Err(response) => response,
+        };
+        if context.tags.contains("quiet") && response.status != 200 {
+            return Err(response.body.into());
+        }
+        write!(out, "{} {}", response.status, response.body.replace('\n', "\\n"))?;
+        Ok(out.trim_end().into())
+    }
+}
+
+impl Runner for Script {
+    type Command = Line;
+
+    fn run(&mut self, Line(line): &Line, context: &Context) -> Outcome<String> {
+        let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
+        let node = &mut self.node;
+        let mut response = String::new();
+        match verb {
+            "USER" => self.rights = rest.into(),
+            "RECORD" => match rest.split_once(" => ") {
+                Some((key, value)) => node.put(key, Some(value)),
+                None => node.put(rest, None),
+            },
+            "COMPACT" => {
+                node.log.compact(node.log.end, node.log.end);
+                node.registry.replace(node.log.load());
+            }
+            "UPKEEP" => node.keep_up(),
+            "MOVE" => node.commit(node.registry.move_ids_ahead(rest.parse()?)),
+            "SKIPPED" => response = node.registry.stats().skipped_records.to_string(),
+            method => response = self.send(method, rest, context)?,
+        }
+        let mut out = String::new();
+        for append in self.node.appends.drain(..) {
+            writeln!(out, "audit: {}", append.audit)?;
+            for record in &append.records {
+                let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or(b"tombstone"));
+                writeln!(out, "  {} => {value}", String::from_utf8_lossy(&record.key))?;
+            }
+            append.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
+        }
+        Ok(if context.tags.contains("quiet") { String::new() } else { out + &response })
+    }
+
+    fn end_block(&mut self, _: &Block) -> Outcome<String> {
+        if self.node.registry.upkeep().is_none() {
+            self.node.check_compaction(self.node.log.end, self.node.log.end);
+        }
+        Ok(String::new())
+    }
+}
