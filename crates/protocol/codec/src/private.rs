@@ -1,10 +1,11 @@
-//! Ottla's own messages: those of raft, over the controller listener, and those of the console.
+//! Ottla's own messages: those of raft, of the console and of the schema registry.
 //!
 //! The API keys of these messages start at 30,000, and ApiVersions lists them only to Ottla's own software.
 //! Releases before 0.2.0 serve version 0 of the keys below [`OTTLA_NETWORK`] without listing them.
 
 pub(crate) mod console;
 pub(crate) mod network;
+pub(crate) mod schemas;
 pub(crate) mod undelete;
 
 use std::collections::BTreeMap;
@@ -28,15 +29,19 @@ pub const OTTLA_RAFT: i16 = 30_000;
 /// is never sent to Kafka, which would log an error and close the connection.
 pub const OTTLA_NETWORK: i16 = 30_003;
 
+/// The API with which a schema registry reads and writes its topic.
+const OTTLA_SCHEMAS: i16 = 30_004;
+
 /// Tag of an empty field in `AlterPartitionReassignments`. With it, the controller refuses a cancellation
 /// that changes the replication factor, or leaves fewer than `min.insync.replicas`. Kafka ignores it.
 pub const SAFE_CANCEL_TAG: i32 = 10_000;
 
-static APIS: [Api; 4] = [
+static APIS: [Api; 5] = [
     private(OTTLA_RAFT, "OttlaRaft", false, true),
     private(OTTLA_RAFT + 1, "OttlaActAs", true, false),
     private(OTTLA_RAFT + 2, "OttlaReport", true, true),
     private(OTTLA_NETWORK, "OttlaNetwork", true, true),
+    private(OTTLA_SCHEMAS, "OttlaSchemas", true, false),
 ];
 
 const fn private(key: i16, name: &'static str, broker: bool, controller: bool) -> Api {
@@ -69,13 +74,17 @@ static REQUEST: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root:
 static RESPONSE: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &RAFT_RESPONSE };
 
 pub(crate) fn request_shape(key: i16) -> Option<&'static MessageShape> {
-    [&REQUEST, &console::ACT_AS, &console::REPORT, &network::REQUEST]
+    [&REQUEST, &console::ACT_AS, &console::REPORT, &network::REQUEST, &schemas::REQUEST]
         .get(APIS.iter().position(|api| api.key == key)?)
         .copied()
 }
 
 pub(crate) fn response_shape(key: i16) -> Option<&'static MessageShape> {
-    by_key(key).map(|_| if key == OTTLA_RAFT { &RESPONSE } else { &console::RESPONSE })
+    by_key(key).map(|_| match key {
+        OTTLA_RAFT => &RESPONSE,
+        OTTLA_SCHEMAS => &schemas::RESPONSE,
+        _ => &console::RESPONSE,
+    })
 }
 
 /// An address where the sender listens for other controllers.

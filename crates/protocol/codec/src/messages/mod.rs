@@ -10,5 +10,6 @@ pub use crate::{
         OttlaRaftEndpoint, OttlaRaftRequest, OttlaRaftResponse,
         console::{OttlaActAsRequest, OttlaConsoleResponse, OttlaReportRequest},
         network::OttlaNetworkRequest,
+        schemas::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction},
     },
 };

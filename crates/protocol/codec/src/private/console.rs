@@ -140,7 +140,10 @@ mod tests {
     use std::fmt::Debug;
 
     use super::*;
-    use crate::{Encodable, Request, decode, messages::OttlaNetworkRequest};
+    use crate::{
+        Encodable, Request, decode,
+        messages::{OttlaNetworkRequest, OttlaSchemasRequest, SchemasAction},
+    };
 
     fn round_trip<R: Request + PartialEq + Debug>(request: &R) {
         let mut bytes = Vec::new();
@@ -162,5 +165,7 @@ mod tests {
         round_trip(&OttlaReportRequest { parts: -1, ..Default::default() });
         round_trip(&OttlaNetworkRequest { node_id: Some(0), clock_origin: Some(-7) });
         round_trip(&OttlaNetworkRequest::default());
+        let action = SchemasAction::Append;
+        round_trip(&OttlaSchemasRequest { action, offset: 7, batch: "b".into(), ..Default::default() });
     }
 }
