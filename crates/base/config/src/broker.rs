@@ -19,6 +19,7 @@ use crate::{
     remote::RemoteConfig,
     rule::Rule,
     sasl::SaslConfig,
+    schema_registry::SchemaRegistryConfig,
     settings::{Layers, Overrides, Settings},
     topic::TopicConfig,
     value::Value,
@@ -60,6 +61,8 @@ fields! {
         balance: BalanceConfig = { BalanceConfig::read(from) };
         /// `ottla.console.*`.
         console: ConsoleConfig = { ConsoleConfig::read(from) };
+        /// `ottla.schema.registry.*`.
+        schema_registry: SchemaRegistryConfig = { SchemaRegistryConfig::read(from) };
         /// Tiered storage.
         remote: RemoteConfig = { RemoteConfig::read(from) };
         /// `socket.*`, timeouts and memory for requests.

@@ -76,6 +76,7 @@ pub struct MemoryBudget {
     pub total: MemoryLimit,
     parts: [usize; MemoryPart::ALL.len()],
     is_tiered: bool,
+    has_registry: bool,
 }
 
 impl MemoryBudget {
@@ -98,7 +99,8 @@ impl MemoryBudget {
             let responses = &mut parts[MemoryPart::Responses as usize];
             *responses = requests.saturating_mul(2).min(*responses);
         }
-        Self { total, parts, is_tiered: layers.flag(remote::SWITCH) }
+        let has_registry = layers.text("ottla.schema.registry.address").is_some_and(|it| !it.is_empty());
+        Self { total, parts, is_tiered: layers.flag(remote::SWITCH), has_registry }
     }
 
     /// Returns the limit of a part in bytes, for the whole process.
@@ -106,10 +108,12 @@ impl MemoryBudget {
         self.parts[part as usize]
     }
 
-    /// Returns the parts with their limits in bytes. Omits those of tiered storage if it is off.
+    /// Returns the parts with their limits in bytes. Omits those of features that are off.
     pub fn parts(&self) -> impl Iterator<Item = (MemoryPart, usize)> {
-        let is_used = |part: &MemoryPart| {
-            self.is_tiered || !matches!(part, MemoryPart::RemoteCache | MemoryPart::RemoteIndexes)
+        let is_used = |part: &MemoryPart| match part {
+            MemoryPart::RemoteCache | MemoryPart::RemoteIndexes => self.is_tiered,
+            MemoryPart::Schemas => self.has_registry,
+            _ => true,
         };
         MemoryPart::ALL.into_iter().filter(is_used).map(|part| (part, self.of(part)))
     }

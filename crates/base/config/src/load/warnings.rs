@@ -6,6 +6,7 @@ use crate::{
     key::{Scope, Status},
     placeholders,
     remote::{self, PlugInKey},
+    schema_registry::SchemaRegistryConfig,
     settings::{Origin, Setting, Settings, default_of},
     table,
     value::Value,
@@ -31,7 +32,9 @@ fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
     let open = config.listeners.listeners.iter().map(|listener| &listener.endpoint.name);
     // A broker connects to controllers with the settings of their listener.
     let of_kafka = open.chain(&config.listeners.controllers).map(String::as_str);
-    let mut listeners = of_kafka.chain(config.console.has_tls.then_some(ConsoleConfig::LISTENER));
+    let console = config.console.has_tls.then_some(ConsoleConfig::LISTENER);
+    let registry = config.schema_registry.has_tls.then_some(SchemaRegistryConfig::LISTENER);
+    let mut listeners = of_kafka.chain(console).chain(registry);
     if !listeners.any(|listener| rest.starts_with(&format!("{}.", listener.to_lowercase()))) {
         return Some(format!("{name} has no effect: its prefix matches no listener of this node"));
     }

@@ -46,6 +46,8 @@ pub enum MemoryPart {
     RemoteCache,
     /// Tiered storage: the cache of remote indexes.
     RemoteIndexes,
+    /// The schema registry: its copy of the schemas, and its requests and responses.
+    Schemas,
 }
 
 /// The rule for the size of a part. Floor and cap are in bytes.
@@ -58,7 +60,7 @@ pub(super) struct Size {
 
 impl MemoryPart {
     /// All parts, in the order of their declaration.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Requests,
         Self::Responses,
         Self::BufferPools,
@@ -78,6 +80,7 @@ impl MemoryPart {
         Self::Console,
         Self::RemoteCache,
         Self::RemoteIndexes,
+        Self::Schemas,
     ];
 
     /// Returns the name of the part in the log and in metrics.
@@ -102,6 +105,7 @@ impl MemoryPart {
             Self::Console => "console",
             Self::RemoteCache => "remote_cache",
             Self::RemoteIndexes => "remote_indexes",
+            Self::Schemas => "schemas",
         }
     }
 
@@ -139,6 +143,7 @@ impl MemoryPart {
             Self::Console => (3, 2, Some(64)),
             Self::RemoteCache => (10, 8, Some(256)),
             Self::RemoteIndexes => (2, 1, Some(1024)),
+            Self::Schemas => (6, 3, None),
         };
         Size { shares, floor: floor_mib * MIB, cap: cap_mib.map(|cap| cap * MIB) }
     }

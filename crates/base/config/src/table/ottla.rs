@@ -70,6 +70,12 @@ keys! { OTTLA: Broker;
         "Tiered: settings of the store as name=value,name=value, such as endpoint, region, access_key_id and secret_access_key."
     done "ottla.remote.storage.url": String = null, Any, High, ReadOnly;
         "Turns tiered storage on, and names its store: s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory."
+    done "ottla.schema.registry.address": String = "", Any, High, ReadOnly;
+        "Turns the schema registry of a broker on, and names its host and port, such as 0.0.0.0:8081. Clients can then no longer write to _schemas."
+    done "ottla.schema.registry.login.listener": String = "", Any, Low, ReadOnly;
+        "Schema registry: the listener whose logins it accepts. If that one has no logins, the registry has none. Empty stands for the listeners for clients."
+    done "ottla.schema.registry.ssl.enable": Boolean = "false", Any, Medium, ReadOnly;
+        "Schema registry: uses TLS, with the ssl.* keys. Keys with the prefix listener.name.registry. override them."
     done "ottla.ssl.crl.location": List = "", Any, Medium, PerBroker;
         "Files with certificate revocation lists, in PEM or DER. Clients and nodes are refused if a certificate is revoked, or if a CA has no current list."
     done "ottla.ssl.kernel.enable": Boolean = "true", Any, Low, ReadOnly;

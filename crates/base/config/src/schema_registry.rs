@@ -1,0 +1,34 @@
+//! The typed configuration of the schema registry.
+
+use crate::{fields::fields, reader::Reader};
+
+fields! {
+    /// `ottla.schema.registry.*`.
+    SchemaRegistryConfig(from: Reader<'_>) {
+        /// Host and port. `None` if this node has no registry. Only brokers have one.
+        address: Option<String> = {
+            if from.has_role("broker") { text(from, "ottla.schema.registry.address") } else { None }
+        };
+        has_tls: bool = "ottla.schema.registry.ssl.enable";
+        /// `ottla.schema.registry.login.listener`.
+        login_listener: Option<String> = { text(from, "ottla.schema.registry.login.listener") };
+    }
+}
+
+impl SchemaRegistryConfig {
+    /// The name in the prefix of the registry's own TLS settings, as if it were a listener.
+    pub const LISTENER: &str = "REGISTRY";
+    /// The topic with the schemas.
+    pub const TOPIC: &str = "_schemas";
+    /// The group in which the instances of Confluent's registry and of Karapace elect their writer.
+    pub const GROUP: &str = "schema-registry";
+
+    /// True if this node serves the registry.
+    pub fn is_on(&self) -> bool {
+        self.address.is_some()
+    }
+}
+
+fn text(from: &Reader<'_>, key: &str) -> Option<String> {
+    from.layers.text(key).filter(|text| !text.is_empty())
+}
