@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_config::{AcksAllFsync, Creator, TopicConfig};
+use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig};
 use ottla_net::blocking::Computations;
 use ottla_records::{
     BatchHeader, ProduceRules, Validated, check_produce, compression,
@@ -259,7 +259,7 @@ impl Replica {
                         |log: &mut Log| self.write(log, &validated, (base_offset, leader_epoch), options);
                     Self::beside_readers(owned, write)
                         .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
-                    if self.is_catalog() {
+                    if self.syncs_at_once() {
                         // Readers must not see the record before this sync. A failure is reported below.
                         owned.owes_sync = true;
                         let _ = self.sync_if_due(owned, &settings, 0, now);
@@ -376,10 +376,15 @@ impl Replica {
         Ticket(Some(pending))
     }
 
-    /// True for a partition of `__remote_log_metadata`. Brokers delete segments because of its records, so
-    /// each replica syncs them at once, whatever `ottla.acks.all.fsync` says.
-    pub(crate) fn is_catalog(&self) -> bool {
+    /// True for a partition of `__remote_log_metadata`.
+    fn is_catalog(&self) -> bool {
         &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC
+    }
+
+    /// True if each replica syncs records at once, whatever `ottla.acks.all.fsync` says. Brokers delete
+    /// segments because of the catalog's records. The id of a lost schema would later name another one.
+    pub(crate) fn syncs_at_once(&self) -> bool {
+        self.is_catalog() || &*self.name.topic == SchemaRegistryConfig::TOPIC
     }
 
     /// Syncs the log as `flush.messages` and `flush.ms` require: the number of unsynced records, and their

@@ -210,7 +210,7 @@ impl Replica {
     ) -> Option<()> {
         // That Fetch can complete a reassignment, and Kafka's controllers wait for no other sync.
         let may_join = owned.is_newcomer && owned.partition.log_end() >= sent.high_watermark;
-        owned.owes_sync |= may_join || self.is_catalog();
+        owned.owes_sync |= may_join || self.syncs_at_once();
         if owned.is_newcomer && !may_join && self.place().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
             drop(self.sync_ticket());
         }

@@ -69,7 +69,7 @@ impl Hosting {
         let clock = Arc::clone(&registry.clock);
         let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
         replica.store_aborted();
-        if replica.is_catalog() || assigned.newcomers().any(|node| node == registry.node) {
+        if replica.syncs_at_once() || assigned.newcomers().any(|node| node == registry.node) {
             // The last process may have been killed between a write and its sync.
             replica.with(|owned| owned.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
         }
