@@ -4,6 +4,7 @@
 //!
 //! A listener for users is a [`Site`]. Its [`Gate`] checks host names and logins (ADR 0065).
 
+mod authorization;
 mod gate;
 mod guesses;
 mod lines;
@@ -18,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+pub use authorization::remembering;
 use axum::{Router, body::Body, http::StatusCode, middleware::map_request};
 pub use gate::{CheckPassword, Gate, Login, LoginError};
 use hyper::{
@@ -38,7 +40,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::{Notify, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_rustls::{TlsAcceptor, rustls::pki_types::CertificateDer};
 use tracing::{debug, warn};
@@ -52,6 +54,32 @@ const MAX_HEAD: usize = 64 << 10;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time from the head of a request to the end of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longest time between two requests of a program. Most clients close their idle connections
+/// earlier, so their requests do not meet a closing one.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for which a program's connection keeps its user. Then the credentials are checked again.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// The limits in which listeners differ.
+#[derive(Clone, Copy)]
+struct Rules {
+    connections: usize,
+    head_timeout: Duration,
+    /// Longest time from the head of a request to that of the next.
+    request_timeout: Duration,
+    recheck: Duration,
+    allows_half_close: bool,
+}
+
+/// The rules for few visitors.
+const STRICT: Rules = Rules {
+    connections: MAX_CONNECTIONS,
+    head_timeout: HEAD_TIMEOUT,
+    request_timeout: RESPONSE_TIMEOUT,
+    recheck: Duration::ZERO,
+    allows_half_close: true,
+};
 
 /// The client of a request. Handlers find it in the request's extensions.
 #[derive(Clone, Debug)]
@@ -85,7 +113,25 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// Starts a service with this name that accepts connections.
 pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router) -> Task {
     // Simple health checks close their half of the connection after the request.
-    Task::start(name, serve(listener, tls, routes, true))
+    Task::start(name, serve(listener, tls, routes, STRICT))
+}
+
+/// Starts a service for many programs, which keep their connections open. Its routes call [`Gate::user_of`].
+pub fn start_api(
+    name: &'static str,
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
+    routes: Router,
+    max_connections: usize,
+) -> Task {
+    let rules = Rules {
+        connections: max_connections,
+        head_timeout: IDLE_TIMEOUT,
+        request_timeout: IDLE_TIMEOUT,
+        recheck: RECHECK,
+        ..STRICT
+    };
+    Task::start(name, serve(listener, tls, routes, rules))
 }
 
 /// Starts the service of a [`Site`]. It refuses requests with unknown host names, and reports each to
@@ -106,10 +152,11 @@ pub fn start_site(
         let why = format!("The {name} does not know this host name. Add it to ottla.{name}.host.names.");
         ready(Err((StatusCode::FORBIDDEN, why)))
     };
-    Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), false))
+    let rules = Rules { allows_half_close: false, ..STRICT };
+    Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), rules))
 }
 
-async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, allows_half_close: bool) {
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rules: Rules) {
     let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
@@ -120,27 +167,29 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, all
                 continue;
             }
         };
-        make_room(&mut open);
+        make_room(&mut open, rules.connections);
         let machine = Some(guesses::machine(address.ip()));
         let connection = Arc::new(Connection { machine, ..Connection::default() });
         let tls = tls.clone();
         let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
         spawn_job(async move {
-            let served = pin!(converse(stream, address, tls, routes, allows_half_close, &connection));
+            let served = pin!(converse(stream, address, tls, routes, rules, &connection));
             tokio::select! {
                 biased;
                 () = connection.evicted.notified() => {}
-                () = overdue(connection.asked.subscribe()) => {}
+                () = overdue(connection.asked.subscribe(), rules.request_timeout) => {}
                 Err(why) = served => debug!("Closing the HTTP connection of {address}: {why}"),
             }
         });
     }
 }
 
-fn make_room(open: &mut VecDeque<Weak<Connection>>) {
-    open.retain(|connection| connection.strong_count() > 0);
-    if open.len() < MAX_CONNECTIONS {
+fn make_room(open: &mut VecDeque<Weak<Connection>>, limit: usize) {
+    if open.len() >= limit {
+        open.retain(|connection| connection.strong_count() > 0);
+    }
+    if open.len() < limit {
         return;
     }
     let mut chosen: Vec<_> =
@@ -163,8 +212,8 @@ fn keep_most_frequent<T>(items: &mut Vec<T>, address: impl Fn(&T) -> Option<IpAd
 }
 
 /// Ends when the last request is too old. A client may not read its response.
-async fn overdue(mut asked: watch::Receiver<bool>) {
-    while let Ok(Ok(())) = timeout(RESPONSE_TIMEOUT, asked.changed()).await {}
+async fn overdue(mut asked: watch::Receiver<bool>, limit: Duration) {
+    while let Ok(Ok(())) = timeout(limit, asked.changed()).await {}
 }
 
 /// Serves the requests of a connection. Returns the reason for its end.
@@ -173,7 +222,7 @@ async fn converse(
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     routes: Router,
-    allows_half_close: bool,
+    rules: Rules,
     connection: &Connection,
 ) -> Result<std::convert::Infallible, String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
@@ -184,17 +233,25 @@ async fn converse(
         None => (Box::new(stream), Vec::new()),
     };
     let routes = TowerToHyperService::new(routes);
+    let visit = authorization::Visit::default();
+    let checked = parking_lot::Mutex::new(None::<(Instant, Option<Principal>)>);
+    let current_user = |tls: &Arc<Tls>| {
+        let mut checked = checked.lock();
+        checked.take_if(|(at, _)| at.elapsed() >= rules.recheck);
+        checked.get_or_insert_with(|| (Instant::now(), certified(tls, &chain, address))).1.clone()
+    };
     let service = service_fn(|mut request: Request<Incoming>| {
         connection.asked.send_replace(true);
-        let certified = tls.as_ref().and_then(|tls| certified(tls, &chain, address));
+        let certified = tls.as_ref().and_then(current_user);
         let forwarded_for = lines::forwarded_for(request.headers());
         *connection.visitor.lock() = forwarded_for.map(guesses::machine);
         request.extensions_mut().insert(Remote { address, forwarded_for, certified });
+        request.extensions_mut().insert(visit.clone());
         routes.call(request)
     });
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
-    server.half_close(allows_half_close).title_case_headers(true);
+    server.timer(TokioTimer::new()).header_read_timeout(rules.head_timeout).max_buf_size(MAX_HEAD);
+    server.half_close(rules.allows_half_close).title_case_headers(true);
     server.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())?;
     Err("the client has ended it".into())
 }
@@ -206,7 +263,7 @@ async fn handshake(stream: TcpStream, tls: &Tls) -> Result<(Box<dyn Stream>, Cha
     Ok((Box::new(stream), chain))
 }
 
-/// Returns the user of a certificate. Each request asks again, because a live page keeps its connection.
+/// Returns the user of a certificate. Later requests ask again, because a live page keeps its connection.
 fn certified(tls: &Tls, chain: &Chain, address: SocketAddr) -> Option<Principal> {
     let user =
         tls.current_user(chain).inspect_err(|why| debug!("Ignoring the certificate of {address}: {why}"));
@@ -225,7 +282,7 @@ mod tests {
         let address = listener.local_addr().expect("bound");
         let routes =
             Router::new().route("/", get(async || "hello")).route("/never", get(std::future::pending::<()>));
-        tokio::spawn(serve(listener, None, routes, true));
+        tokio::spawn(serve(listener, None, routes, STRICT));
         address
     }
 
@@ -274,7 +331,7 @@ mod tests {
         for flood in [behind_the_same_proxy, with_false_names] {
             let honest = [from(1, 7), from(1, 7)];
             let mut open = honest.iter().chain(&flood).map(Arc::downgrade).collect();
-            make_room(&mut open);
+            make_room(&mut open, MAX_CONNECTIONS);
             assert_eq!([&honest[0], &honest[1], &flood[0]].map(Arc::weak_count), [1, 1, 0]);
         }
     }

@@ -6,7 +6,7 @@ use ottla_metadata::Image;
 /// The settings of an HTTP listener that serves users.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
-    /// The word in its keys `ottla.NAME.*` and `listener.name.NAME.*`.
+    /// The words in its keys `ottla.NAME.*`. The last one is that of `listener.name.WORD.*`.
     pub name: &'static str,
     /// Further names under which visitors reach it.
     pub host_names: Vec<String>,
@@ -114,6 +114,7 @@ impl Site {
         if !self.has_tls {
             return Err(format!("Clients of {name} use certificates. Set ottla.{site}.ssl.enable=true."));
         }
+        let site = site.rsplit('.').next().unwrap_or(site);
         let other = config.layers.tls_config(name, listener.protocol);
         let own = config.layers.tls_config(site, self.tls_protocol(config));
         let TlsConfig { key_store, key, key_password, .. } = other.clone();

@@ -1,0 +1,149 @@
+//! Logins of programs, which send `Authorization` or a certificate with each request.
+//!
+//! Only a connection remembers its login. A shared cache in front of the gate would confirm guessed passwords
+//! without any limit.
+
+use std::{collections::HashMap, sync::Arc};
+
+use axum::http::{HeaderValue, header::AUTHORIZATION, request::Parts};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use ottla_security_core::Principal;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
+
+use crate::{CheckPassword, Gate, Login, LoginError, RECHECK, Remote};
+
+/// Maximum number of remembered passwords. Beyond it, all are forgotten.
+const MAX_PASSWORDS: usize = 4096;
+
+/// The login of a connection. Each of its requests has this in its extensions.
+#[derive(Clone, Default)]
+pub(crate) struct Visit(Arc<Mutex<Option<Known>>>);
+
+struct Known {
+    header: Option<HeaderValue>,
+    certified: Option<Principal>,
+    user: Principal,
+    login: Option<Login>,
+    checked: Instant,
+}
+
+impl Gate {
+    /// Returns the user of a request with Basic, Bearer, a certificate, or no credentials. A credential
+    /// that has changed or expired works for at most one further second.
+    ///
+    /// # Errors
+    /// The reason for the refusal. Without any credentials, it is [`LoginError::NoPasswords`].
+    pub async fn user_of(
+        self: &Arc<Self>,
+        request: &Parts,
+        remote: &Remote,
+    ) -> Result<Principal, LoginError> {
+        let header = request.headers.get(AUTHORIZATION);
+        let visit = request.extensions.get::<Visit>().cloned().unwrap_or_default();
+        let is_same = |it: &Known| it.header.as_ref() == header && it.certified == remote.certified;
+        let before = visit.0.lock().take().filter(is_same);
+        let known = match before {
+            Some(known) if known.checked.elapsed() < RECHECK => known,
+            Some(known) if known.login.as_ref().is_some_and(|login| self.is_current(login, remote)) => {
+                Known { checked: Instant::now(), ..known }
+            }
+            _ => self.identify(header, remote).await?,
+        };
+        let user = known.user.clone();
+        *visit.0.lock() = Some(known);
+        Ok(user)
+    }
+
+    async fn identify(
+        self: &Arc<Self>,
+        header: Option<&HeaderValue>,
+        remote: &Remote,
+    ) -> Result<Known, LoginError> {
+        let (user, login) = match header {
+            Some(header) if !self.password_listeners(remote).is_empty() => {
+                let (name, password) = credentials(header).ok_or(LoginError::Wrong)?;
+                let login = self.clone().log_in(remote, "", name, password).await?;
+                (login.user.clone(), Some(login))
+            }
+            _ => (self.user_without_password(remote).ok_or(LoginError::NoPasswords)?, None),
+        };
+        // A clone of the header would keep the connection's whole buffer.
+        let header = header.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok());
+        Ok(Known { header, certified: remote.certified.clone(), user, login, checked: Instant::now() })
+    }
+}
+
+/// Returns name and password. A token has the empty name.
+fn credentials(header: &HeaderValue) -> Option<(String, String)> {
+    let (scheme, rest) = header.to_str().ok()?.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some((String::new(), rest.trim().to_owned()));
+    }
+    let pair = String::from_utf8(STANDARD.decode(rest.trim()).ok()?).ok()?;
+    let (name, password) = pair.split_once(':')?;
+    scheme.eq_ignore_ascii_case("basic").then(|| (name.to_owned(), password.to_owned()))
+}
+
+/// Returns a check that hashes a right password with SCRAM only once, until the user's credentials change.
+pub fn remembering(check: CheckPassword) -> CheckPassword {
+    let accepted = Mutex::new(HashMap::<(String, String, [u8; 32]), Arc<Login>>::new());
+    Box::new(move |listener, name, password| {
+        if name.is_empty() {
+            return check(listener, name, password);
+        }
+        let key = (listener.to_owned(), name.to_owned(), Sha256::digest(password).into());
+        let known = accepted.lock().remove(&key).filter(|login| (login.has_credential)());
+        let login = known.or_else(|| check(listener, name, password).map(Arc::new))?;
+        let mut accepted = accepted.lock();
+        if accepted.len() >= MAX_PASSWORDS {
+            accepted.clear();
+        }
+        accepted.insert(key, login.clone());
+        Some(Login {
+            user: login.user.clone(),
+            listener: login.listener.clone(),
+            lifetime_ms: login.lifetime_ms,
+            has_credential: Box::new(move || (login.has_credential)()),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use super::*;
+
+    #[test]
+    fn reads_credentials_only_when_the_scheme_is_known() {
+        let read = |text| credentials(&HeaderValue::from_static(text));
+        assert_eq!(read("Basic YW5uOmE6Yg=="), Some(("ann".into(), "a:b".into())));
+        assert_eq!(read("bearer  a.b.c"), Some((String::new(), "a.b.c".into())));
+        for wrong in ["Digest YW5uOmE6Yg==", "Basic YW5u", "Basic !", "Basic", ""] {
+            assert_eq!(read(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn checks_a_password_again_when_the_credential_changes() {
+        static CHECKS: AtomicUsize = AtomicUsize::new(0);
+        static PASSWORD: AtomicUsize = AtomicUsize::new(1);
+        let check = remembering(Box::new(|listener, name, password| {
+            CHECKS.fetch_add(1, Relaxed);
+            let right = PASSWORD.load(Relaxed);
+            (password == right.to_string()).then(|| Login {
+                user: Principal::user(name),
+                listener: listener.into(),
+                lifetime_ms: 0,
+                has_credential: Box::new(move || PASSWORD.load(Relaxed) == right),
+            })
+        }));
+        let accepts = |password| check("CLIENTS", "ann", password).is_some();
+        assert_eq!(["1", "1", "2", "1"].map(accepts), [true, true, false, true]);
+        assert_eq!(CHECKS.load(Relaxed), 2);
+        PASSWORD.store(2, Relaxed);
+        assert_eq!(["1", "2"].map(accepts), [false, true]);
+    }
+}
