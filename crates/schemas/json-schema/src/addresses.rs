@@ -205,7 +205,7 @@ fn split_origin(address: &str) -> (&str, &str) {
     address.split_at(scheme + host.unwrap_or(0))
 }
 
-/// Resolves an address against a base. Unlike with URLs, the base may be relative, as names of references are.
+/// Resolves an address against a base. The base may be relative, as the names of references are.
 fn join(base: &str, address: &str) -> String {
     let (base_origin, base_path) = split_origin(base);
     let (origin, path) = match split_origin(address) {

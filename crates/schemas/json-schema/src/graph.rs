@@ -118,6 +118,11 @@ impl Node {
         edges.binary_search_by(|edge| edge.name.as_str().cmp(name)).ok().map(|at| &edges[at])
     }
 
+    /// True if the node has no keyword that matters.
+    pub(crate) fn accepts_all(&self) -> bool {
+        self.edges.is_empty() && self.rules == Rules::default()
+    }
+
     fn finish(&mut self) {
         self.edges.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
         let values = self.rules.values.iter().flat_map(BTreeMap::keys).map(|text| 4 + text.len() / 2);
@@ -204,6 +209,15 @@ pub(crate) struct Part<'a> {
 impl<'a> Part<'a> {
     pub(crate) fn node(self) -> &'a Node {
         &self.graph.nodes[self.id]
+    }
+
+    /// Returns a key that tells the nodes of all graphs apart.
+    pub(crate) fn identity(self) -> *const Node {
+        self.node()
+    }
+
+    pub(crate) fn has_default_for(self, property: &str) -> bool {
+        self.named(Role::Property, property).is_some_and(|edge| self.graph.nodes[edge.to].has_default)
     }
 
     pub(crate) fn at(self, edge: &Edge) -> Self {

@@ -6,19 +6,24 @@
 
 mod addresses;
 mod checker;
+mod compare;
 mod flat;
 mod graph;
 mod pattern;
 mod payload;
 mod print;
 mod read;
+#[cfg(test)]
+mod tests;
 mod value;
 mod work;
 
 use std::sync::OnceLock;
 
 use ottla_schema_format::{
-    Comparison, Form, Invalid, Policy, Referenced, Schema, json::Json, limits::MAX_SCHEMA_BYTES,
+    Comparison, Form, Invalid, Policy, Referenced, Schema,
+    json::Json,
+    limits::{MAX_SCHEMA_BYTES, MAX_STEPS},
 };
 
 use crate::{checker::Checker, graph::Graph};
@@ -73,10 +78,8 @@ impl Schema for JsonSchema {
         self.stored.clone()
     }
 
-    fn reads(&self, writer: &Self, _: Policy) -> Comparison {
-        let differs = self.print(Form::Normalized) != writer.print(Form::Normalized);
-        let problems = differs.then(|| "The reader's schema differs from the writer's.".to_owned());
-        Comparison { problems: problems.into_iter().collect(), warnings: Vec::new() }
+    fn reads(&self, writer: &Self, policy: Policy) -> Comparison {
+        compare::compare(&self.graph, &writer.graph, policy, MAX_STEPS)
     }
 
     fn record_name(&self, _: &[usize]) -> Option<String> {

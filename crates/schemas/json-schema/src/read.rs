@@ -22,6 +22,8 @@ use crate::{
 const MAX_SUBSCHEMAS: usize = 30_000;
 /// The bytes of a reference that one step parses.
 const PARSED_PER_STEP: usize = 4;
+/// The steps of parsing one byte of a pattern.
+const STEPS_PER_PATTERN_BYTE: usize = 4;
 
 const BOUNDS: [&str; 5] = ["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"];
 const COUNTS: [&str; 8] = [
@@ -193,7 +195,8 @@ impl<'a> Reader<'a> {
         names.iter().map(|name| name.as_str().map(str::to_owned).ok_or_else(wrong)).collect()
     }
 
-    fn pattern(&self, key: &str, text: &str) -> Result<String, Invalid> {
+    fn pattern(&mut self, key: &str, text: &str) -> Result<String, Invalid> {
+        self.steps.take(STEPS_PER_PATTERN_BYTE * text.len())?;
         if pattern::is_broken(text) {
             return Err(self.wrong(key, "a regular expression, but its brackets do not match"));
         }

@@ -26,8 +26,8 @@ const STEPS_PER_BYTE: usize = 64;
 /// The steps of applying one subschema to one value.
 const VISIT_STEPS: usize = 3;
 /// Maximum number of subschemas that are applied within each other. A payload that needs more is refused,
-/// because boon recurses for each.
-const MAX_NESTING: usize = 128;
+/// because boon takes up to 22 KiB of stack for each in an unoptimised build.
+const MAX_NESTING: usize = 64;
 /// Up to this length, boon compares all pairs of an array for `uniqueItems`.
 const SHORT_ARRAY: usize = 20;
 
@@ -59,7 +59,7 @@ impl Walk {
     fn visit(&mut self, part: Part<'_>, value: &Value, depth: usize) -> Result<(), Invalid> {
         if depth > MAX_NESTING {
             return Err(Invalid(format!(
-                "The payload is nested too deeply: more than {MAX_NESTING} subschemas apply within each other."
+                "The payload is nested too deeply: over {MAX_NESTING} subschemas apply within each other."
             )));
         }
         self.take(VISIT_STEPS)?;

@@ -1,0 +1,241 @@
+//! Proves that a reader's schema accepts all data of a writer's schema.
+//!
+//! The writer's data is split into [`Case`]s, and each rule of the reader must follow from each case. A rule
+//! that cannot be proven is a problem. Two changes pass with a warning, because the original accepts them:
+//! a new required property with a default, and branches of `oneOf` that may overlap.
+
+mod arrays;
+mod branches;
+mod cases;
+mod keys;
+mod objects;
+mod rules;
+mod same;
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use ottla_schema_format::{
+    Comparison, Policy,
+    limits::{MAX_FINDINGS, Steps},
+};
+
+use self::cases::Case;
+use crate::{
+    graph::{Graph, Node, Part, Role},
+    value::{Kind, shown},
+};
+
+/// Maximum nesting of branches within a comparison. A deeper one is a problem.
+const MAX_NESTING: usize = 120;
+/// The steps of noting a pair of subschemas, with its path.
+const PAIR_STEPS: usize = 8;
+
+pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usize) -> Comparison {
+    let mut comparer = Comparer {
+        policy,
+        mode: Mode::Report,
+        steps: Steps::new(steps),
+        nesting: 0,
+        path: String::new(),
+        waiting: VecDeque::new(),
+        assumed: HashSet::new(),
+        assumed_in_order: Vec::new(),
+        failed: HashSet::new(),
+        sameness: HashMap::new(),
+        result: Comparison::default(),
+    };
+    let outcome = comparer.covers(reader.part(0), vec![writer.part(0)], "").and_then(|()| comparer.finish());
+    if outcome == Err(Stop::TooMuchWork) {
+        let problem = "The comparison of the reader's schema with the writer's schema needs too much work. \
+                       Simplify the schemas, or set the compatibility to NONE for this change.";
+        comparer.result.problems.push(problem.to_owned());
+    }
+    comparer.result
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Problems are noted, and the work goes on.
+    Report,
+    /// The first problem ends the attempt.
+    Attempt,
+    /// The same, without any leniency. Within `not` and `if`, leniency would have the opposite effect.
+    Exact,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    Mismatch,
+    TooMuchWork,
+}
+
+type Outcome<T = ()> = Result<T, Stop>;
+
+/// The claim that `reader` accepts each value that fits all of `writer`.
+struct Claim<'a> {
+    reader: Part<'a>,
+    writer: Vec<Part<'a>>,
+    path: String,
+}
+
+/// A claim's nodes, and whether it is exact.
+type ClaimKey = (Vec<*const Node>, bool);
+
+struct Comparer<'a> {
+    policy: Policy,
+    mode: Mode,
+    steps: Steps,
+    nesting: usize,
+    /// The place in the data, for messages.
+    path: String,
+    /// Claims about inner values wait here, so that long chains of references need no stack.
+    waiting: VecDeque<Claim<'a>>,
+    /// Claims that are proven or waiting. They count as true, which ends cycles.
+    assumed: HashSet<ClaimKey>,
+    assumed_in_order: Vec<ClaimKey>,
+    failed: HashSet<ClaimKey>,
+    sameness: HashMap<same::Pair, bool>,
+    result: Comparison,
+}
+
+impl<'a> Comparer<'a> {
+    fn take(&mut self, steps: usize) -> Outcome {
+        self.steps.take(steps).map_err(|_| Stop::TooMuchWork)
+    }
+
+    fn is_lenient(&self) -> bool {
+        self.policy == Policy::Lenient && self.mode != Mode::Exact
+    }
+
+    fn sentence(&self, finding: &str) -> String {
+        format!("At {}, {finding}.", if self.path.is_empty() { "the top level" } else { &self.path })
+    }
+
+    fn problem(&mut self, finding: &str) -> Outcome {
+        self.take(PAIR_STEPS)?;
+        if self.mode != Mode::Report {
+            return Err(Stop::Mismatch);
+        }
+        let sentence = self.sentence(finding);
+        if !self.result.problems.contains(&sentence) {
+            self.result.problems.push(sentence);
+        }
+        if self.result.problems.len() < MAX_FINDINGS { Ok(()) } else { Err(Stop::Mismatch) }
+    }
+
+    /// Accepts a change that the original accepts, although some old data may not fit.
+    fn exception(&mut self, finding: &str) -> Outcome {
+        self.take(PAIR_STEPS)?;
+        if self.mode == Mode::Exact {
+            return Err(Stop::Mismatch);
+        }
+        let sentence = self.sentence(finding);
+        if self.result.warnings.len() < MAX_FINDINGS && !self.result.warnings.contains(&sentence) {
+            self.result.warnings.push(sentence);
+        }
+        Ok(())
+    }
+
+    fn key(&self, reader: Part<'a>, writer: &[Part<'a>]) -> ClaimKey {
+        (writer.iter().chain([&reader]).map(|part| part.identity()).collect(), self.mode == Mode::Exact)
+    }
+
+    /// Adds a claim about the value at `step`, which is a name or an index within the current value.
+    fn covers(&mut self, reader: Part<'a>, writer: Vec<Part<'a>>, step: &str) -> Outcome {
+        self.take(PAIR_STEPS + writer.len())?;
+        let key = self.key(reader, &writer);
+        if reader.accepts_all() || self.assumed.contains(&key) || self.has_same(reader, &writer)? {
+            return Ok(());
+        }
+        if self.mode != Mode::Report && self.failed.contains(&key) {
+            return Err(Stop::Mismatch);
+        }
+        self.assumed.insert(key.clone());
+        self.assumed_in_order.push(key);
+        let slash = if step.is_empty() { "" } else { "/" };
+        let path = shown(&format!("{}{slash}{}", self.path, shown(step)));
+        self.waiting.push_back(Claim { reader, writer, path });
+        Ok(())
+    }
+
+    /// Proves the waiting claims, and those that they add.
+    fn finish(&mut self) -> Outcome {
+        while let Some(Claim { reader, writer, path }) = self.waiting.pop_front() {
+            self.path = path;
+            let outcome = self.cases(&writer, None)?.iter().try_for_each(|case| self.accepts(reader, case));
+            if outcome == Err(Stop::Mismatch) {
+                self.failed.insert(self.key(reader, &writer));
+            }
+            outcome?;
+        }
+        Ok(())
+    }
+
+    /// True if `proof` and all its claims hold. A failed attempt leaves no assumption and no warning.
+    fn attempt(&mut self, mode: Mode, proof: &dyn Fn(&mut Self) -> Outcome) -> Outcome<bool> {
+        self.take(PAIR_STEPS)?;
+        let outer_mode = self.mode;
+        let outer_path = self.path.clone();
+        let outer_waiting = std::mem::take(&mut self.waiting);
+        let assumed = self.assumed_in_order.len();
+        let warnings = self.result.warnings.len();
+        self.mode = if outer_mode == Mode::Exact { Mode::Exact } else { mode };
+        let outcome = proof(self).and_then(|()| self.finish());
+        self.mode = outer_mode;
+        self.path = outer_path;
+        self.waiting = outer_waiting;
+        if outcome != Err(Stop::Mismatch) {
+            return outcome.map(|()| true);
+        }
+        for key in self.assumed_in_order.drain(assumed..) {
+            self.assumed.remove(&key);
+        }
+        self.result.warnings.truncate(warnings);
+        Ok(false)
+    }
+
+    /// Runs `work` one level deeper. Each recursion passes through here.
+    fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
+        self.take(1)?;
+        if self.nesting == MAX_NESTING {
+            return Err(Stop::TooMuchWork);
+        }
+        self.nesting += 1;
+        let outcome = work(self);
+        self.nesting -= 1;
+        outcome
+    }
+
+    /// Proves that `reader` accepts all values of a case.
+    fn accepts(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+        if self.has_same(reader, &case.parts)? {
+            return Ok(());
+        }
+        if !reader.rules.kinds.has(case.kind) {
+            let name =
+                if reader.rules.kinds.has(Kind::Integer) { case.kind.name() } else { case.type_name() };
+            return self.problem(&format!(
+                "the writer's schema allows the type {name}, but the reader's schema does not"
+            ));
+        }
+        self.nested(|this| {
+            this.rules(reader, case)?;
+            match case.kind {
+                Kind::Array => this.array(reader, case)?,
+                Kind::Object => this.object(reader, case)?,
+                _ => {}
+            }
+            reader.edges(Role::AllOf).iter().try_for_each(|edge| this.accepts(reader.at(edge), case))?;
+            this.choice(reader, Role::AnyOf, case)?;
+            this.choice(reader, Role::OneOf, case)?;
+            this.negation(reader, case)?;
+            this.condition(reader, case)
+        })
+    }
+
+    /// Proves that `reader` accepts those values of a case that also fit all of `more`.
+    fn accepts_within(&mut self, reader: Part<'a>, case: &Case<'a>, more: &[Part<'a>]) -> Outcome {
+        let cases = self.cases(&[&case.parts, more].concat(), Some(case))?;
+        cases.iter().try_for_each(|case| self.accepts(reader, case))
+    }
+}

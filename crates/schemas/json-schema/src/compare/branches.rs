@@ -1,0 +1,195 @@
+//! Compares `anyOf`, `oneOf`, `not` and `if`.
+
+use super::{Comparer, Mode, Outcome, cases::Case, keys::Key};
+use crate::{
+    graph::{Part, Role},
+    value::Kind,
+};
+
+impl<'a> Comparer<'a> {
+    /// Proves that one branch of the reader's `anyOf` or `oneOf` accepts the whole case.
+    pub(super) fn choice(&mut self, reader: Part<'a>, role: Role, case: &Case<'a>) -> Outcome {
+        let branches: Vec<_> = reader.edges(role).iter().map(|edge| reader.at(edge)).collect();
+        if branches.is_empty() || self.has_same_branches(&branches, role, case)? {
+            return Ok(());
+        }
+        let mut candidates = Vec::new();
+        for &branch in &branches {
+            if !self.excludes(branch, case)? {
+                candidates.push(branch);
+            }
+        }
+        if let [only] = candidates[..] {
+            return self.accepts(only, case);
+        }
+        if !self.any_accepts(&candidates, case)? {
+            let values = case.describe();
+            self.problem(&format!(
+                "no branch of \"{}\" in the reader's schema accepts {values} that the writer's schema allows",
+                role.keyword()
+            ))?;
+            return self.nearest(&branches, case)?.map_or(Ok(()), |branch| self.accepts(branch, case));
+        }
+        if role == Role::AnyOf {
+            return Ok(());
+        }
+        self.exception(
+            "data of the writer's schema may fit several branches of \"oneOf\" in the reader's schema, and \
+             is refused then. Use \"anyOf\", or give each branch a required property with its own \"const\"",
+        )
+    }
+
+    fn has_same_branches(&mut self, branches: &[Part<'a>], role: Role, case: &Case<'a>) -> Outcome<bool> {
+        for part in case.parts.iter().filter(|part| part.edges(role).len() == branches.len()) {
+            let mut is_same = true;
+            for (branch, edge) in branches.iter().zip(part.edges(role)) {
+                is_same = is_same && self.is_same(*branch, part.at(edge))?;
+            }
+            if is_same {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn any_accepts(&mut self, branches: &[Part<'a>], case: &Case<'a>) -> Outcome<bool> {
+        for &branch in branches {
+            if self.has_same(branch, &case.parts)? {
+                return Ok(true);
+            }
+        }
+        for &branch in branches {
+            if self.attempt(Mode::Attempt, &|this| this.accepts(branch, case))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the branch whose problems explain a refusal best: it shares the most properties with the case.
+    fn nearest(&mut self, branches: &[Part<'a>], case: &Case<'a>) -> Outcome<Option<Part<'a>>> {
+        let mut nearest = None;
+        let mut most = 0;
+        for &branch in branches.iter().filter(|branch| branch.rules.kinds.has(case.kind)) {
+            let mut shared = 1;
+            for edge in branch.node().edges(Role::Property) {
+                let written = self.written(case, Key::Name(&edge.name))?.unwrap_or_default();
+                shared +=
+                    usize::from(!written.is_empty()) + usize::from(self.has_same(branch.at(edge), &written)?);
+            }
+            if shared > most {
+                most = shared;
+                nearest = Some(branch);
+            }
+        }
+        Ok(nearest)
+    }
+
+    pub(super) fn negation(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+        let Some(refused) = reader.child(Role::Not) else { return Ok(()) };
+        for written in case.children(Role::Not) {
+            // The roles change: the writer must have refused all that the reader refuses.
+            if self.attempt(Mode::Exact, &|this| this.covers(written, vec![refused], ""))? {
+                return Ok(());
+            }
+        }
+        if self.excludes(refused, case)? {
+            return Ok(());
+        }
+        self.problem("\"not\" in the reader's schema refuses data that the writer's schema allows")
+    }
+
+    pub(super) fn condition(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+        let Some(test) = reader.child(Role::If) else { return Ok(()) };
+        let mut if_true = vec![test];
+        let mut if_false = Vec::new();
+        for part in case.parts.iter() {
+            if self.has_same(test, part.child(Role::If).as_slice())? {
+                if_true.extend(part.child(Role::Then));
+                if_false.extend(part.child(Role::Else));
+            }
+        }
+        for (role, known) in [(Role::Then, if_true), (Role::Else, if_false)] {
+            let Some(wanted) = reader.child(role) else { continue };
+            let never_applies = match role {
+                Role::Then => self.excludes(test, case)?,
+                _ => self.attempt(Mode::Exact, &|this| this.accepts(test, case))?,
+            };
+            if !never_applies
+                && !self.attempt(Mode::Attempt, &|this| this.accepts_within(wanted, case, &known))?
+            {
+                self.problem(&format!(
+                    "\"if\" and \"{}\" in the reader's schema refuse data that the writer's schema allows",
+                    role.keyword()
+                ))?;
+                self.accepts_within(wanted, case, &known)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// True if `reader` surely accepts no value of the case.
+    fn excludes(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
+        self.nested(|this| {
+            if this.excludes_by_rules(reader, case)? || this.excludes_by_properties(reader, case)? {
+                return Ok(true);
+            }
+            for edge in reader.edges(Role::AllOf) {
+                if this.excludes(reader.at(edge), case)? {
+                    return Ok(true);
+                }
+            }
+            for edges in [reader.edges(Role::AnyOf), reader.edges(Role::OneOf)] {
+                let mut all_exclude = !edges.is_empty();
+                for edge in edges {
+                    all_exclude = all_exclude && this.excludes(reader.at(edge), case)?;
+                }
+                if all_exclude {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
+    }
+
+    fn excludes_by_rules(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
+        if let Some(constant) = &case.value {
+            return self.any_refuses(&[reader], constant);
+        }
+        let Some(values) = &reader.rules.values else { return Ok(!reader.rules.kinds.has(case.kind)) };
+        self.take(reader.weight)?;
+        Ok(!reader.rules.kinds.has(case.kind) || values.values().all(|value| Kind::of(value) != case.kind))
+    }
+
+    /// Looks for the properties that tell branches apart: those with constants, and required ones.
+    fn excludes_by_properties(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
+        if case.kind != Kind::Object {
+            return Ok(false);
+        }
+        let is_needed = |name| reader.rules.required.contains(name) && !reader.has_default_for(name);
+        let properties = reader.node().edges(Role::Property);
+        self.take(properties.len() / 4)?;
+        for edge in properties.iter().filter(|edge| reader.at(edge).rules.values.is_some()) {
+            let Some(written) = self.written(case, Key::Name(&edge.name))? else { continue };
+            let mut all_differ = is_needed(&edge.name) || case.requires(&edge.name);
+            for inner in self.cases(&written, None)? {
+                all_differ = all_differ && self.excludes_by_rules(reader.at(edge), &inner)?;
+            }
+            if all_differ {
+                return Ok(true);
+            }
+        }
+        self.take(reader.weight)?;
+        for name in &reader.node().rules.required {
+            if is_needed(name) && self.written(case, Key::Name(name))?.is_none() {
+                return Ok(true);
+            }
+        }
+        for name in case.parts.iter().flat_map(|part| &part.node().rules.required) {
+            if self.applied(reader, case, Key::Name(name))?.iter().any(|applied| applied.forbids()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

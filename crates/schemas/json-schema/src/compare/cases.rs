@@ -1,0 +1,164 @@
+//! Splits the writer's data into cases without alternatives.
+//!
+//! The cases together have all of that data, and maybe more: `not` and `if` do not narrow them.
+
+use std::{collections::HashSet, rc::Rc};
+
+use serde_json::Value;
+
+use super::{Comparer, Outcome};
+use crate::{
+    graph::{BYTES_PER_STEP, Part, Role},
+    value::{Kind, shown},
+};
+
+/// Number of combinations of branches from which further `anyOf` and `oneOf` of the writer are ignored.
+const MAX_COMBINATIONS: usize = 1_000;
+
+/// The values of one kind that fit all of some subschemas.
+pub(super) struct Case<'a> {
+    pub(super) kind: Kind,
+    /// With the members of each `allOf`, and one branch of each `anyOf` and `oneOf`.
+    pub(super) parts: Rc<[Part<'a>]>,
+    /// The only value, if it is known.
+    pub(super) value: Option<Rc<Constant>>,
+}
+
+pub(super) struct Constant {
+    pub(super) value: Value,
+    /// The key in `Rules::values`.
+    pub(super) text: String,
+}
+
+impl Constant {
+    pub(super) fn new(value: Value) -> Rc<Self> {
+        Rc::new(Self { text: value.to_string(), value })
+    }
+}
+
+impl<'a> Case<'a> {
+    /// Returns the type as the writer's schema has it: there, an integer may be a `number`.
+    pub(super) fn type_name(&self) -> &'static str {
+        let has_fractions =
+            self.value.is_none() && self.parts.iter().all(|p| p.rules.kinds.has(Kind::Fraction));
+        if self.kind == Kind::Integer && has_fractions { Kind::Fraction.name() } else { self.kind.name() }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match &self.value {
+            Some(constant) => format!("the value {}", shown(&constant.text)),
+            None => format!("all values of the type {}", self.type_name()),
+        }
+    }
+
+    /// Returns the subschema that each part has in this role.
+    pub(super) fn children(&self, role: Role) -> Vec<Part<'a>> {
+        self.parts.iter().filter_map(|part| part.child(role)).collect()
+    }
+}
+
+impl<'a> Comparer<'a> {
+    /// Returns the cases of the values that fit all of `writer`, and have the kind and value of `within`.
+    pub(super) fn cases(&mut self, writer: &[Part<'a>], within: Option<&Case<'a>>) -> Outcome<Vec<Case<'a>>> {
+        let mut cases = Vec::new();
+        for parts in self.combinations(writer)? {
+            for kind in Kind::ALL.into_iter().filter(|kind| within.is_none_or(|case| case.kind == *kind)) {
+                self.take(1 + parts.len() / 4)?;
+                let whole =
+                    |part: &Part<'_>| part.rules.limits.get("multipleOf").is_some_and(|n| n.fract() == 0.0);
+                if parts
+                    .iter()
+                    .any(|part| !part.rules.kinds.has(kind) || kind == Kind::Fraction && whole(part))
+                {
+                    continue;
+                }
+                let constants = match within.and_then(|case| case.value.clone()) {
+                    Some(constant) => Some(vec![constant]),
+                    None => self.constants(&parts, kind)?,
+                };
+                let Some(constants) = constants else {
+                    cases.push(Case { kind, parts: parts.clone(), value: None });
+                    continue;
+                };
+                for constant in constants {
+                    if !self.any_refuses(&parts, &constant)? {
+                        cases.push(Case { kind, parts: parts.clone(), value: Some(constant) });
+                    }
+                }
+            }
+        }
+        Ok(cases)
+    }
+
+    /// Returns the candidates of a kind, if they can be listed.
+    fn constants(&mut self, parts: &[Part<'a>], kind: Kind) -> Outcome<Option<Vec<Rc<Constant>>>> {
+        let mut constants = Vec::new();
+        match (kind, parts.iter().find_map(|part| part.rules.values.as_ref())) {
+            (Kind::Null, _) => constants.push(Constant::new(Value::Null)),
+            (Kind::Boolean, _) => constants.extend([false, true].map(|value| Constant::new(value.into()))),
+            (_, None) => return Ok(None),
+            (_, Some(values)) => {
+                self.take(values.len() / BYTES_PER_STEP)?;
+                for (text, value) in values.iter().filter(|(_, value)| Kind::of(value) == kind) {
+                    // A copy of an object takes much more memory than its text.
+                    self.take(if value.is_string() { 2 + text.len() / BYTES_PER_STEP } else { text.len() })?;
+                    constants.push(Rc::new(Constant { value: value.clone(), text: text.clone() }));
+                }
+            }
+        }
+        Ok(Some(constants))
+    }
+
+    /// Returns one list of parts for each way to choose among the branches.
+    fn combinations(&mut self, writer: &[Part<'a>]) -> Outcome<Vec<Rc<[Part<'a>]>>> {
+        let mut done = Vec::new();
+        let mut waiting = vec![self.closure(writer, |role| role == Role::AllOf)?];
+        while let Some(parts) = waiting.pop() {
+            let branches = self.open_choice(&parts)?;
+            if branches.is_empty() || done.len() + waiting.len() >= MAX_COMBINATIONS {
+                done.push(parts.into());
+                continue;
+            }
+            for branch in branches.into_iter().rev() {
+                waiting.push(self.closure(&[&parts[..], &[branch]].concat(), |role| role == Role::AllOf)?);
+            }
+        }
+        Ok(done)
+    }
+
+    /// Returns the branches of the first `anyOf` or `oneOf` that has none of them among `parts`.
+    fn open_choice(&mut self, parts: &[Part<'a>]) -> Outcome<Vec<Part<'a>>> {
+        let chosen: HashSet<_> = parts.iter().map(|part| part.identity()).collect();
+        for part in parts {
+            for edges in [part.edges(Role::AnyOf), part.edges(Role::OneOf)] {
+                self.take(edges.len() / 4)?;
+                if !edges.is_empty() && !edges.iter().any(|edge| chosen.contains(&part.at(edge).identity())) {
+                    return Ok(edges.iter().map(|edge| part.at(edge)).collect());
+                }
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Returns `start`, and the subschemas for the same value that the chosen roles lead to. Each comes once.
+    pub(super) fn closure(
+        &mut self,
+        start: &[Part<'a>],
+        follows: fn(Role) -> bool,
+    ) -> Outcome<Vec<Part<'a>>> {
+        let mut seen = HashSet::new();
+        let mut parts = Vec::new();
+        let mut waiting: Vec<_> = start.iter().rev().copied().collect();
+        while let Some(part) = waiting.pop() {
+            self.take(1)?;
+            if seen.insert(part.identity()) {
+                self.take(part.in_place().len() / BYTES_PER_STEP)?;
+                waiting.extend(
+                    part.in_place().iter().filter(|edge| follows(edge.role)).map(|edge| part.at(edge)),
+                );
+                parts.push(part);
+            }
+        }
+        Ok(parts)
+    }
+}

@@ -1,0 +1,143 @@
+//! Finds the subschemas that apply to a property.
+
+use super::{Comparer, Outcome, cases::Case};
+use crate::{
+    graph::{BYTES_PER_STEP, Part, Role},
+    value::Kinds,
+};
+
+/// One name of a property, or all names of a class.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key<'a> {
+    Name(&'a str),
+    /// The names that neither schema lists, and that match this pattern of the writer.
+    Matching(&'a str),
+    /// The names that neither schema lists, and that match no pattern of the writer.
+    Other,
+}
+
+/// A subschema for a key, with the keyword that has it.
+pub(super) struct Applied<'a> {
+    pub(super) role: Role,
+    /// The property or the pattern, for the roles that have one.
+    pub(super) name: &'a str,
+    pub(super) part: Part<'a>,
+    /// False if the subschema may apply to only some of the values.
+    is_certain: bool,
+}
+
+impl Applied<'_> {
+    /// True if the property must be absent.
+    pub(super) fn forbids(&self) -> bool {
+        self.is_certain && self.part.rules.kinds == Kinds::NONE
+    }
+}
+
+impl Case<'_> {
+    pub(super) fn requires(&self, name: &str) -> bool {
+        self.parts.iter().any(|part| part.rules.required.contains(name))
+    }
+}
+
+impl<'a> Comparer<'a> {
+    /// Returns the subschemas that a property of the case fits. Returns `None` if the case cannot have it.
+    pub(super) fn written(&mut self, case: &Case<'a>, key: Key<'a>) -> Outcome<Option<Vec<Part<'a>>>> {
+        let mut is_described = matches!(key, Key::Name(name) if case.requires(name));
+        let mut written = Vec::new();
+        for part in case.parts.iter() {
+            for Applied { role, part, is_certain, .. } in self.applied(*part, case, key)? {
+                is_described |= matches!(role, Role::Property | Role::Pattern) || !part.accepts_all();
+                written.extend(is_certain.then_some(part));
+            }
+        }
+        let is_forbidden = written.iter().any(|part| part.rules.kinds == Kinds::NONE);
+        Ok((!is_forbidden && (is_described || !self.is_lenient())).then_some(written))
+    }
+
+    /// Returns the subschemas of `owner` that may apply to a key of the case.
+    pub(super) fn applied(
+        &mut self,
+        owner: Part<'a>,
+        case: &Case<'a>,
+        key: Key<'a>,
+    ) -> Outcome<Vec<Applied<'a>>> {
+        let role = Role::UnevaluatedProperties;
+        let mut found = self.declared(owner, case, key)?;
+        let Some(part) = owner.child(role) else { return Ok(found) };
+        if self.evaluates(owner, |role| role == Role::AllOf, case, key)? != Some(true) {
+            let is_certain = self.evaluates(owner, Role::is_in_place, case, key)? == Some(false);
+            found.push(Applied { role, name: "", part, is_certain });
+        }
+        Ok(found)
+    }
+
+    /// Tells whether `owner`, or a subschema along the chosen roles, has a keyword for the key.
+    /// Returns `None` if that is uncertain.
+    fn evaluates(
+        &mut self,
+        owner: Part<'a>,
+        follows: fn(Role) -> bool,
+        case: &Case<'a>,
+        key: Key<'a>,
+    ) -> Outcome<Option<bool>> {
+        let mut answer = Some(false);
+        for part in self.closure(&[owner], follows)? {
+            let declared = self.declared(part, case, key)?;
+            let takes_the_rest = part.child(Role::Additional).is_some()
+                || part.id != owner.id && part.child(Role::UnevaluatedProperties).is_some();
+            if takes_the_rest || declared.iter().any(|applied| applied.is_certain) {
+                return Ok(Some(true));
+            }
+            if !declared.is_empty() {
+                answer = None;
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Returns the subschemas for a key in `properties`, `patternProperties` and `additionalProperties`.
+    fn declared(&mut self, owner: Part<'a>, case: &Case<'a>, key: Key<'a>) -> Outcome<Vec<Applied<'a>>> {
+        let mut found = Vec::new();
+        self.take(1)?;
+        if let Key::Name(name) = key {
+            self.take(name.len() / BYTES_PER_STEP)?;
+            let role = Role::Property;
+            let named = owner.named(role, name);
+            found.extend(named.map(|edge| Applied { role, name, part: owner.at(edge), is_certain: true }));
+        }
+        for edge in owner.node().edges(Role::Pattern) {
+            self.take((1 + case.parts.len()) * (1 + edge.name.len() / BYTES_PER_STEP))?;
+            let is_written = || case.parts.iter().any(|part| part.named(edge.role, &edge.name).is_some());
+            let matches = match key {
+                Key::Name(name) => self.matches(owner, &edge.name, name)?,
+                Key::Matching(pattern) if pattern == edge.name => Some(true),
+                Key::Matching(pattern) => are_disjoint(pattern, &edge.name).then_some(false),
+                Key::Other => is_written().then_some(false),
+            };
+            if matches != Some(false) {
+                let is_certain = matches.is_some();
+                found.push(Applied { role: edge.role, name: &edge.name, part: owner.at(edge), is_certain });
+            }
+        }
+        if let Some(part) = owner.child(Role::Additional)
+            && !found.iter().any(|applied| applied.is_certain)
+        {
+            found.push(Applied { role: Role::Additional, name: "", part, is_certain: found.is_empty() });
+        }
+        Ok(found)
+    }
+}
+
+/// True if the patterns begin with different letters, such as `^s_` and `^i_`.
+fn are_disjoint(a: &str, b: &str) -> bool {
+    beginning(a).zip(beginning(b)).any(|(a, b)| a != b)
+}
+
+/// Returns the letters that each match of a pattern begins with, as far as they are plain to see.
+fn beginning(pattern: &str) -> impl Iterator<Item = u8> {
+    let is_plain = pattern.len() <= 4 * BYTES_PER_STEP && !pattern.contains('|');
+    let rest = if is_plain { pattern.strip_prefix('^').unwrap_or_default() } else { "" };
+    let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-').unwrap_or(rest.len());
+    let last_is_optional = rest[end..].starts_with(['?', '*', '{']);
+    rest.bytes().take(end.saturating_sub(last_is_optional.into()))
+}

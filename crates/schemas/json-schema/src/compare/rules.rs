@@ -1,0 +1,196 @@
+//! Compares the keywords without subschemas: constants, bounds, `multipleOf` and `pattern`.
+
+use serde_json::Value;
+
+use super::{
+    Comparer, Outcome,
+    cases::{Case, Constant},
+};
+use crate::{
+    graph::{BYTES_PER_STEP, Part},
+    value::{Decimal, Kind, shown},
+};
+
+/// A lower bound. An upper bound is a lower bound of the negative. Of two bounds, the greater is the tighter.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+struct Bound {
+    number: f64,
+    is_exclusive: bool,
+}
+
+impl Bound {
+    fn of(keyword: &str, number: f64) -> Self {
+        Self { number: number * sign(keyword), is_exclusive: keyword.starts_with("exclusive") }
+    }
+
+    fn inclusive(number: f64) -> Self {
+        Self { number, is_exclusive: false }
+    }
+
+    fn tighter(self, other: Self) -> Self {
+        if other > self { other } else { self }
+    }
+}
+
+fn sign(keyword: &str) -> f64 {
+    if keyword.starts_with("max") || keyword == "exclusiveMaximum" { -1.0 } else { 1.0 }
+}
+
+/// Returns the bounds that a subschema sets for a kind: of the number itself, or of the length.
+fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
+    let keywords: &[&str] = match kind {
+        Kind::Null | Kind::Boolean => &[],
+        Kind::Integer | Kind::Fraction => &["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"],
+        Kind::String => &["minLength", "maxLength"],
+        Kind::Array => &["minItems", "maxItems"],
+        Kind::Object => &["minProperties", "maxProperties"],
+    };
+    keywords.iter().filter_map(move |keyword| Some((*keyword, *part.rules.limits.get(keyword)?)))
+}
+
+/// Returns the number that bounds apply to.
+fn measure(value: &Value) -> f64 {
+    match value {
+        Value::String(text) => text.chars().count() as f64,
+        Value::Array(items) => items.len() as f64,
+        Value::Object(members) => members.len() as f64,
+        other => other.as_f64().unwrap_or_default(),
+    }
+}
+
+fn is_multiple(number: f64, divisor: f64) -> bool {
+    let number = Decimal::of(number);
+    let divisor = Decimal::of(divisor);
+    // Further factors of ten cannot help: 64 bits have fewer than 64 factors of two or five.
+    let tens = (number.exponent - divisor.exponent).min(64);
+    let modulus = u128::from(divisor.digits.max(1));
+    let rest = (0..tens).fold(u128::from(number.digits) % modulus, |rest, _| rest * 10 % modulus);
+    number.digits == 0 || tens >= 0 && rest == 0
+}
+
+impl Case<'_> {
+    /// Returns the tightest bound in the direction of `keyword` that all values of the case keep.
+    fn bound(&self, keyword: &str) -> Bound {
+        let direction = sign(keyword);
+        if let Some(constant) = &self.value {
+            return Bound::inclusive(measure(&constant.value) * direction);
+        }
+        let is_length = !matches!(self.kind, Kind::Integer | Kind::Fraction);
+        let start = Bound::inclusive(if is_length && direction > 0.0 { 0.0 } else { f64::NEG_INFINITY });
+        let all = self.parts.iter().flat_map(|part| bounds(*part, self.kind));
+        let own = all.filter(|(other, _)| sign(other) == direction).map(|(other, n)| Bound::of(other, n));
+        let bound = own.fold(start, Bound::tighter);
+        let whole = if bound.is_exclusive { bound.number.floor() + 1.0 } else { bound.number.ceil() };
+        if self.kind == Kind::Fraction { bound } else { bound.tighter(Bound::inclusive(whole)) }
+    }
+
+    /// Returns the greatest length that the bounds of the case allow.
+    pub(super) fn longest(&self) -> f64 {
+        -self.bound("max").number
+    }
+}
+
+impl<'a> Comparer<'a> {
+    pub(super) fn rules(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+        let text = case.value.as_ref().map(|constant| &constant.text);
+        self.take(reader.rules.limits.len() + text.map_or(0, String::len) / BYTES_PER_STEP)?;
+        if let Some(values) = &reader.rules.values
+            && !text.is_some_and(|text| values.contains_key(text))
+        {
+            let values = case.describe();
+            self.problem(&format!(
+                "the writer's schema allows {values}, but \"enum\" or \"const\" in the reader's schema \
+                 does not"
+            ))?;
+        }
+        match case.kind {
+            Kind::Integer | Kind::Fraction => {
+                self.bounds(reader, case, f64::NEG_INFINITY, f64::INFINITY)?;
+                self.multiple(reader, case)
+            }
+            Kind::String => {
+                self.bounds(reader, case, 0.0, f64::INFINITY)?;
+                self.pattern(reader, case)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Proves the reader's bounds. `least` and `most` follow from other keywords of the writer.
+    pub(super) fn bounds(&mut self, reader: Part<'a>, case: &Case<'a>, least: f64, most: f64) -> Outcome {
+        for (keyword, number) in bounds(reader, case.kind) {
+            let known = Bound::inclusive(if sign(keyword) > 0.0 { least } else { -most });
+            if case.bound(keyword).tighter(known) < Bound::of(keyword, number) {
+                self.problem(&format!(
+                    "the reader's schema has \"{keyword}\": {number}, but the writer's schema allows more"
+                ))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn multiple(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+        let Some(&divisor) = reader.rules.limits.get("multipleOf") else { return Ok(()) };
+        self.take(4 * (2 + case.parts.len()))?;
+        let mut factors = (case.parts.iter().filter_map(|part| part.rules.limits.get("multipleOf").copied()))
+            .chain(case.value.as_ref().map(|constant| measure(&constant.value)))
+            .chain((case.kind == Kind::Integer).then_some(1.0));
+        if factors.any(|factor| is_multiple(factor, divisor)) {
+            return Ok(());
+        }
+        self.problem(&format!(
+            "the reader's schema has \"multipleOf\": {divisor}, but the writer's schema allows other numbers"
+        ))
+    }
+
+    fn pattern(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+        let Some(pattern) = &reader.rules.pattern else { return Ok(()) };
+        self.take(case.parts.len() * pattern.len() / BYTES_PER_STEP)?;
+        if case.parts.iter().any(|part| part.rules.pattern.as_ref() == Some(pattern)) {
+            return Ok(());
+        }
+        if let Some(text) = case.value.as_ref().and_then(|constant| constant.value.as_str())
+            && self.matches(reader, pattern, text)? == Some(true)
+        {
+            return Ok(());
+        }
+        let pattern = shown(pattern);
+        self.problem(&format!(
+            "the reader's schema has the \"pattern\" {pattern}, but the writer's schema does not"
+        ))
+    }
+
+    /// Matches a pattern of `owner`. Returns `None` if the pattern is unchecked.
+    pub(super) fn matches(&mut self, owner: Part<'a>, pattern: &str, text: &str) -> Outcome<Option<bool>> {
+        self.take(1 + pattern.len() / BYTES_PER_STEP)?;
+        let Some(pattern) = owner.graph.pattern(pattern) else { return Ok(None) };
+        self.take(pattern.steps(text))?;
+        Ok(Some(pattern.regex.is_match(text)))
+    }
+
+    /// True if one of `parts` refuses the value by a keyword without subschemas.
+    pub(super) fn any_refuses(&mut self, parts: &[Part<'a>], constant: &Constant) -> Outcome<bool> {
+        let Constant { value, text } = constant;
+        let kind = Kind::of(value);
+        for &part in parts {
+            let rules = &part.node().rules;
+            self.take(1 + 2 * rules.limits.len() + text.len() / BYTES_PER_STEP)?;
+            let is_beyond =
+                |(keyword, n)| Bound::inclusive(measure(value) * sign(keyword)) < Bound::of(keyword, n);
+            let divisor = rules.limits.get("multipleOf");
+            if !rules.kinds.has(kind)
+                || rules.values.as_ref().is_some_and(|values| !values.contains_key(text))
+                || bounds(part, kind).any(is_beyond)
+                || divisor.zip(value.as_f64()).is_some_and(|(divisor, number)| !is_multiple(number, *divisor))
+            {
+                return Ok(true);
+            }
+            if let (Some(pattern), Value::String(text)) = (&rules.pattern, value)
+                && self.matches(part, pattern, text)? == Some(false)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,60 @@
+//! Finds subschemas with the same structure. They need no proof, whatever keywords they have.
+
+use std::collections::HashMap;
+
+use super::{Comparer, Outcome, PAIR_STEPS};
+use crate::graph::{BYTES_PER_STEP, Edge, Node, Part};
+
+pub(super) type Pair = [*const Node; 2];
+
+impl<'a> Comparer<'a> {
+    /// True if one of `parts` is the same as `part`.
+    pub(super) fn has_same(&mut self, part: Part<'a>, parts: &[Part<'a>]) -> Outcome<bool> {
+        for other in parts {
+            if self.is_same(part, *other)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// True if both have the same rules and edges, at every depth.
+    ///
+    /// All pairs below them get their answer, too. So no pair is looked at twice.
+    pub(super) fn is_same(&mut self, a: Part<'a>, b: Part<'a>) -> Outcome<bool> {
+        let mut waiting = vec![(a, b)];
+        let mut parents: HashMap<Pair, Vec<Pair>> = HashMap::new();
+        let mut different = Vec::new();
+        while let Some((a, b)) = waiting.pop() {
+            self.take(1)?;
+            let pair = [a.identity(), b.identity()];
+            if let Some(is_same) = self.sameness.get(&pair) {
+                different.extend((!is_same).then_some(pair));
+            } else if self.looks_alike(&a, &b)? {
+                self.take(PAIR_STEPS)?;
+                self.sameness.insert(pair, true);
+                for (left, right) in a.edges.iter().zip(&b.edges) {
+                    parents.entry([a.at(left).identity(), b.at(right).identity()]).or_default().push(pair);
+                    waiting.push((a.at(left), b.at(right)));
+                }
+            } else {
+                self.sameness.insert(pair, false);
+                different.push(pair);
+            }
+        }
+        while let Some(pair) = different.pop() {
+            self.sameness.insert(pair, false);
+            different.extend(parents.remove(&pair).unwrap_or_default());
+        }
+        Ok(self.sameness.get(&[a.identity(), b.identity()]) == Some(&true))
+    }
+
+    fn looks_alike(&mut self, a: &Node, b: &Node) -> Outcome<bool> {
+        if a.weight != b.weight || a.edges.len() != b.edges.len() {
+            return Ok(false);
+        }
+        self.take(a.weight + a.edges.iter().map(|edge| 1 + edge.name.len() / BYTES_PER_STEP).sum::<usize>())?;
+        let is_alike = |(a, b): (&Edge, &Edge)| a.role == b.role && a.name == b.name;
+        Ok(a.rules == b.rules && a.edges.iter().zip(&b.edges).all(is_alike))
+    }
+}

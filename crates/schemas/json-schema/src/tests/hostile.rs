@@ -1,0 +1,198 @@
+//! Schemas and payloads that would take unbounded time, memory or stack.
+
+use ottla_schema_format::{
+    Referenced,
+    limits::{MAX_DEPTH, MAX_FINDINGS, MAX_SCHEMA_BYTES, MAX_STEPS},
+};
+
+use super::{size::sized, *};
+use crate::compare::compare;
+
+/// Returns a schema of `count` definitions and `last`. In `link`, `NEXT` refers to the following one.
+fn chain(count: usize, link: &str, last: &str) -> String {
+    let to = |index| format!("{{'$ref':'#/definitions/{index}'}}");
+    let links = list(count, |index| format!("'{index}':{}", link.replace("NEXT", &to(index + 1))));
+    format!("{{'$ref':'#/definitions/0','definitions':{{{links},'{count}':{last}}}}}")
+}
+
+fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
+    format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
+}
+
+fn assert_refused(schema: &JsonSchema, payload: &str, reason: &str) {
+    let outcome = check(schema, payload);
+    assert!(outcome.as_ref().is_err_and(|error| error.contains(reason)), "{payload:.40}: {outcome:?}");
+}
+
+#[test]
+fn refuses_schema_when_it_is_too_large() {
+    assert!(refusal(&format!("{{'title':'{}'}}", "a".repeat(MAX_SCHEMA_BYTES))).contains("bytes"));
+    assert!(refusal(&nested("{'not':", "{}", "}", MAX_DEPTH)).contains("deeper"));
+    assert!(refusal(&format!("{{'anyOf':[{}]}}", list(30_000, |_| "true".into()))).contains("subschemas"));
+    let patterns = format!("{{'pattern':'{}'}}", "a".repeat(MAX_STEPS / 4));
+    assert!(refusal(&patterns).contains("too much work"));
+    let text = " ".repeat(MAX_SCHEMA_BYTES - 2) + "{}";
+    let error = JsonSchema::parse("{}", &[Referenced { name: "a", text: &text }; 8]).unwrap_err();
+    assert!(error.0.contains("too much work"));
+}
+
+#[test]
+fn refuses_schema_when_a_long_id_is_joined_often() {
+    let ids = list(200, |index| format!("{{'$id':'{index}'}}"));
+    let text = format!("{{'$id':'http://a/{}/','anyOf':[{ids}]}}", "a".repeat(100_000));
+    assert!(refusal(&text).contains("too much work"));
+}
+
+#[test]
+fn refuses_references_that_never_reach_an_inner_value() {
+    let cycle = "{'$ref':'#/definitions/0'}";
+    for text in ["{'$ref':'#'}", &chain(3, "{'anyOf':[true,NEXT]}", cycle), &chain(3_000, "NEXT", "{}")] {
+        assert!(refusal(text).contains("lead to each other"));
+    }
+    assert_eq!(check(&schema(&chain(30, "NEXT", "{}")), "1"), Ok(()));
+}
+
+#[test]
+fn refuses_payload_when_its_check_is_exponential() {
+    for keyword in ["allOf", "anyOf", "oneOf"] {
+        let doubling = schema(&chain(18, &format!("{{'{keyword}':[NEXT,NEXT,NEXT,NEXT]}}"), "{'minimum':1}"));
+        assert_refused(&doubling, "0", "too much work");
+        assert_eq!(doubling.reads(&doubling, Policy::Strict), Comparison::default());
+    }
+    let twice = schema("{'items':{'$ref':'#'},'contains':{'$ref':'#'}}");
+    assert_eq!(check(&twice, "[[1]]"), Ok(()));
+    assert_refused(&twice, &nested("[", "1", "]", 60), "too much work");
+    let twice = schema("{'patternProperties':{'a':{'$ref':'#'},'b':{'$ref':'#'}}}");
+    assert_eq!(check(&twice, &nested("{'a':", "1", "}", 60)), Ok(()));
+    assert_refused(&twice, &nested("{'ab':", "1", "}", 60), "too much work");
+}
+
+/// Runs a test with a quarter of the real stack left for its callers.
+fn on_small_stack(test: fn()) {
+    std::thread::Builder::new().stack_size(3 << 19).spawn(test).unwrap().join().unwrap();
+}
+
+#[test]
+fn stays_within_the_stack_when_payloads_are_deep() {
+    on_small_stack(|| {
+        let any = schema("{'uniqueItems':true}");
+        assert_eq!(check(&any, &nested("[1,", "2", "]", MAX_DEPTH)), Ok(()));
+        assert_refused(&any, &nested("[1,", "2", "]", MAX_DEPTH + 1), "deeper than");
+        assert_refused(&any, &"[".repeat(100_000), "deeper than");
+        let links = [
+            ("{'items':NEXT}", "[", "]", 63),
+            ("{'properties':{'a':NEXT}}", "{'a':", "}", 63),
+            ("{'dependencies':{'a':{'properties':{'a':NEXT}}}}", "{'a':", "}", 31),
+            ("{'oneOf':[{'type':'null'},{'items':NEXT}]}", "[", "]", 31),
+        ];
+        for (link, open, close, deepest) in links {
+            let parsed = schema(&chain(deepest, link, "{'pattern':'^a'}"));
+            assert_eq!(check(&parsed, &nested(open, "'a'", close, deepest)), Ok(()));
+            assert_refused(&parsed, &nested(open, "'b'", close, deepest), "does not match");
+            let deeper = schema(&chain(deepest + 1, link, "{}"));
+            assert_refused(&deeper, &nested(open, "1", close, deepest + 1), "too deeply");
+        }
+    });
+}
+
+#[test]
+fn refuses_unique_items_when_their_hashes_collide() {
+    let unique = schema("{'uniqueItems':true}");
+    assert_eq!(check(&unique, &format!("[{}]", list(10_000, |index| index.to_string()))), Ok(()));
+    let shapes = |index: usize| format!("[{}]", list(12, |bit| ["0", "[0]"][index >> bit & 1].into()));
+    assert_refused(&unique, &format!("[{}]", list(4_000, shapes)), "too much work");
+    let close =
+        |index: usize| format!("[{},{}]", u64::MAX - index as u64 % 100, u64::MAX - index as u64 / 100);
+    assert_refused(&unique, &format!("[{}]", list(4_000, close)), "too much work");
+}
+
+#[test]
+fn refuses_payload_when_it_needs_too_much_memory() {
+    assert_refused(&schema("true"), &format!("[{}1]", "{'':0},".repeat(50_000)), "too many values");
+    // Each error of boon has its whole path.
+    let parsed = schema("{'type':'array','items':{'$ref':'#'}}");
+    assert_refused(&parsed, &nested("[", &list(9_000, |_| "0".into()), "]", 60), "too large to search");
+}
+
+#[test]
+fn refuses_payload_when_a_match_takes_too_long() {
+    let parsed = schema("{'pattern':'[ab]*a[ab]{2000}c'}");
+    assert_refused(&parsed, &format!("'{}'", "ab".repeat(5_000)), "too much work");
+    let enumeration =
+        schema(&format!("{{'items':{{'enum':[{}]}}}}", list(10_000, |index| index.to_string())));
+    assert_refused(&enumeration, &format!("[{}]", list(10_000, |_| "9".into())), "too much work");
+}
+
+#[test]
+fn leaves_patterns_unchecked_when_they_are_too_costly() {
+    let folded = format!("(?i){}", r"\\p{Any}".repeat(100));
+    let costly = [
+        "((a{1000}){1000}){1000}",
+        r"\\p{L}{1000}",
+        &folded,
+        &r"\\d".repeat(5_000),
+        &nested("(", "a", ")", 500),
+    ];
+    for pattern in costly {
+        assert_eq!(check(&schema(&format!("{{'pattern':'{pattern}'}}")), "'-'"), Ok(()), "{pattern:.40}");
+    }
+    let items = |each: &dyn Fn(usize) -> String| schema(&format!("{{'items':[{}]}}", list(300, each)));
+    let last = |last| format!("[{}{last}]", "null,".repeat(299));
+    let different = items(&|index| format!("{{'pattern':'^{index}$'}}"));
+    assert_refused(&different, "['-']", "does not match");
+    assert_eq!(check(&different, &last("'-'")), Ok(()));
+    assert_refused(&items(&|_| "{'pattern':'^a$'}".into()), &last("'-'"), "does not match");
+    let copied = items(&|_| "{'patternProperties':{'^a$':false}}".into());
+    assert_eq!(check(&copied, "[{'a':1}]"), Ok(()));
+}
+
+#[test]
+fn compares_but_checks_no_payload_when_a_schema_is_huge() {
+    let wide = |kind| {
+        schema(&format!(
+            "{{'properties':{{{}}}}}",
+            list(sized(5_001, 25_000), |n| format!("'{n}':{{'type':'{kind}'}}"))
+        ))
+    };
+    let integers = wide("integer");
+    let numbers = wide("number");
+    assert_refused(&integers, "{}", "more than 5000 subschemas");
+    assert_eq!(numbers.reads(&integers, Policy::Strict), Comparison::default());
+    assert_eq!(integers.reads(&numbers, Policy::Strict).problems.len(), MAX_FINDINGS);
+}
+
+#[test]
+fn keeps_messages_short_when_names_are_long() {
+    let name = "n".repeat(100_000);
+    let text = |kind| {
+        format!(
+            "{{'properties':{{'{name}':{{'items':[{}]}}}}}}",
+            list(300, |_| format!("{{'type':'{kind}'}}"))
+        )
+    };
+    let parsed = schema(&text("null"));
+    assert!(check(&parsed, &format!("{{'{name}':[1]}}")).unwrap_err().len() < 500);
+    assert!(parsed.reads(&schema(&text("string")), Policy::Strict).problems[0].len() < 500);
+}
+
+#[test]
+fn compares_long_and_branching_chains_of_references() {
+    let link = "{'properties':{'a':NEXT,'b':{'oneOf':[{'type':'null'},NEXT]}},'type':'object'}";
+    let integers = schema(&chain(sized(300, 3_000), link, "{'type':'integer'}"));
+    let numbers = schema(&chain(sized(300, 3_000), link, "{'type':'number'}"));
+    assert_eq!(numbers.reads(&integers, Policy::Strict), Comparison::default());
+    assert!(integers.reads(&numbers, Policy::Strict).problems[0].contains("type number"));
+}
+
+#[test]
+fn reports_too_much_work_when_a_comparison_explodes() {
+    on_small_stack(|| {
+        let undecided = "{'type':'array','anyOf':[{'items':NEXT},{'items':NEXT,'minItems':1}]}";
+        for (count, link) in [(18, "{'allOf':[NEXT,NEXT,NEXT,NEXT]}"), (200, undecided)] {
+            let old = schema(&chain(count, link, "{'type':'integer'}"));
+            let new = schema(&chain(count, link, "{'type':'number'}"));
+            let found = compare(&new.graph, &old.graph, Policy::Strict, sized(50_000, MAX_STEPS));
+            assert!(found.problems[0].contains("too much work"), "{found:?}");
+        }
+    });
+}

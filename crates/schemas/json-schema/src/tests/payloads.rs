@@ -1,0 +1,120 @@
+//! Checks of payloads, and their way to JSON and back.
+
+use super::*;
+
+/// Asserts for each row that the schema accepts the first payload, and refuses the second.
+fn separates(rows: &[(&str, &str, &str)]) {
+    for (text, good, bad) in rows {
+        let parsed = schema(text);
+        assert_eq!(check(&parsed, good), Ok(()), "{text}");
+        assert!(check(&parsed, bad).is_err(), "{text} accepts {bad}");
+    }
+}
+
+#[test]
+fn follows_the_draft_of_the_schema() {
+    separates(&[
+        ("{D4,'minimum':1,'exclusiveMinimum':true,'const':5}", "2", "1"),
+        ("{D4,'maximum':1,'exclusiveMaximum':false}", "1", "2"),
+        ("{'$schema':'http://json-schema.org/draft-06/schema#','const':1,'if':true,'then':false}", "1", "2"),
+        ("{'if':{'type':'string'},'then':{'minLength':2},'prefixItems':[false]}", "[1]", "'a'"),
+        ("{'$ref':'#/definitions/a','maximum':0,'definitions':{'a':{'type':'integer'}}}", "1", "'a'"),
+        ("{D19,'$ref':'#/$defs/a','maximum':0,'$defs':{'a':{'type':'integer'}}}", "0", "1"),
+        ("{D19,'items':[{'type':'integer'}],'unevaluatedItems':false}", "[1]", "[1,2]"),
+        ("{D19,'dependentRequired':{'a':['b']},'dependentSchemas':{'a':true}}", "{'a':1,'b':1}", "{'a':1}"),
+        ("{D20,'prefixItems':[{'type':'integer'}],'items':false}", "[1]", "[1,2]"),
+        ("{'maximum':1e400,'enum':[1.0,9007199254740993]}", "1", "9007199254740992"),
+    ]);
+}
+
+#[test]
+fn names_the_place_and_the_rule_when_it_refuses() {
+    let parsed = schema(
+        "{'required':['id'],'additionalProperties':false,'properties':{'id':{'type':'integer'},
+         'lines':{'items':{'oneOf':[{'type':'null'},
+         {'properties':{'price':{'multipleOf':0.01},'x':false}}]}}}}",
+    );
+    let cases = [
+        ("{}", "its top level: missing properties 'id'"),
+        ("{'id':'a'}", "/id: want integer, but got string"),
+        ("{'id':1,'x':1}", "its top level: additionalProperties 'x' not allowed"),
+        ("{'id':1,'lines':[{},{'price':1.234}]}", "/lines/1/price: 1.234 is no multiple of 0.01"),
+        ("{'id':1,'lines':[{'x':1}]}", "/lines/0/x: the schema allows no value here"),
+    ];
+    for (payload, expected) in cases {
+        assert_eq!(
+            check(&parsed, payload),
+            Err(format!("The payload does not fit the schema at {expected}."))
+        );
+    }
+}
+
+#[test]
+fn refuses_payload_when_it_is_not_one_json_value() {
+    for payload in [&b""[..], b"{} {}", b"{", b"\"\xff\"", b"\0\0\0\0\x01{}"] {
+        assert!(schema("true").check(&[], payload).unwrap_err().0.contains("no valid JSON"));
+    }
+}
+
+#[test]
+fn accepts_prices_that_boon_alone_refuses() {
+    let cents = "{'multipleOf':0.01}";
+    assert!(!Oracle::new(Oracle::QUICK, &json(cents)).unwrap().accepts(&19.99.into()));
+    separates(&[
+        (cents, "19.99", "19.991"),
+        ("{'multipleOf':0.05}", "0.15", "0.151"),
+        ("{'multipleOf':0.25}", "0.75", "0.3"),
+        ("{'multipleOf':1e-8}", "0.00000007", "0.000000007"),
+    ]);
+}
+
+#[test]
+fn takes_formats_as_annotations() {
+    for format in ["date-time", "email", "regex", "0.1"] {
+        let parsed = schema(&format!("{{'items':{{'format':'{format}'}}}}"));
+        assert_eq!(check(&parsed, "['(',0.25]"), Ok(()));
+    }
+}
+
+#[test]
+fn matches_patterns_as_javascript_does() {
+    separates(&[
+        (r"{'pattern':'^\\d+$'}", "'12'", "'١٢'"),
+        (r"{'pattern':'^[\\w.-]+\\s\\S$'}", "'a.b\u{a0}c'", "'ö c'"),
+        (r"{'pattern':'^\\<a\\/\\>\\b'}", "'<a/>b'", "'a/'"),
+        (r"{'pattern':'^\\p{L}{1,20}$'}", "'Jörg'", "'J1'"),
+        ("{'pattern':'^.{1,255}$'}", &format!("'{}'", "ö".repeat(255)), "''"),
+        (r"{'patternProperties':{'\\d':{'minimum':1},'[0-9]':{'maximum':1}}}", "{'1':1}", "{'1':2}"),
+        (r"{'patternProperties':{'\\d':{'minimum':1},'[0-9]':{'maximum':1}}}", "{'1':1}", "{'1':0}"),
+    ]);
+}
+
+#[test]
+fn refuses_no_valid_payload_when_a_pattern_is_unchecked() {
+    separates(&[
+        ("{'pattern':'^(?!test)','maxLength':4}", "'test'", "'tests'"),
+        (r"{'pattern':'(a)\\1','type':'string'}", "'b'", "1"),
+        ("{'not':{'pattern':'(?=a)'},'type':'string'}", "'b'", "1"),
+        ("{'oneOf':[{'type':'string','pattern':'^(?=a)'},{'type':'string','pattern':'^(?!a)'}]}", "'b'", "1"),
+        ("{'if':{'items':{'pattern':'(?=a)'}},'then':false,'type':'array'}", "['b']", "1"),
+        ("{'patternProperties':{'^(?!a)':{},'^c':false},'additionalProperties':false}", "{'b':1}", "{'c':1}"),
+        ("{D20,'contains':{'type':'string','pattern':'(?=a)'},'maxContains':1}", "['a','b']", "[1]"),
+        (
+            "{D20,'allOf':[{'patternProperties':{'(?=a)':{}}}],'unevaluatedProperties':false,
+              'type':'object'}",
+            "{'a':1}",
+            "1",
+        ),
+    ]);
+}
+
+#[test]
+fn decodes_and_encodes_only_after_a_check() {
+    let parsed = schema("{'required':['b']}");
+    let text = "{ \"b\": 1.50,\n \"a\": \"x \\\\\", \"c\": \"\\\" y\" }";
+    assert_eq!(parsed.decode(&[], text.as_bytes(), text.len()).unwrap(), text);
+    assert!(parsed.decode(&[], text.as_bytes(), text.len() - 1).is_err());
+    assert!(parsed.decode(&[], b"{}", 100).is_err());
+    assert_eq!(parsed.encode(&[], text).unwrap(), br#"{"b":1.50,"a":"x \\","c":"\" y"}"#);
+    assert!(parsed.encode(&[], "{}").is_err());
+}

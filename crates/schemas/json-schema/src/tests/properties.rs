@@ -1,0 +1,156 @@
+//! Properties of random schemas, changes and payloads.
+
+use ottla_schema_format::Form;
+use proptest::prelude::*;
+
+use super::{random::Random, size::sized, *};
+
+/// Numbers that a double holds exactly enough to print them again.
+const NUMBER: &str = r"-?(0|[1-9][0-9]{0,3})(\.[0-9]{1,9})?([eE]-?[0-9])?";
+/// The characters that mean something in patterns and addresses.
+const ODD: &str = r"[a1ö^$.*+?|(){}\[\]\\dbcpuQ<:,/#%-]{0,12}";
+
+/// Returns the next random document that is a valid schema. Some have a cycle without an inner value.
+fn next_schema(random: &mut Random) -> (Value, JsonSchema) {
+    loop {
+        let document = random.document();
+        match JsonSchema::parse(&document.to_string(), &[]) {
+            Ok(parsed) => return (document, parsed),
+            Err(error) => assert!(error.0.contains("lead to each other"), "{document}: {error}"),
+        }
+    }
+}
+
+fn oracle(document: &Value) -> Oracle {
+    Oracle::new(Oracle::QUICK, &document.to_string()).unwrap()
+}
+
+/// Tries a few changes of a schema, in both directions. Returns the number of accepted changes that let the
+/// reader accept a value more than the writer.
+///
+/// The only exceptions are the two changes with a warning: a required property with a default, and branches
+/// of `oneOf` that may overlap.
+fn judge_changes(seed: u64) -> usize {
+    let mut random = Random::new(seed);
+    let (mut document, mut parsed) = next_schema(&mut random);
+    let values: Vec<_> = (0..40).map(|_| random.value(2)).collect();
+    let fits = |document: &Value| {
+        let oracle = oracle(document);
+        values.iter().map(|value| oracle.accepts(value)).collect::<Vec<_>>()
+    };
+    let mut fitted = fits(&document);
+    let mut widened = 0;
+    for _ in 0..3 {
+        let mut changed = document.clone();
+        random.change(&mut changed);
+        let Ok(other) = JsonSchema::parse(&changed.to_string(), &[]) else { continue };
+        let old = (document, parsed, fitted);
+        let new = (changed.clone(), other, fits(&changed));
+        for (reader, writer) in [(&old, &new), (&new, &old)] {
+            if reader.1.reads(&writer.1, Policy::Strict) == Comparison::default() {
+                let lost = (0..values.len()).find(|at| writer.2[*at] && !reader.2[*at]).map(|at| &values[at]);
+                assert_eq!(lost, None, "\nwriter {}\nreader {}", writer.0, reader.0);
+                widened += usize::from(reader.2 != writer.2);
+            }
+        }
+        (document, parsed, fitted) = new;
+    }
+    widened
+}
+
+/// Returns a text with a few pieces replaced.
+fn damaged(text: &str, random: &mut Random) -> String {
+    const PIECES: [&str; 14] = [
+        "",
+        "1e999",
+        "-1",
+        "0.1",
+        "null",
+        "[]",
+        "{}",
+        "\"#\"",
+        "\"$ref\"",
+        "\"$id\"",
+        "\"%ö/~\"",
+        "\"(?\"",
+        "\"\\\\\"",
+        "\"",
+    ];
+    let mut pieces: Vec<_> =
+        text.split_inclusive([':', ',', '{', '}', '[', ']']).map(str::to_owned).collect();
+    for _ in 0..=random.below(2) {
+        let at = random.below(pieces.len());
+        let end = pieces[at].pop().unwrap_or(' ');
+        pieces[at] = format!("{}{end}", random.pick(&PIECES));
+    }
+    pieces.concat()
+}
+
+/// A smaller seed makes no smaller schema, so nothing is shrunk.
+fn config() -> ProptestConfig {
+    let default = ProptestConfig::default();
+    ProptestConfig { cases: sized(default.cases / 4, default.cases * 8), max_shrink_iters: 0, ..default }
+}
+
+#[test]
+fn random_changes_often_widen_a_schema() {
+    assert!((0..40).map(judge_changes).sum::<usize>() >= 10);
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn old_data_fits_when_a_change_is_accepted(seed: u64) {
+        judge_changes(seed);
+    }
+
+    #[test]
+    fn printed_schema_parses_to_the_same_and_reads_itself(seed: u64, number in NUMBER) {
+        let (document, _) = next_schema(&mut Random::new(seed));
+        let text = format!("{{ \"z\": {number}, {}", &format!("{document:#}")[1..]);
+        let parsed = JsonSchema::parse(&text, &[]).unwrap();
+        for form in [Form::Stored, Form::Normalized] {
+            let printed = parsed.print(form);
+            let again = JsonSchema::parse(&printed, &[]).unwrap();
+            prop_assert_eq!(&again.print(form), &printed);
+            prop_assert_eq!(again.reads(&parsed, Policy::Strict), Comparison::default());
+            prop_assert_eq!(parsed.reads(&again, Policy::Lenient), Comparison::default());
+            let mut members: serde_json::Map<_, _> = serde_json::from_str(&printed).unwrap();
+            prop_assert_eq!(members.remove("z").unwrap().as_f64(), number.parse().ok());
+            prop_assert_eq!(&Value::from(members), &document);
+        }
+    }
+
+    #[test]
+    fn check_agrees_with_boon_on_the_written_schema(seed: u64) {
+        let mut random = Random::new(seed);
+        let (document, parsed) = next_schema(&mut random);
+        let oracle = oracle(&document);
+        for value in (0..12).map(|_| random.value(2)) {
+            let outcome = parsed.check(&[], value.to_string().as_bytes());
+            prop_assert_eq!(outcome.is_ok(), oracle.accepts(&value), "{} {} {:?}", document, value, outcome);
+        }
+    }
+
+    #[test]
+    fn nothing_panics_when_text_is_damaged(seed: u64, bytes: Vec<u8>, odd in ODD) {
+        let mut random = Random::new(seed);
+        let (document, whole) = next_schema(&mut random);
+        let texts = [
+            damaged(&document.to_string(), &mut random),
+            String::from_utf8_lossy(&bytes).into_owned(),
+            serde_json::json!({ "$id": odd, "not": { "$ref": odd } }).to_string(),
+            serde_json::json!({ "pattern": odd, "patternProperties": { &odd: {} } }).to_string(),
+        ];
+        for parsed in texts.iter().filter_map(|text| JsonSchema::parse(text, &[]).ok()) {
+            parsed.reads(&whole, Policy::Strict);
+            whole.reads(&parsed, Policy::Lenient);
+            let _ = parsed.decode(&[], &bytes, 100);
+            let _ = parsed.encode(&[], &damaged(&random.value(2).to_string(), &mut random));
+            if let Err(error) = parsed.check(&[], br#""a""#) {
+                prop_assert!(error.0.contains("does not fit"), "{:?}: {}", parsed, error);
+            }
+        }
+    }
+}
