@@ -278,6 +278,10 @@ fn private_lines() -> Vec<Line<Services>> {
         }),
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
+        line(|s| ottla_schemas::OttlaSchemas {
+            replicas: s.replicas.clone(),
+            groups: s.coordinators.clone(),
+        }),
     ]
 }
 

@@ -53,7 +53,7 @@ throttled! {
 }
 
 never_throttled! {
-    DescribeQuorumResponse EnvelopeResponse OttlaRaftResponse OttlaConsoleResponse
+    DescribeQuorumResponse EnvelopeResponse OttlaRaftResponse OttlaConsoleResponse OttlaSchemasResponse
     SaslAuthenticateResponse SaslHandshakeResponse
     WriteTxnMarkersResponse
     DeleteShareGroupStateResponse InitializeShareGroupStateResponse ReadShareGroupStateResponse

@@ -19,6 +19,7 @@ use ottla_types::{ErrorCode, Offset, is_protected_topic, millis};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
+    api::ottla_schemas::is_owned_by_registry,
     topics::topic_key::TopicKey,
     topics::topic_ref::{TopicRef, absent},
 };
@@ -65,7 +66,7 @@ impl DeleteRecords {
         else {
             return Err(absent(known, partition));
         };
-        if is_protected_topic(topic) {
+        if is_protected_topic(topic) || is_owned_by_registry(&self.replicas, topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
         Ok(replica)

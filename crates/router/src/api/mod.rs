@@ -70,6 +70,7 @@ pub(crate) mod ottla_act_as;
 pub(crate) mod ottla_network;
 pub(crate) mod ottla_raft;
 pub(crate) mod ottla_report;
+pub(crate) mod ottla_schemas;
 pub(crate) mod produce;
 pub(crate) mod push_telemetry;
 pub(crate) mod read_share_group_state;

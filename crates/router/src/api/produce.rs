@@ -60,6 +60,7 @@ use tracing::debug;
 use self::transaction::{Joined, Joining, adds_partitions};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
+    api::ottla_schemas::is_owned_by_registry,
     repeats::merge_repeats,
     text::wire,
     topics::leader_hint::leader_hint,
@@ -375,6 +376,13 @@ impl Appending<'_> {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
         }
         protected::check(self.ctx, &replica.name().topic).map_err(ProduceRefusal::code)?;
+        if is_owned_by_registry(&self.handler.replicas, &replica.name().topic) {
+            let message = Some("Only the schema registry writes to this topic. Use its HTTP API".to_owned());
+            return Err(ProduceRefusal {
+                message,
+                ..ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION)
+            });
+        }
         if let Some(Err(error)) = self.joined.get(replica.name()) {
             return Err(transaction::refusal(*error, self.ctx.api_version));
         }

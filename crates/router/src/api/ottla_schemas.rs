@@ -1,0 +1,180 @@
+//! OttlaSchemas: the schema registry of a node reads and writes `_schemas`. This is a private API.
+//!
+//! Each broker serves it, also without a registry of its own. The sender needs ClusterAction on the cluster.
+//!
+//! An append is a compare-and-append: the batch is written only if the log ends at the sender's offset.
+//! Otherwise the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be committed.
+//! Each other error proves that the log does not have the batch.
+
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction};
+use ottla_config::SchemaRegistryConfig;
+use ottla_coordinator_manager::{Coordinators, groups::DescribeGroup};
+use ottla_net::blocking::block_in_place;
+use ottla_replica_core::View;
+use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica, ReplicaManager, Ticket};
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
+use tokio::time::Instant;
+
+use crate::{Authorization, Handler, Reply, RequestContext};
+
+/// Longest wait of a read for records, and of an append for the in-sync replicas. Then the response is sent.
+const WAIT: Duration = Duration::from_secs(10);
+/// Bytes after which a read adds no further batch. The next read brings the rest.
+const READ_BYTES: usize = 512 << 10;
+
+type Answer = Result<OttlaSchemasResponse, ErrorCode>;
+
+/// Serves the requests of registries, also those of this node's own.
+#[derive(Clone)]
+pub struct OttlaSchemas {
+    /// This broker's replicas.
+    pub replicas: Arc<ReplicaManager>,
+    /// This broker's group coordinators.
+    pub groups: Arc<Coordinators>,
+}
+
+impl Handler for OttlaSchemas {
+    type Request = OttlaSchemasRequest;
+    type Response = OttlaSchemasResponse;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const HAS_QUOTAS: bool = false;
+
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, refusal)
+    }
+
+    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        Reply::later(self.clone().answer(request)).before_next_request()
+    }
+}
+
+impl OttlaSchemas {
+    /// Returns the response to a request of a sender that has the permission.
+    pub fn answer(self, request: OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> {
+        let answer = async move {
+            match request.action {
+                SchemasAction::Read => read(&self.replica(&request)?, &request).await,
+                SchemasAction::FindEnd => self.find_end(&*self.replica(&request)?),
+                SchemasAction::Append => append(&self.replica(&request)?, &request).await,
+                SchemasAction::CheckGroup => self.check_group().await,
+            }
+        };
+        answer.map(|answer| answer.unwrap_or_else(refusal)).boxed()
+    }
+
+    fn replica(&self, request: &OttlaSchemasRequest) -> Result<Arc<Replica>, ErrorCode> {
+        let id = TopicPartitionId { topic: TopicId(request.topic_id), partition: 0 };
+        let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let is_topic = &*replica.name().topic == SchemaRegistryConfig::TOPIC;
+        if is_topic { Ok(replica) } else { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) }
+    }
+
+    fn find_end(&self, replica: &Replica) -> Answer {
+        // After its session, this broker may have a successor with later records, and not know it.
+        let has_session = self.replicas.has_session();
+        let view = leading(replica, 0, -1)?;
+        if !has_session && !replica.commits_alone(view.leader_epoch) {
+            return Err(ErrorCode::STALE_BROKER_EPOCH);
+        }
+        Ok(progress(&view, 0))
+    }
+
+    async fn check_group(&self) -> Answer {
+        let id = SchemaRegistryConfig::GROUP;
+        match self.groups.submit(id, DescribeGroup(id.into())).outcome().await? {
+            Ok(group) if !group.members.is_empty() => Err(ErrorCode::NON_EMPTY_GROUP),
+            _ => Ok(OttlaSchemasResponse::default()),
+        }
+    }
+}
+
+/// True if clients may not change the topic's records, because this broker has a registry.
+pub(super) fn is_owned_by_registry(replicas: &ReplicaManager, topic: &str) -> bool {
+    topic == SchemaRegistryConfig::TOPIC && replicas.config().schema_registry.is_on()
+}
+
+fn refusal(code: ErrorCode) -> OttlaSchemasResponse {
+    OttlaSchemasResponse { error_code: code.0, ..OttlaSchemasResponse::default() }
+}
+
+/// Returns a response without batches.
+fn progress(view: &View, next: Offset) -> OttlaSchemasResponse {
+    // The earlier leader may have acknowledged records beyond the high watermark of a new one.
+    let end = view.high_watermark.max(view.epoch_start);
+    OttlaSchemasResponse { end, next, ..OttlaSchemasResponse::default() }
+}
+
+/// Returns the view of a leader whose log continues the sender's records.
+fn leading(replica: &Replica, offset: Offset, last_epoch: i32) -> Result<View, ErrorCode> {
+    // A sender without records begins at the log start.
+    let from = if offset == 0 { replica.view().log_start } else { offset };
+    let position =
+        FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: last_epoch, leader_only: true };
+    let request =
+        ReadRequest { position, max_bytes: 0, at_least_one_batch: false, reader: ReadAs::Uncommitted };
+    let checked = replica.read(&request);
+    match checked.error {
+        ErrorCode::NONE if checked.diverging.is_some() => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+        ErrorCode::NONE => Ok(checked.view),
+        error => Err(error),
+    }
+}
+
+async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
+    let check = || leading(replica, request.offset, request.last_epoch);
+    let seen = check()?;
+    let poll = LongPoll::new(1);
+    if seen.high_watermark <= request.offset && poll.watch(replica, &seen, false) {
+        poll.until(Instant::now() + WAIT).await;
+    }
+    let view = check()?;
+    if view.high_watermark <= request.offset {
+        return Ok(progress(&view, request.offset));
+    }
+    let response = block_in_place(|| committed(replica, &view, request.offset.max(view.log_start)))?;
+    // A follower may have replaced the records meanwhile.
+    if replica.view().leader_epoch != view.leader_epoch {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    Ok(response)
+}
+
+/// Reads batches below the high watermark. Waits for the disk.
+fn committed(replica: &Arc<Replica>, view: &View, from: Offset) -> Answer {
+    let mut bytes = Vec::new();
+    // Compaction may have removed the last records.
+    let mut next = view.high_watermark;
+    for batch in replica.batches(from) {
+        let batch = batch.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        if batch.header.next_offset() > view.high_watermark {
+            next = next.min(batch.header.base_offset).max(from);
+            break;
+        }
+        bytes.extend_from_slice(&batch.bytes);
+        if bytes.len() >= READ_BYTES {
+            next = batch.header.next_offset();
+            break;
+        }
+    }
+    Ok(OttlaSchemasResponse { batches: bytes.into(), ..progress(view, next) })
+}
+
+async fn append(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
+    // The log of one leader epoch only grows. So this check still holds under the lock.
+    let view = leading(replica, request.offset, request.last_epoch)?;
+    let code = match block_in_place(|| replica.append_at(&request.batch, view.leader_epoch, request.offset)) {
+        Ok(ticket) => match Ticket::wait_all(&[ticket], WAIT).await[0] {
+            ErrorCode::NONE => ErrorCode::NONE,
+            _ => ErrorCode::REQUEST_TIMED_OUT,
+        },
+        // A failed write may have left the whole batch in the file.
+        Err(ErrorCode::KAFKA_STORAGE_ERROR) => ErrorCode::REQUEST_TIMED_OUT,
+        Err(code) => code,
+    };
+    // The next append of the sender must have seen all records, also the uncommitted ones.
+    Ok(OttlaSchemasResponse { end: replica.view().log_end, ..refusal(code) })
+}
