@@ -1,1 +1,168 @@
-//! Driver of the schema registry: follows its topic, and serves its API over HTTP.
+//! The driver of the schema registry: a node's copy of `_schemas`, its writes, and its HTTP listener.
+//!
+//! Each node decides changes from its own copy. The partition's leader appends a change only if the log still
+//! ends where that copy does. So the nodes need no election, and no node acts for another one's user.
+//!
+//! Begin with `Service::answer` in `requests.rs`. `follow.rs` keeps the copy, and `write.rs` stores changes.
+
+mod catch_up;
+mod counts;
+mod follow;
+mod http;
+mod link;
+mod requests;
+mod rights;
+mod topic;
+mod write;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
+use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse};
+use ottla_config::{BrokerConfig, MemoryPart, SchemaRegistryConfig};
+use ottla_http::{Entrance, Gate, Site};
+use ottla_membership::controller::ActiveController;
+use ottla_metadata::ImageCell;
+use ottla_metrics::Source;
+use ottla_net::{Tls, peer::PeerOptions};
+use ottla_replica_manager::ReplicaManager;
+use ottla_schemas_core::Settings;
+use ottla_security_core::acl::Authorizer;
+use ottla_service::Task;
+use ottla_types::{Clock, WarningLimit};
+use tokio::{
+    net::TcpListener,
+    sync::{Mutex, Semaphore, watch},
+};
+use tracing::{info, warn};
+
+use crate::{catch_up::Rounds, counts::Counts, follow::LoadedCopy, http::BodyMemory, link::Link};
+
+const TOPIC: &str = SchemaRegistryConfig::TOPIC;
+
+/// Maximum number of threads for requests with a body, and for other requests. Further requests wait.
+const THREADS: usize = 2;
+
+/// Serves a request as this broker serves those of other nodes.
+pub type AskHere = Box<dyn Fn(OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> + Send + Sync>;
+
+/// Parts of a broker that the registry uses.
+pub struct RegistryParts {
+    /// Id of the cluster.
+    pub cluster_id: Arc<str>,
+    /// Version of this node.
+    pub version: String,
+    /// This broker's replicas, and its current configuration.
+    pub replicas: Arc<ReplicaManager>,
+    /// The metadata.
+    pub image: Arc<ImageCell>,
+    /// Creates the topic.
+    pub controller: ActiveController,
+    /// Settings of connections to other brokers.
+    pub peers: PeerOptions,
+    /// Serves the requests for which this broker is the leader or the coordinator.
+    pub ask_here: AskHere,
+    /// Checks logins.
+    pub gate: Arc<Gate>,
+    /// `None` if the cluster has no ACLs.
+    pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
+    /// `None` for plain HTTP.
+    pub tls: Option<Arc<Tls>>,
+    /// Maximum number of HTTP connections. Beyond it, the machine with the most loses one.
+    pub max_connections: usize,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// The state that the tasks and the requests share.
+struct Service {
+    parts: RegistryParts,
+    settings: Settings,
+    link: Link,
+    /// `None` until the topic is read to its end.
+    copy: watch::Sender<Option<LoadedCopy>>,
+    rounds: Rounds,
+    /// Changes of this node take turns, because each would conflict with the others.
+    writer: Mutex<()>,
+    /// Threads for requests with a body. Costly schemas thus do not delay plain reads.
+    parsers: Arc<Semaphore>,
+    readers: Arc<Semaphore>,
+    bodies: BodyMemory,
+    counts: Counts,
+    /// Limits the warnings that clients can cause.
+    warnings: WarningLimit<100, 60_000>,
+}
+
+/// A running registry. Dropping it closes the port, and ends its tasks.
+pub struct SchemaRegistry {
+    service: Arc<Service>,
+    _tasks: [Task; 5],
+}
+
+/// Returns the registry's rules for logins and TLS.
+pub fn site(config: &BrokerConfig) -> Site {
+    let SchemaRegistryConfig { has_tls, login_listener, .. } = config.schema_registry.clone();
+    Site { name: "schema.registry", host_names: Vec::new(), has_tls, login_listener }
+}
+
+impl SchemaRegistry {
+    /// Starts to load the topic, and to serve `listener`. Requests wait for the end of the load.
+    pub fn start(parts: RegistryParts, listener: TcpListener) -> Self {
+        report_start(&parts, &listener);
+        let eighth = parts.replicas.config().memory.of(MemoryPart::Schemas) / 8;
+        let service = Arc::new(Service {
+            settings: Settings {
+                cluster_id: parts.cluster_id.to_string(),
+                version: parts.version.clone(),
+                max_state_bytes: 5 * eighth,
+                max_cache_bytes: eighth,
+            },
+            link: Link::new(&parts),
+            copy: watch::Sender::new(None),
+            rounds: Rounds::default(),
+            writer: Mutex::new(()),
+            parsers: Semaphore::new(THREADS).into(),
+            readers: Semaphore::new(THREADS).into(),
+            bodies: BodyMemory::new(2 * eighth),
+            counts: Counts::default(),
+            warnings: WarningLimit::default(),
+            parts,
+        });
+        let RegistryParts { replicas, tls, max_connections, .. } = &service.parts;
+        replicas.metrics().memory.add(MemoryPart::Schemas.name(), &service, Service::used_bytes);
+        let routes = http::routes(service.clone());
+        let tasks = [
+            Task::start("schemas-topic", service.clone().watch_topic()),
+            Task::start("schemas-follow", service.clone().follow()),
+            Task::start("schemas-catch-up", service.clone().run_rounds()),
+            Task::start("schemas-upkeep", service.clone().keep_up()),
+            ottla_http::start_api("schemas-http", listener, tls.clone(), routes, *max_connections),
+        ];
+        Self { service, _tasks: tasks }
+    }
+
+    /// Returns the registry's metrics.
+    pub fn metrics(&self) -> Arc<dyn Source> {
+        self.service.clone()
+    }
+}
+
+/// Logs the address, and the settings for logins that may surprise the operator.
+fn report_start(parts: &RegistryParts, listener: &TcpListener) {
+    let Ok(local) = listener.local_addr() else { return };
+    info!("The schema registry is at {}://{local}", if parts.tls.is_some() { "https" } else { "http" });
+    match (parts.gate.entrances().as_deref(), &parts.replicas.config().schema_registry.login_listener) {
+        (Err(why), _) => warn!("No client can log in to the schema registry. {why}"),
+        (Ok([Entrance::Open]), Some(name)) => warn!(
+            "The schema registry asks for no login, because ottla.schema.registry.login.listener={name} asks \
+             for none"
+        ),
+        (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
+            warn!(
+                "Passwords reach the schema registry without encryption. Set ottla.schema.registry.ssl.enable=true"
+            )
+        }
+        _ => {}
+    }
+}

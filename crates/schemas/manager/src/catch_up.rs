@@ -1,0 +1,116 @@
+//! Waits until the copy has all changes that any node has acknowledged.
+//!
+//! One task asks the leader for its end, in rounds. Requests share a round, but only one that has begun after
+//! them. The answer to an earlier round could lack a change that their client already knows.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
+use ottla_types::Offset;
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
+
+use crate::{
+    Service, TOPIC,
+    follow::LoadedCopy,
+    link::{Place, QUICK_TIMEOUT},
+};
+
+/// The rounds, numbered from 1.
+#[derive(Default)]
+pub(crate) struct Rounds {
+    wanted: Notify,
+    begun: AtomicU64,
+    ended: watch::Sender<Ended>,
+}
+
+#[derive(Default)]
+struct Ended {
+    number: u64,
+    failure: Option<String>,
+}
+
+impl Rounds {
+    /// Returns the result of a round that begins after this call.
+    async fn join(&self) -> Result<(), String> {
+        let number = self.begun.load(Ordering::SeqCst) + 1;
+        self.wanted.notify_one();
+        let mut rounds = self.ended.subscribe();
+        let ended = rounds.wait_for(|ended| ended.number >= number).await.map_err(|it| it.to_string())?;
+        ended.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until a round is wanted. Returns its number.
+    async fn begin(&self) -> u64 {
+        self.wanted.notified().await;
+        self.begun.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    fn end(&self, number: u64, result: Result<(), String>) {
+        self.ended.send_replace(Ended { number, failure: result.err() });
+    }
+}
+
+impl Service {
+    /// Makes one attempt to catch up. Returns the current copy, or the reason with the remedy.
+    pub(crate) async fn catch_up(&self) -> Result<LoadedCopy, String> {
+        self.rounds.join().await?;
+        self.loaded().ok_or_else(still_reading)
+    }
+
+    /// Runs the rounds. Never returns.
+    pub(crate) async fn run_rounds(self: Arc<Self>) {
+        loop {
+            let number = self.rounds.begin().await;
+            let place = self.place();
+            let request = OttlaSchemasRequest { action: SchemasAction::FindEnd, ..Default::default() };
+            let result = match self.ask_leader(place, request).await {
+                Ok(response) => self.reach(place, response.end).await,
+                Err(failure) => Err(failure.reason),
+            };
+            self.rounds.end(number, result);
+        }
+    }
+
+    /// Waits a few seconds until the copy has the records before `end`.
+    pub(crate) async fn reach(&self, place: Place, end: Offset) -> Result<(), String> {
+        let has_all = |copy: &LoadedCopy| copy.topic == place.topic && copy.position.next >= end;
+        let mut copies = self.copy.subscribe();
+        let reached = timeout(QUICK_TIMEOUT, copies.wait_for(|copy| copy.as_ref().is_some_and(has_all)));
+        reached.await.map(drop).map_err(|_| still_reading())
+    }
+}
+
+fn still_reading() -> String {
+    format!("This node has not read {TOPIC} to its end. Check its log, and the in-sync replicas of the topic")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn shares_only_a_round_that_begins_after_the_request() {
+        let rounds = Rounds::default();
+        let mut early = pin!(rounds.join());
+        assert_eq!(early.as_mut().now_or_never(), None);
+        let first = rounds.begin().now_or_never().expect("wanted");
+        let mut late = [Box::pin(rounds.join()), Box::pin(rounds.join())];
+        assert!(late.iter_mut().all(|it| it.now_or_never().is_none()));
+        rounds.end(first, Err("no leader".into()));
+        assert_eq!(early.now_or_never(), Some(Err("no leader".into())));
+        assert!(late.iter_mut().all(|it| it.now_or_never().is_none()));
+        rounds.end(rounds.begin().now_or_never().expect("wanted again"), Ok(()));
+        assert_eq!(late.map(|it| it.now_or_never()), [Some(Ok(())), Some(Ok(()))]);
+        assert_eq!(rounds.begin().now_or_never(), None);
+    }
+}

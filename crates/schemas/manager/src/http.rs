@@ -1,0 +1,211 @@
+//! The HTTP side of a request: browsers, the login, the body's memory, and the headers of the response.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Router,
+    body::{Body, Bytes, HttpBody as _, to_bytes},
+    extract,
+    http::{self, HeaderValue, Method, StatusCode, header, request::Parts},
+};
+use ottla_http::{LoginError, Remote};
+use ottla_schemas_core::{CONTENT_TYPE, MAX_BODY_BYTES, Request, Response};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+use tracing::info;
+
+use crate::{
+    Service,
+    requests::{Call, unavailable},
+    rights::User,
+};
+
+/// Bytes of a body that need no reserved memory. The limit of connections accounts for them.
+const SMALL_BODY: usize = 16 << 10;
+/// Longest wait for the memory of a request's body, and then for its bytes. Afterwards, the request fails.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The types that a request's body may have. No form of a web page has one of them.
+const BODY_TYPES: [&str; 4] =
+    [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
+
+/// The memory for large bodies: one half for requests, and one for responses.
+pub(crate) struct BodyMemory {
+    requests: Arc<Semaphore>,
+    responses: Arc<Semaphore>,
+    half: usize,
+}
+
+impl BodyMemory {
+    pub(crate) fn new(bytes: usize) -> Self {
+        let half = (bytes / 2).min(u32::MAX as usize);
+        Self { requests: Semaphore::new(half).into(), responses: Semaphore::new(half).into(), half }
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        2 * self.half - self.requests.available_permits() - self.responses.available_permits()
+    }
+
+    /// Returns the permits for a body. One huge body takes only a part, so that it does not stop all others.
+    fn permits(&self, bytes: usize) -> u32 {
+        bytes.min(self.half / 2) as u32
+    }
+
+    /// Returns a response's bytes, which hold their memory until they are sent. `None` if none is free.
+    fn hold(&self, text: String) -> Option<Bytes> {
+        if text.len() <= SMALL_BODY {
+            return Some(text.into());
+        }
+        let memory = self.responses.clone().try_acquire_many_owned(self.permits(text.len())).ok()?;
+        Some(Bytes::from_owner(Held { text, _memory: memory }))
+    }
+}
+
+struct Held {
+    text: String,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+fn no_memory() -> Response {
+    unavailable("Other large requests use all memory of the schema registry. Repeat the request")
+}
+
+/// Returns one handler for all paths. The core has the routes, so each refusal has the API's format.
+pub(crate) fn routes(service: Arc<Service>) -> Router {
+    Router::new().fallback(async move |request: extract::Request| {
+        let (head, body) = request.into_parts();
+        let response = match service.receive(&head, body).await {
+            Ok(call) => service.answer(call).await,
+            Err(refusal) => refusal,
+        };
+        service.send(&head, response)
+    })
+}
+
+impl Service {
+    /// Checks the sender, and only then reads the body.
+    async fn receive(&self, head: &Parts, body: Body) -> Result<Call, Response> {
+        // Browsers name the origin of each such request. They would also add the user's login to it.
+        if head.method != Method::GET && head.headers.contains_key(header::ORIGIN) {
+            let message = "Web pages may only send GET to the schema registry. Remove the header Origin.";
+            return Err(Response::error(403, 40301, message));
+        }
+        let user = self.log_in(head).await?;
+        let (body, memory) = match body.is_end_stream() {
+            true => (Vec::new(), None),
+            false => self.read_body(head, body).await?,
+        };
+        let has_body = !body.is_empty();
+        let query = head.uri.query().unwrap_or_default();
+        let request = Request::new(head.method.as_str(), head.uri.path(), query, body)?;
+        Ok(Call { request, user, has_body, _memory: memory })
+    }
+
+    async fn log_in(&self, head: &Parts) -> Result<User, Response> {
+        let remote = head.extensions.get::<Remote>().ok_or_else(|| unavailable("The sender is unknown"))?;
+        let address = remote.address.ip().to_canonical();
+        let error = match self.parts.gate.user_of(head, remote).await {
+            Ok(principal) => {
+                let authorizer = self.parts.authorizer.as_ref().map(|cell| cell.load_full());
+                return Ok(User { principal, address, authorizer });
+            }
+            Err(error) => error,
+        };
+        if error == LoginError::Wrong && self.warnings.admits(address, self.parts.clock.ticks()) {
+            info!("A login to the schema registry from {address} has failed");
+        }
+        let (status, code, message) = match error {
+            LoginError::Wrong => (401, 40101, "The name, the password or the token is wrong."),
+            LoginError::TooMany => {
+                (429, 42901, "Too many logins with this name have failed. Wait for a minute.")
+            }
+            LoginError::NoPasswords if self.parts.gate.entrances().is_err() => {
+                (401, 40101, "No client can log in to this schema registry. The broker's log has the reason.")
+            }
+            LoginError::NoPasswords => {
+                (401, 40101, "Log in with the password, the token or the certificate of a Kafka client.")
+            }
+        };
+        Err(Response::error(status, code, message))
+    }
+
+    async fn read_body(
+        &self,
+        head: &Parts,
+        body: Body,
+    ) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Response> {
+        if !head.headers.get(header::CONTENT_TYPE).is_none_or(is_body_type) {
+            return Err(Response::error(
+                415,
+                415,
+                &format!("Send the body with the Content-Type {CONTENT_TYPE}."),
+            ));
+        }
+        let announced = body.size_hint().upper().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        let bytes = announced.unwrap_or(MAX_BODY_BYTES);
+        if bytes > MAX_BODY_BYTES {
+            return Err(Response::too_large());
+        }
+        let mut memory = None;
+        if bytes > SMALL_BODY {
+            let reserved = self.bodies.requests.clone().acquire_many_owned(self.bodies.permits(bytes));
+            memory = timeout(BODY_TIMEOUT, reserved).await.map_err(|_| no_memory())?.ok();
+        }
+        match timeout(BODY_TIMEOUT, to_bytes(body, bytes)).await {
+            Ok(Ok(body)) => Ok((body.into(), memory)),
+            // Any other error has ended the connection.
+            Ok(Err(_)) => Err(Response::too_large()),
+            Err(_) => Err(Response::error(408, 408, "The request's body has not arrived in time.")),
+        }
+    }
+
+    fn send(&self, head: &Parts, response: Response) -> http::Response<Body> {
+        let (status, bytes) = match self.bodies.hold(response.body) {
+            Some(bytes) => (response.status, bytes),
+            None => (503, no_memory().body.into()),
+        };
+        self.counts.answered(status);
+        let mut sent = http::Response::new(Body::from(bytes));
+        *sent.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let accepted = head.headers.get(header::ACCEPT);
+        let kind = BODY_TYPES[..3].iter().find(|kind| accepted.is_some_and(|it| it == *kind));
+        let headers = sent.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind.unwrap_or(&CONTENT_TYPE)));
+        if status == 401 {
+            headers.insert(
+                header::WWW_AUTHENTICATE,
+                HeaderValue::from_static("Basic realm=\"Schema registry\""),
+            );
+        }
+        sent
+    }
+}
+
+fn is_body_type(value: &HeaderValue) -> bool {
+    let kind = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
+    BODY_TYPES.iter().any(|known| known.eq_ignore_ascii_case(kind))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_only_large_responses_when_memory_is_held() {
+        let memory = BodyMemory::new(1 << 20);
+        let hold = |bytes| memory.hold("x".repeat(bytes));
+        let unsent = [hold(5 << 20).expect("free"), hold(5 << 20).expect("the other part")];
+        assert_eq!(memory.used(), 512 << 10);
+        assert!(hold(SMALL_BODY + 1).is_none());
+        assert!(hold(SMALL_BODY).is_some());
+        drop(unsent);
+        assert!(hold(SMALL_BODY + 1).is_some());
+    }
+}

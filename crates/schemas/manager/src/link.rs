@@ -1,0 +1,149 @@
+//! Requests to the leader of `_schemas-0`, and to the coordinator of another registry's group.
+
+use std::time::Duration;
+
+use ottla_client::{Client, Error, PeerOptions, To};
+use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction};
+use ottla_membership::broker_client;
+use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicId};
+use tokio::{sync::watch, time::sleep};
+
+use crate::{RegistryParts, Service, TOPIC};
+
+/// Longest time for an answer that needs no wait. Then the attempt fails.
+pub(crate) const QUICK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest time for an answer to a read or an append, with the leader's wait. Then the attempt fails.
+const LONG_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time in which a replaced leader can still answer an append. Afterwards, the outcome is unknown.
+const LAST_ANSWER: Duration = Duration::from_secs(1);
+
+/// The topic's id, and its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Place {
+    /// Zero while the topic is missing.
+    pub(crate) topic: TopicId,
+    pub(crate) leader: NodeId,
+}
+
+/// The connections to other brokers. Answers keep their order, so each kind of request has its own.
+pub(crate) struct Link {
+    pub(crate) place: watch::Sender<Place>,
+    reads: Client,
+    ends: Client,
+    writes: Client,
+}
+
+/// The reason why a request has failed.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    /// The broker's error. `None` without an answer.
+    pub(crate) code: Option<ErrorCode>,
+    /// The `end` of the answer.
+    pub(crate) end: i64,
+    /// Sentences for users, with the remedy, without the last full stop.
+    pub(crate) reason: String,
+}
+
+impl Failure {
+    fn unanswered(reason: String) -> Self {
+        Self { code: None, end: 0, reason }
+    }
+}
+
+impl Link {
+    pub(crate) fn new(parts: &RegistryParts) -> Self {
+        let config = parts.replicas.config();
+        let peers = PeerOptions { request_timeout: LONG_TIMEOUT, ..parts.peers.clone() };
+        let client = || broker_client(parts.replicas.clone(), peers.clone(), &config.listeners.to_brokers);
+        let place = watch::Sender::new(Place::of(&parts.image.get()));
+        Self { place, reads: client(), ends: client(), writes: client() }
+    }
+}
+
+impl Service {
+    pub(crate) fn place(&self) -> Place {
+        *self.link.place.borrow()
+    }
+
+    /// Ends when the topic or its leader is no longer that of `place`.
+    pub(crate) async fn moved_from(&self, place: Place) {
+        let _ = self.link.place.subscribe().wait_for(|now| *now != place).await;
+    }
+
+    /// Sends a request to the leader, and gives up when that leader is replaced.
+    pub(crate) async fn ask_leader(
+        &self,
+        place: Place,
+        request: OttlaSchemasRequest,
+    ) -> Result<OttlaSchemasResponse, Failure> {
+        if place.leader == NO_LEADER {
+            let state = if place.topic == TopicId::ZERO { "does not exist yet" } else { "has no leader" };
+            let reason = format!("The topic {TOPIC} {state}. Start all brokers, and read their logs");
+            return Err(Failure { code: Some(ErrorCode::LEADER_NOT_AVAILABLE), end: 0, reason });
+        }
+        let is_append = request.action == SchemasAction::Append;
+        let replaced = async {
+            self.moved_from(place).await;
+            if is_append {
+                sleep(LAST_ANSWER).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = self.ask(place.leader, OttlaSchemasRequest { topic_id: place.topic.0, ..request }) => answer,
+            () = replaced => Err(Failure::unanswered(format!("The leader of {TOPIC} has changed"))),
+        }
+    }
+
+    /// Sends a request to a broker, which may be this one.
+    pub(crate) async fn ask(
+        &self,
+        broker: NodeId,
+        request: OttlaSchemasRequest,
+    ) -> Result<OttlaSchemasResponse, Failure> {
+        let (client, left) = match request.action {
+            SchemasAction::Read => (&self.link.reads, LONG_TIMEOUT),
+            SchemasAction::FindEnd => (&self.link.ends, QUICK_TIMEOUT),
+            SchemasAction::Append => (&self.link.writes, LONG_TIMEOUT),
+            SchemasAction::CheckGroup => (&self.link.writes, QUICK_TIMEOUT),
+        };
+        let response = if broker == self.parts.replicas.node() {
+            (self.parts.ask_here)(request).await
+        } else {
+            let answer = client.once("OttlaSchemas", To::Broker(broker), left, |_| request).await;
+            answer.map_err(|error| unanswered(broker, &error))?.1
+        };
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response),
+            code => Err(Failure { code: Some(code), end: response.end, reason: explain(broker, code) }),
+        }
+    }
+}
+
+fn unanswered(broker: NodeId, error: &Error) -> Failure {
+    if !matches!(error, Error::Unsupported { .. }) {
+        return Failure::unanswered(format!("Broker {broker} cannot be asked: {error}"));
+    }
+    let reason = format!(
+        "Broker {broker} is Kafka, or an Ottla without a schema registry. Upgrade the brokers that lead \
+         {TOPIC} and __consumer_offsets"
+    );
+    Failure { code: Some(ErrorCode::UNSUPPORTED_VERSION), end: 0, reason }
+}
+
+fn explain(broker: NodeId, code: ErrorCode) -> String {
+    let remedy = match code {
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "Allow ClusterAction on the cluster for the brokers' principal"
+        }
+        ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
+            "Raise max.message.bytes and segment.bytes of _schemas"
+        }
+        ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::REQUEST_TIMED_OUT => {
+            "Check the in-sync replicas of _schemas, and their disks"
+        }
+        ErrorCode::STALE_BROKER_EPOCH => "It has lost its session with the controllers. Check them",
+        _ => "Check that broker's log",
+    };
+    format!("Broker {broker} answered {code}. {remedy}")
+}

@@ -1,0 +1,180 @@
+//! The steps of a request: the quick answer, catching up, the decision, and the write.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use ottla_schemas_core::{Append, CatchUp, Decision, Request, Response};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout_at},
+};
+use tracing::warn;
+
+use crate::{Service, TOPIC, follow::LoadedCopy, rights::User, write::WriteError};
+
+/// Time after which a request makes no further attempt, and gets the status 503. Most elections are shorter.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Pause after a failed attempt.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// A request with its sender.
+pub(crate) struct Call {
+    pub(crate) request: Request,
+    pub(crate) user: User,
+    pub(crate) has_body: bool,
+    /// The memory of the body.
+    pub(crate) _memory: Option<OwnedSemaphorePermit>,
+}
+
+/// Writes the audit line when it is dropped. So a change gets one even if its connection is closed meanwhile.
+struct AuditLine<'a> {
+    user: &'a User,
+    change: &'a Append,
+    /// `None` if the change is certainly not stored.
+    outcome: Option<&'static str>,
+}
+
+impl Drop for AuditLine<'_> {
+    fn drop(&mut self) {
+        if let Some(outcome) = self.outcome {
+            self.user.audit(outcome, self.change);
+        }
+    }
+}
+
+/// Returns the response for a request that may succeed later.
+pub(crate) fn unavailable(reason: &str) -> Response {
+    Response::error(503, 50003, &format!("{reason}."))
+}
+
+fn busy() -> Response {
+    unavailable("The schema registry is too busy. Repeat the request")
+}
+
+impl Service {
+    /// Returns the response to a request.
+    pub(crate) async fn answer(&self, call: Call) -> Response {
+        let call = Arc::new(call);
+        let response =
+            match self.loaded().and_then(|copy| copy.registry.answer_quickly(&call.request, &call.user)) {
+                Some(response) => response,
+                None => self.answer_slowly(&call).boxed().await.unwrap_or_else(|refusal| refusal),
+            };
+        if let Some(denied) = &response.denied {
+            call.user.log_denial(call.request.name(), denied);
+        }
+        response
+    }
+
+    async fn answer_slowly(&self, call: &Arc<Call>) -> Result<Response, Response> {
+        let deadline = Instant::now() + PATIENCE;
+        let mut turn = None;
+        loop {
+            let (copy, decision) = self.decide_when_current(call, deadline).await?;
+            let append = match decision {
+                Decision::Respond(response) => return Ok(response),
+                Decision::Append(append) => append,
+            };
+            turn = turn.or_else(|| self.writer.try_lock().ok());
+            if turn.is_none() {
+                // The change before this one outdates the decision.
+                drop((copy, append));
+                turn = Some(timeout_at(deadline, self.writer.lock()).await.map_err(|_| busy())?);
+                continue;
+            }
+            let reason = match self.write_for(&call.user, &copy, &append).await {
+                Ok(()) => match append.response {
+                    Some(response) => return Ok(response),
+                    None => continue,
+                },
+                Err(WriteError::Conflict) => {
+                    format!("Other changes of {TOPIC} came first. Repeat the request")
+                }
+                Err(WriteError::Failed(reason)) => {
+                    sleep(PAUSE).await;
+                    reason
+                }
+                Err(WriteError::Refused(reason)) => return Err(self.refuse(&reason)),
+                Err(WriteError::Unknown(reason)) => {
+                    let advice = "The change may or may not be stored. Repeat the request";
+                    return Err(unavailable(&format!("{advice}. {reason}")));
+                }
+            };
+            if Instant::now() >= deadline {
+                return Err(unavailable(&reason));
+            }
+        }
+    }
+
+    /// Stores a user's change, and logs it.
+    async fn write_for(&self, user: &User, copy: &LoadedCopy, change: &Append) -> Result<(), WriteError> {
+        if change.response.is_none() {
+            return self.write(copy, change).await;
+        }
+        let mut line = AuditLine { user, change, outcome: Some("May have changed the schema registry") };
+        let written = self.write(copy, change).await;
+        match written {
+            Ok(()) => {
+                line.outcome = Some("Changed the schema registry");
+                self.counts.changes.add(1);
+                change.warnings.iter().for_each(|warning| warn!("{}: {warning}", change.audit));
+            }
+            Err(WriteError::Unknown(_)) => {}
+            Err(_) => line.outcome = None,
+        }
+        written
+    }
+
+    fn refuse(&self, reason: &str) -> Response {
+        let message = format!("The schema registry refuses changes. {reason}");
+        if self.warnings.admits(reason, self.parts.clock.ticks()) {
+            warn!("{message}");
+        }
+        Response::error(422, 42205, &format!("{message}."))
+    }
+
+    /// Catches up, and decides. Without the leader, a lookup that the copy can satisfy still succeeds.
+    async fn decide_when_current(
+        &self,
+        call: &Arc<Call>,
+        deadline: Instant,
+    ) -> Result<(LoadedCopy, Decision), Response> {
+        let mut may_be_stale = call.request.catch_up() == CatchUp::IfPossible;
+        loop {
+            let reason = match self.catch_up().await {
+                Ok(copy) => return self.decide(copy, call, deadline).await,
+                Err(reason) => reason,
+            };
+            if may_be_stale && let Some(copy) = self.loaded() {
+                may_be_stale = false;
+                let decided = self.decide(copy, call, deadline).await?;
+                if matches!(&decided.1, Decision::Respond(response) if response.status == 200) {
+                    return Ok(decided);
+                }
+            }
+            if Instant::now() + PAUSE >= deadline {
+                return Err(unavailable(&reason));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Lets the core decide on a blocking thread.
+    async fn decide(
+        &self,
+        copy: LoadedCopy,
+        call: &Arc<Call>,
+        deadline: Instant,
+    ) -> Result<(LoadedCopy, Decision), Response> {
+        let threads = if call.has_body { &self.parsers } else { &self.readers };
+        let thread = timeout_at(deadline, threads.clone().acquire_owned()).await.map_err(|_| busy())?;
+        let call = call.clone();
+        let decided = spawn_blocking(move || {
+            let _thread = thread;
+            let decision = copy.registry.decide(&call.request, &call.user);
+            (copy, decision)
+        });
+        decided.await.map_err(|_| busy())
+    }
+}

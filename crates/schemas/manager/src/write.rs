@@ -1,0 +1,126 @@
+//! Stores a decided change by compare-and-append, unless that would put ids at risk.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
+use ottla_config::SchemaRegistryConfig;
+use ottla_net::blocking::block_in_place;
+use ottla_records::BatchBuilder;
+use ottla_schemas_core::Append;
+use ottla_types::{ErrorCode, OFFSETS_TOPIC};
+use tokio::time::sleep;
+use tracing::info;
+
+use crate::{Service, follow::LoadedCopy, link::Failure, topic};
+
+/// Pause after a failed write of the upkeep.
+const UPKEEP_PAUSE: Duration = Duration::from_secs(10);
+
+/// The reason why a change is not acknowledged. Each text has the remedy.
+pub(crate) enum WriteError {
+    /// The log has records that the decision has not seen.
+    Conflict,
+    /// The change is not stored, and a later attempt may succeed.
+    Failed(String),
+    /// The change is not stored, and only an operator can mend the cause.
+    Refused(String),
+    /// The change may be stored, now or later.
+    Unknown(String),
+}
+
+impl Service {
+    /// Appends the records that were decided from `copy`, and waits until they are committed. The caller
+    /// holds the turn of the `writer`.
+    pub(crate) async fn write(&self, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
+        self.check_safety().await?;
+        let place = self.place();
+        // Only the position has the leader epoch that belongs to the decision's offset.
+        if copy.topic != place.topic || copy.position.next != append.expected_offset {
+            return Err(WriteError::Conflict);
+        }
+        let mut batch = BatchBuilder::new(0);
+        let now = self.parts.clock.wall();
+        for record in &append.records {
+            batch.append(now.0, Some(&record.key), record.value.as_deref(), &[]);
+        }
+        let request =
+            OttlaSchemasRequest { batch: batch.build(), ..copy.position.request(SchemasAction::Append) };
+        match self.ask_leader(place, request).await {
+            Ok(_) => {
+                // Lookups by id do not catch up, but must not find a schema that this node has deleted.
+                let _ = self.reach(place, append.expected_offset + append.records.len() as i64).await;
+                Ok(())
+            }
+            Err(Failure { code: Some(ErrorCode::OFFSET_OUT_OF_RANGE), end, reason }) => {
+                if end <= append.expected_offset {
+                    // The log has lost records, and the copy will be loaded again.
+                    return Err(WriteError::Failed(reason));
+                }
+                self.reach(place, end).await.map_err(WriteError::Failed)?;
+                Err(WriteError::Conflict)
+            }
+            Err(Failure { code: None | Some(ErrorCode::REQUEST_TIMED_OUT), reason, .. }) => {
+                Err(WriteError::Unknown(reason))
+            }
+            Err(Failure {
+                code: Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE),
+                reason,
+                ..
+            }) => Err(WriteError::Refused(reason)),
+            Err(failure) => Err(WriteError::Failed(failure.reason)),
+        }
+    }
+
+    /// Checks the topic's settings, and that no other registry runs. That one would not see our ids in time.
+    async fn check_safety(&self) -> Result<(), WriteError> {
+        const GROUP: &str = SchemaRegistryConfig::GROUP;
+        let image = self.parts.image.get();
+        if let Some(danger) = topic::danger(&image, &self.parts.replicas.config()) {
+            return Err(WriteError::Refused(danger));
+        }
+        if image.topic(OFFSETS_TOPIC).is_none() {
+            return Ok(());
+        }
+        let unknown = |reason: &str| {
+            WriteError::Failed(format!("The members of the group {GROUP} are unknown. {reason}"))
+        };
+        let (_, coordinator) = image
+            .coordinator_of(OFFSETS_TOPIC, GROUP)
+            .ok_or_else(|| unknown("Its partition of __consumer_offsets has no leader. Start all brokers"))?;
+        let request = OttlaSchemasRequest { action: SchemasAction::CheckGroup, ..Default::default() };
+        match self.ask(coordinator, request).await {
+            Ok(_) => Ok(()),
+            Err(failure) if failure.code == Some(ErrorCode::NON_EMPTY_GROUP) => {
+                Err(WriteError::Refused(format!(
+                    "The group {GROUP} has members, so another registry is running. Stop all its instances"
+                )))
+            }
+            Err(failure) => Err(unknown(&failure.reason)),
+        }
+    }
+
+    /// After each load, writes the records that protect a taken-over topic against compaction. Never returns.
+    pub(crate) async fn keep_up(self: Arc<Self>) {
+        let mut copies = self.copy.subscribe();
+        let mut finished = Weak::new();
+        loop {
+            let is_new = |copy: &LoadedCopy| Arc::as_ptr(&copy.registry) != finished.as_ptr();
+            let waited = copies.wait_for(|copy| copy.as_ref().is_some_and(is_new)).await.map(|it| it.clone());
+            let Ok(Some(copy)) = waited else { return };
+            let Some(append) = block_in_place(|| copy.registry.upkeep()) else {
+                finished = Arc::downgrade(&copy.registry);
+                continue;
+            };
+            let turn = self.writer.lock().await;
+            let written = self.write(&copy, &append).await;
+            drop((turn, copy));
+            match written {
+                Ok(()) => info!("Upkeep of the schema registry: {}", append.audit),
+                Err(_) => sleep(UPKEEP_PAUSE).await,
+            }
+        }
+    }
+}
