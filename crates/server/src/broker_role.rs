@@ -23,10 +23,12 @@ use ottla_metrics::Metrics;
 use ottla_net::{Bound, peer::PeerOptions};
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Controllers, Router, Services, table};
+use ottla_schemas_manager::SchemaRegistry;
 use ottla_service::Task;
 use ottla_share_manager::Deliveries;
 use ottla_tiered_manager::{Tiering, TieringParts};
 use ottla_types::{Clock, millis};
+use tokio::net::TcpListener;
 
 use crate::{
     coordinators::BrokerCoordinators,
@@ -37,7 +39,7 @@ use crate::{
     memory::{self, Pool},
     node::NodeParts,
     random::{incarnation_id, random},
-    replication, settings,
+    replication, schema_registry, settings,
 };
 
 /// Longest time to wait until the controller knows the log dirs of all replicas. After this time, the broker
@@ -91,6 +93,8 @@ pub(crate) struct Serving {
     services: Vec<Task>,
     /// Runs during the controlled shutdown, because clients are still served.
     neighbours: Task,
+    /// Runs during the controlled shutdown, too.
+    registry: Option<SchemaRegistry>,
     _connections: Connections,
 }
 
@@ -133,8 +137,13 @@ impl BrokerRole {
         Ok(Self { parts, registration, bound, advertised, tiering })
     }
 
-    /// Accepts connections and sends heartbeats.
-    pub(crate) async fn serve(mut self, node: &NodeParts, controller: &ActiveController) -> Serving {
+    /// Accepts connections and sends heartbeats. With a `registry_port`, it also starts the schema registry.
+    pub(crate) async fn serve(
+        mut self,
+        node: &NodeParts,
+        controller: &ActiveController,
+        registry_port: Option<TcpListener>,
+    ) -> Serving {
         let NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security, .. } =
             node.clone();
         let BrokerParts { replicas, coordinators } = &self.parts;
@@ -228,7 +237,8 @@ impl BrokerRole {
         let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
-        Serving { role: self, listeners, services, neighbours, _connections: connections }
+        let registry = registry_port.map(|port| schema_registry::start(node, &self.parts, controller, port));
+        Serving { role: self, listeners, services, neighbours, registry, _connections: connections }
     }
 
     /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
@@ -320,6 +330,7 @@ impl Serving {
             registration.leave().await;
         }
         drop(self.neighbours);
+        drop(self.registry);
         self.listeners.stop().await;
         if let Some(tiering) = tiering {
             tiering.stop().await;

@@ -10,7 +10,6 @@ use futures::{FutureExt as _, future::BoxFuture};
 use ottla_codec::messages::OttlaReportRequest;
 use ottla_console::{Console, ConsoleParts};
 use ottla_exporter::Exporter;
-use ottla_http::{CheckPassword, Gate, Login, Site};
 use ottla_membership::{
     controller::{ActiveController, Channel, Question},
     quorum::Quorum,
@@ -51,28 +50,12 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
         own_socket: own.map(reachable),
         peers: node.peers(),
         tls: config.console.has_tls.then(|| security.tls(ottla_config::ConsoleConfig::LISTENER)).flatten(),
-        gate: gate(node, ottla_console::site(config)),
+        gate: node.gate(ottla_console::site(config), node.password_check()),
         counts,
         metrics: exporter.metrics().clone(),
         clock: clock.clone(),
         random: Box::new(move || random.lock()()),
     })
-}
-
-/// Returns a gate that checks passwords as this node's listeners do.
-fn gate(node: &NodeParts, site: Site) -> Arc<Gate> {
-    let authenticator = Arc::new(node.authenticator(&node.image));
-    let check: CheckPassword = Box::new(move |listener, name, password| {
-        let accepted = authenticator.check_password(listener, name, password)?;
-        let authenticator = authenticator.clone();
-        Some(Login {
-            user: accepted.user.clone(),
-            listener: listener.into(),
-            lifetime_ms: accepted.lifetime_ms,
-            has_credential: Box::new(move || authenticator.still_accepts(&accepted)),
-        })
-    });
-    Gate::new(site, node.applier.config(), node.image.clone(), node.clock.clone(), check)
 }
 
 /// Starts the console, and the history that its charts show.

@@ -28,6 +28,7 @@ mod random;
 pub mod remote_tool;
 mod replication;
 pub mod scheduling;
+mod schema_registry;
 mod security;
 mod server;
 mod settings;

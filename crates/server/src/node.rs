@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_backup::AccessBackup;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_exporter::Exporter;
+use ottla_http::{CheckPassword, Gate, Login, Site};
 use ottla_membership::{controller::ActiveController, network::NetworkWatch};
 use ottla_metadata::ImageCell;
 use ottla_net::{
@@ -63,6 +64,26 @@ impl NodeParts {
     pub(crate) fn authenticator(&self, image: &Arc<ImageCell>) -> Authenticator {
         let keys = self.security.keys.clone();
         Authenticator::new(self.applier.config(), image.clone(), keys, self.clock.clone(), random())
+    }
+
+    /// Returns a check of passwords that arrive over HTTP, by the rules of this node's listeners.
+    pub(crate) fn password_check(&self) -> CheckPassword {
+        let authenticator = Arc::new(self.authenticator(&self.image));
+        Box::new(move |listener, name, password| {
+            let accepted = authenticator.check_password(listener, name, password)?;
+            let authenticator = authenticator.clone();
+            Some(Login {
+                user: accepted.user.clone(),
+                listener: listener.into(),
+                lifetime_ms: accepted.lifetime_ms,
+                has_credential: Box::new(move || authenticator.still_accepts(&accepted)),
+            })
+        })
+    }
+
+    /// Returns the gate of an HTTP listener.
+    pub(crate) fn gate(&self, site: Site, check: CheckPassword) -> Arc<Gate> {
+        Gate::new(site, self.applier.config(), self.image.clone(), self.clock.clone(), check)
     }
 
     /// Returns a server without listeners, with its pool of frame buffers.

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::{BrokerConfig, ConsoleConfig, Layers, SaslLogin, SecurityProtocol, TlsConfig};
+use ottla_config::{
+    BrokerConfig, ConsoleConfig, Layers, SaslLogin, SchemaRegistryConfig, SecurityProtocol, TlsConfig,
+};
 use ottla_metrics::Metrics;
 use ottla_net::{
     Tls, TlsError,
@@ -79,10 +81,19 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
             wanted.push(Wanted { name, protocol, accepts, is_optional });
         }
     }
-    let name = ConsoleConfig::LISTENER;
-    if config.console.is_on && config.console.has_tls && wanted.iter().all(|known| known.name != name) {
-        let protocol = ottla_console::site(config).tls_protocol(config);
-        wanted.push(Wanted { name, protocol, accepts: true, is_optional: false });
+    let sites = [
+        (ConsoleConfig::LISTENER, config.console.is_on, ottla_console::site(config)),
+        (SchemaRegistryConfig::LISTENER, config.schema_registry.is_on(), ottla_schemas_manager::site(config)),
+    ];
+    for (name, is_on, site) in sites {
+        if is_on && site.has_tls && wanted.iter().all(|known| known.name != name) {
+            wanted.push(Wanted {
+                name,
+                protocol: site.tls_protocol(config),
+                accepts: true,
+                is_optional: false,
+            });
+        }
     }
     wanted
 }
@@ -103,6 +114,7 @@ impl Security {
     ) -> Result<Self, TlsError> {
         let is_fixed = |name: &str| {
             name == ConsoleConfig::LISTENER
+                || (name == SchemaRegistryConfig::LISTENER && config.schema_registry.has_tls)
                 || fixed.listeners.listeners.iter().any(|known| known.endpoint.name == *name)
         };
         let mut listeners: Vec<Arc<Secure>> = Vec::new();

@@ -26,6 +26,7 @@ use ottla_raft::SegmentLog;
 use ottla_report::Build;
 use ottla_service::{Task, abort_on_panic, halt, spawn_job};
 use ottla_types::Clock;
+use tokio::net::TcpListener;
 use tracing::{info, warn};
 
 use crate::{
@@ -38,7 +39,7 @@ use crate::{
     memory::BudgetMetrics,
     metadata_view::MetadataView,
     node::NodeParts,
-    program_pages, quorum,
+    program_pages, quorum, schema_registry,
     security::Security,
     settings, signing_keys,
 };
@@ -51,6 +52,8 @@ pub struct Server {
     broker: Option<BrokerRole>,
     /// `None` if the console is off.
     console: Option<ConsoleParts>,
+    /// `None` if the schema registry is off.
+    registry_port: Option<TcpListener>,
     clock_rounds: Task,
     /// Kept open and locked until the end.
     dirs: OpenDirs,
@@ -113,9 +116,9 @@ impl Server {
         let listeners = async {
             let security = Security::new(&config, &loaded.broker, &clock)?;
             let bound = listeners::bind(&config, &loaded.broker, &security).await?;
-            anyhow::Ok((security, bound))
+            anyhow::Ok((security, bound, schema_registry::bind(&config).await?))
         };
-        let (security, bound) = listeners.await.inspect_err(|_| dirs.give_back())?;
+        let (security, bound, registry_port) = listeners.await.inspect_err(|_| dirs.give_back())?;
         let exporter = Exporter::new(Node {
             id: config.node_id,
             build: build.clone(),
@@ -169,7 +172,8 @@ impl Server {
         }
         let console = console::parts(&node, &bound.broker);
         let clock_rounds = node.network_watch.clone().start(controller.clone(), node.exporter.add_source());
-        let mut server = Self { node, controller, metadata, broker: None, console, clock_rounds, dirs };
+        let mut server =
+            Self { node, controller, metadata, broker: None, console, registry_port, clock_rounds, dirs };
         if let Some(parts) = parts {
             let joining =
                 BrokerRole::join(parts, &server.node, &server.dirs, bound.broker, &server.controller);
@@ -200,10 +204,10 @@ impl Server {
     /// # Errors
     /// A log could not be closed cleanly. The next start recovers it.
     async fn serve(self, stop: Stop<'_>) -> Result<()> {
-        let Self { node, controller, metadata, broker, console, clock_rounds, dirs } = self;
+        let Self { node, controller, metadata, broker, console, registry_port, clock_rounds, dirs } = self;
         let id = node.config.node_id;
         let serving = match broker {
-            Some(broker) => Some(broker.serve(&node, &controller).await),
+            Some(broker) => Some(broker.serve(&node, &controller, registry_port).await),
             None => None,
         };
         let console = match console {
