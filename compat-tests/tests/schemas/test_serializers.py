@@ -1,0 +1,123 @@
+"""Confluent's serializers for Python write and read records, in each format and with references."""
+
+import json
+
+import pytest
+from confluent_kafka.schema_registry import (
+    Schema,
+    SchemaReference,
+    SchemaRegistryClient,
+    SchemaRegistryError,
+    header_schema_id_serializer,
+)
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.serialization import SerializationContext
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
+
+from harness.clients import rdkafka
+
+pytestmark = [pytest.mark.only("ottla", reason="Kafka has no registry"), pytest.mark.xdist_group("serializers")]
+
+ORDER = {"id": 7, "buyer": {"name": "Annabel"}}
+
+
+@pytest.fixture
+def client(registry):
+    """Creates clients. Each has an empty cache, so a consumer must ask the registry."""
+    return lambda: SchemaRegistryClient({"url": registry.url})
+
+
+@pytest.fixture
+def carry(broker, topic):
+    """Sends a value through a new topic. Returns the consumer's value, and the subject."""
+
+    def through(serializer, deserializer, value):
+        name, headers = topic(), []
+        data = serializer(value, SerializationContext(name, "value", headers))
+        rdkafka.produce(broker.bootstrap, name, [{"value": data, "headers": headers}])
+        (message,) = rdkafka.read_all(broker.bootstrap, name)
+        return deserializer(message.value(), SerializationContext(name, "value", message.headers())), f"{name}-value"
+
+    return through
+
+
+def avro(name: str, /, **fields) -> str:
+    return json.dumps({"type": "record", "name": name, "fields": [{"name": k, "type": v} for k, v in fields.items()]})
+
+
+@pytest.mark.parametrize("config", [{}, {"schema.id.serializer": header_schema_id_serializer}], ids=["id", "guid"])
+def test_carries_avro_when_it_has_a_reference(client, carry, registry, unique, config):
+    buyer = unique("buyer")
+    client().register_schema(buyer, Schema(avro("Buyer", name="string"), "AVRO"))
+    order = Schema(avro("Order", id="long", buyer="Buyer"), "AVRO", [SchemaReference("Buyer", buyer, 1)])
+    read, subject = carry(AvroSerializer(client(), order, conf=config), AvroDeserializer(client()), ORDER)
+    assert read == ORDER
+    stored = client().get_latest_version(subject)
+    assert registry.get(f"/subjects/{buyer}/versions/1/referencedby") == [stored.schema_id]
+
+
+def test_carries_json_when_it_has_a_reference(client, carry, unique):
+    buyer = unique("buyer")
+    client().register_schema(buyer, Schema('{"type": "object", "required": ["name"]}', "JSON"))
+    text = json.dumps({"title": "Order", "type": "object", "properties": {"buyer": {"$ref": "buyer.json"}}})
+    order = Schema(text, "JSON", [SchemaReference("buyer.json", buyer, 1)])
+    reader = JSONDeserializer(None, schema_registry_client=client())
+    read, subject = carry(JSONSerializer(order, client()), reader, ORDER)
+    assert read == ORDER
+    assert client().get_latest_version(subject).schema.schema_type == "JSON"
+
+
+def protobuf_order() -> type:
+    """Returns the class of the second message of a file, which imports an own file and a well-known one."""
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(timestamp_pb2.DESCRIPTOR.serialized_pb)
+
+    def field(name: str, number: int, kind: str, **more) -> dict:
+        return {"name": name, "number": number, "type": f"TYPE_{kind}", "label": "LABEL_OPTIONAL"} | more
+
+    def add(name: str, messages: dict[str, list], *imports: str) -> None:
+        types = [{"name": message, "field": fields} for message, fields in messages.items()]
+        file = {"name": name, "package": "shop", "syntax": "proto3", "message_type": types, "dependency": imports}
+        pool.Add(descriptor_pb2.FileDescriptorProto(**file))
+
+    add("buyer.proto", {"Buyer": [field("name", 1, "STRING")]})
+    order = [
+        field("id", 1, "INT64"),
+        field("buyer", 2, "MESSAGE", type_name=".shop.Buyer"),
+        field("at", 3, "MESSAGE", type_name=".google.protobuf.Timestamp"),
+    ]
+    add("order.proto", {"Refund": [], "Order": order}, "buyer.proto", "google/protobuf/timestamp.proto")
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("shop.Order"))
+
+
+def test_carries_protobuf_when_it_has_references(client, carry, registry):
+    kind = protobuf_order()
+    order = kind(**ORDER, at={"seconds": 5})
+    reader = ProtobufDeserializer(kind, schema_registry_client=client())
+    read, subject = carry(ProtobufSerializer(kind, client()), reader, order)
+    assert read == order
+    stored = registry.get(f"/subjects/{subject}/versions/1")
+    assert "message Order {" in stored["schema"]
+    assert stored["references"] == [{"name": "buyer.proto", "subject": "buyer.proto", "version": 1}]
+
+
+@pytest.mark.parametrize("config", [{}, {"use.latest.version": True}], ids=["lookup", "latest"])
+def test_finds_the_schema_when_producers_do_not_register(client, unique, config):
+    name, text = unique("topic"), avro("Payment", cents="long")
+    schema_id = client().register_schema(f"{name}-value", Schema(text, "AVRO"), normalize_schemas=True)
+    serializer = AvroSerializer(client(), text, conf={"auto.register.schemas": False} | config)
+    assert serializer({"cents": 1}, SerializationContext(name, "value")) == b"\0" + schema_id.to_bytes(4) + b"\2"
+
+
+def test_fails_a_producer_when_its_schema_is_incompatible(client, unique):
+    context = SerializationContext(unique("topic"), "value")
+    AvroSerializer(client(), avro("Visit", page="string"))({"page": "/"}, context)
+    changed = AvroSerializer(client(), avro("Visit", page="string", referrer="string"))
+    with pytest.raises(SchemaRegistryError, match="referrer") as refusal:
+        changed({"page": "/", "referrer": ""}, context)
+    assert refusal.value.http_status_code == 409
+    client().set_compatibility(f"{context.topic}-value", "NONE")
+    changed({"page": "/", "referrer": ""}, context)
+    assert client().get_versions(f"{context.topic}-value") == [1, 2]
