@@ -46,7 +46,7 @@ pub struct Stats {
 }
 
 impl State {
-    /// Applies a record, without parsing a schema. Offsets before [`end_offset`](Self::end_offset) are ignored.
+    /// Applies a record, without parsing a schema. Offsets before the end offset are ignored.
     pub fn apply(&mut self, offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         if offset < self.end_offset {
             return;

@@ -123,7 +123,7 @@ impl Call<'_> {
 
     /// Returns the first candidate that is the draft's schema.
     ///
-    /// Another registry may have printed a stored text. So if no text is equal, our forms of both are compared.
+    /// Another registry may have printed a stored text. If no text is equal, our forms of both are compared.
     pub(super) fn find<'v>(
         &self,
         draft: &Draft<'_>,

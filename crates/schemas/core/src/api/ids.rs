@@ -44,7 +44,7 @@ impl Call<'_> {
             Wanted::Id(id) => {
                 match (own_user(&state, &self.query.subject, id), subject::split(&self.query.subject)) {
                     (Some(own), _) => vec![own],
-                    // The subject may have this id in another context, by a record that this copy still lacks.
+                    // The subject may have this id in another context, by a record that this copy lacks.
                     (None, (DEFAULT_CONTEXT, name)) if !name.is_empty() => return None,
                     (None, (context, _)) => {
                         state.versions.users(context, id).take(MAX_LIGHT_USERS).cloned().collect()

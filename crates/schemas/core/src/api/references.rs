@@ -39,7 +39,7 @@ struct Walk {
 fn missing(reference: &Reference) -> Invalid {
     let Reference { name, subject, version } = reference;
     Invalid(format!(
-        "The reference '{name:.300}' needs version {version} of subject '{subject:.300}', which was not found."
+        "Version {version} of subject '{subject:.300}' was not found, for the reference '{name:.300}'."
     ))
 }
 

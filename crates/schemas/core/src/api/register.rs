@@ -94,7 +94,7 @@ impl Call<'_> {
         let comparison = self.compare(draft, versions, config)?;
         if !comparison.problems.is_empty() {
             return Err(Code::Incompatible.says(&format!(
-                "The schema is incompatible with an earlier schema of subject '{subject}', whose level is {}. {}",
+                "The schema is incompatible with an earlier schema of '{subject}' under {}. {}",
                 config.level(),
                 comparison.problems.join(" ")
             )));
@@ -125,7 +125,7 @@ impl Call<'_> {
         let number = draft.version.map_or_else(|| next_number(versions), Ok)?;
         if versions.iter().any(|version| version.number == number && version.id != id) {
             return Err(not_permitted(&format!(
-                "Version {number} of subject '{subject}' has another id. Delete that version permanently first."
+                "Version {number} of subject '{subject}' has another id. Delete it permanently first."
             )));
         }
         let holder = self.registry.state().versions.users(draft.context, id).next().cloned();

@@ -37,7 +37,7 @@ impl Call<'_> {
         Err(Response::forbidden(Denied { operation, topic: None }))
     }
 
-    /// Returns the subject that a name stands for. An alias needs the right on both names, and does not chain.
+    /// Returns the subject that a name stands for. An alias needs both rights, and does not chain.
     pub(super) fn enter(&self, name: &str, operation: Operation) -> Answer<String> {
         self.require(operation, name)?;
         match self.own_config(name).and_then(|config| config.alias) {
@@ -66,7 +66,7 @@ impl Call<'_> {
         false
     }
 
-    /// Answers a user without a right on the subject, if one of the user's own schemas references the version.
+    /// Answers a user without a right on the subject, if one of the user's schemas references the version.
     ///
     /// Deserializers fetch references by subject and number, and serializers look them up by their text.
     pub(super) fn read_as_reference(&self, subject: &str, action: Action) -> Option<String> {
