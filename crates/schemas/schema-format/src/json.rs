@@ -1,7 +1,7 @@
 //! JSON that keeps the order of its keys and the digits of its numbers.
 //!
 //! A schema's GUID is a hash of its printed text, so printing must change neither. serde_json does the
-//! parsing. Its own value sorts keys and rounds numbers, and the features against that would change all crates.
+//! parsing. Its own value sorts keys and rounds numbers. Its features against that would affect all crates.
 
 use std::{collections::HashMap, fmt};
 
@@ -25,9 +25,9 @@ pub enum Json {
     /// A string without its escapes.
     String(String),
     /// The items of an array.
-    Array(Vec<Json>),
+    Array(Vec<Self>),
     /// The members of an object in their order. Each key occurs once.
-    Object(Vec<(String, Json)>),
+    Object(Vec<(String, Self)>),
 }
 
 impl Json {
