@@ -99,7 +99,8 @@ def test_loads_again_when_a_node_has_missed_a_tombstone(new_cluster):
 @pytest.mark.long
 def test_loads_again_when_the_log_has_lost_its_records(new_cluster):
     cluster = new_cluster("1+2", overrides=QUICK)
-    leader, other = cluster.brokers
+    (controller,), (leader, other) = cluster.controllers, cluster.brokers
+    enable(controller)
     start_with_topic_on(cluster, leader, COMPACT)
     api = Api(other)
     api.register("lost", record("Lost"))
@@ -109,6 +110,7 @@ def test_loads_again_when_the_log_has_lost_its_records(new_cluster):
     until("the error line", lambda: f"ERROR {TOPIC} has lost records" in other.log)
     api.register("found", record("Found"))
     assert api.get("/subjects") == ["found"]
+    assert "schema registry" not in controller.log, "only brokers have a registry"
 
 
 @pytest.mark.long
