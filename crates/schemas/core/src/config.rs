@@ -14,6 +14,7 @@ const LEVELS: [&str; 7] =
     ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const POLICIES: [&str; 2] = ["STRICT", "LENIENT"];
 /// Checks of Confluent's registry that we do not have. A request that switches one on is refused.
+/// If another registry has switched one on, new versions are refused.
 const MISSING_CHECKS: [&str; 2] = ["validateFields", "validateRules"];
 
 pub(crate) const READWRITE: &str = "READWRITE";
@@ -48,6 +49,8 @@ pub(crate) struct Config {
     policy: Option<&'static str>,
     /// The property of the metadata whose value selects the versions of a check. Empty for none.
     pub(crate) group: Option<String>,
+    /// The switches of [`MISSING_CHECKS`].
+    checks: [Option<bool>; 2],
     pub(crate) defaults: Contract,
     pub(crate) overrides: Contract,
     /// The members of the record that we do not know.
@@ -66,6 +69,7 @@ impl Config {
             policy: text("compatibilityPolicy").and_then(|word| one_of(&POLICIES, &word)),
             group: text("compatibilityGroup"),
             normalize: members.take("normalize").ok().flatten(),
+            checks: MISSING_CHECKS.map(|name| members.take(name).ok().flatten()),
             defaults: Contract::stored(&mut members, "defaultMetadata", "defaultRuleSet"),
             overrides: Contract::stored(&mut members, "overrideMetadata", "overrideRuleSet"),
             unknown: members.rest(),
@@ -75,8 +79,10 @@ impl Config {
     /// Reads the body of a request.
     pub(crate) fn requested(mut members: Members<'_>) -> Answer<Self> {
         let invalid = |message: String| Code::InvalidConfig.says(&message);
-        for name in MISSING_CHECKS {
-            if members.take(name).map_err(invalid)? == Some(true) {
+        let mut checks = [None; 2];
+        for (name, check) in MISSING_CHECKS.into_iter().zip(&mut checks) {
+            *check = members.take(name).map_err(invalid)?;
+            if *check == Some(true) {
                 return Err(invalid(format!(
                     "This registry does not have the check '{name}'. Leave it out."
                 )));
@@ -95,6 +101,7 @@ impl Config {
             alias: members.take("alias").map_err(invalid)?,
             normalize: members.take("normalize").map_err(invalid)?,
             group: members.take("compatibilityGroup").map_err(invalid)?,
+            checks,
             defaults: Contract::requested(&mut members, "defaultMetadata", "defaultRuleSet")?,
             overrides: Contract::requested(&mut members, "overrideMetadata", "overrideRuleSet")?,
             unknown: None,
@@ -109,6 +116,7 @@ impl Config {
             level: self.level.or(other.level),
             policy: self.policy.or(other.policy),
             group: self.group.or(other.group),
+            checks: std::array::from_fn(|at| self.checks[at].or(other.checks[at])),
             defaults: self.defaults.or(&other.defaults),
             overrides: self.overrides.or(&other.overrides),
             unknown: self.unknown.or(other.unknown),
@@ -128,11 +136,19 @@ impl Config {
         if self.policy == Some("LENIENT") { Policy::Lenient } else { Policy::Strict }
     }
 
+    /// Returns the name of a check that is switched on, but that we do not have.
+    pub(crate) fn missing_check(&self) -> Option<&'static str> {
+        MISSING_CHECKS.into_iter().zip(self.checks).find(|(_, check)| *check == Some(true)).map(|it| it.0)
+    }
+
     /// Adds the known settings. The level has different names in requests and in answers.
     pub(crate) fn write(&self, object: Object, level_name: &str) -> Object {
+        let word = |switch: Option<bool>| switch.map(|is_on| if is_on { "true" } else { "false" });
         object
             .optional("alias", self.alias.as_deref().map(quoted).as_deref())
-            .optional("normalize", self.normalize.map(|is_on| is_on.to_string()).as_deref())
+            .optional("normalize", word(self.normalize))
+            .optional(MISSING_CHECKS[0], word(self.checks[0]))
+            .optional(MISSING_CHECKS[1], word(self.checks[1]))
             .optional(level_name, self.level.map(quoted).as_deref())
             .optional("compatibilityPolicy", self.policy.map(quoted).as_deref())
             .optional("compatibilityGroup", self.group.as_deref().map(quoted).as_deref())

@@ -15,6 +15,7 @@ use crate::{
     key::{Key, Kind},
     request::Which,
     response::{Answer, Code},
+    subject,
     version::Version,
 };
 
@@ -79,6 +80,7 @@ impl Call<'_> {
     /// Removes an empty context from the list. Its highest id stays.
     pub(super) fn delete_context(&self, context: &str) -> Answer<Decision> {
         self.require_cluster()?;
+        self.check_writable(&subject::join(context, ""))?;
         let state = self.registry.state();
         if state.versions.context(context).is_some_and(|ids| !ids.is_empty()) {
             let message = format!("The context '{context}' has subjects. Delete them permanently first.");
@@ -156,12 +158,11 @@ impl Call<'_> {
         self.change(records, body, audit)
     }
 
-    /// Returns a mark if the highest id of the context may leave the log with these versions.
+    /// Returns a mark if the present one does not lie above the ids of these versions.
     fn mark_before_removal(&self, versions: &[Arc<Version>]) -> Option<Record> {
         let context = versions.first()?.context();
         let state = self.registry.state();
         let ids = state.versions.context(context)?;
-        let is_needed = ids.highest > ids.mark && versions.iter().any(|version| version.id == ids.highest);
-        is_needed.then(|| state.mark(context, 1))
+        versions.iter().any(|version| version.id >= ids.mark).then(|| state.mark(context, 1))
     }
 }

@@ -41,8 +41,8 @@ impl Call<'_> {
         let mut draft = self.draft(subject, versions, &config)?;
         let imports = self.mode(subject) == IMPORT;
         if imports && draft.id.is_some() {
-            // An import copies a version as it is.
-            draft.contract = draft.sent.contract.clone();
+            // An import copies a version as it is, whatever the config and the earlier versions say.
+            draft = self.draft(subject, &[], &Config::default())?;
         } else {
             draft.id = draft.id.filter(|id| *id > 0);
         }
@@ -83,6 +83,12 @@ impl Call<'_> {
         draft: &Draft<'_>,
         config: &Config,
     ) -> Answer<Append> {
+        if let Some(check) = config.missing_check() {
+            return Err(not_permitted(&format!(
+                "The config of subject '{subject}' has the check '{check}', which this registry lacks. \
+                 Set it to false."
+            )));
+        }
         let number = next_number(versions)?;
         if draft.version.is_some_and(|wanted| wanted != number) {
             let message =
@@ -132,6 +138,13 @@ impl Call<'_> {
         let content = match &holder {
             Some(holder) if self.find(draft, vec![holder])?.is_some() => holder.content.clone(),
             Some(_) => return Err(not_permitted(&format!("The id {id} belongs to another schema."))),
+            None if !self.query.force && self.registry.state().versions.may_be_retired(draft.context, id) => {
+                return Err(not_permitted(&format!(
+                    "A deleted or lost schema may have had the id {id}, and old records would get the wrong \
+                     schema. Import into another context. Set force=true only if no other schema has had \
+                     this id."
+                )));
+            }
             None => self.imported_content(draft)?,
         };
         self.store(&Version::new(subject, number, id, content), "import")
@@ -155,7 +168,7 @@ impl Call<'_> {
         let mut records = Vec::new();
         let state = self.registry.state();
         match state.versions.context(context) {
-            None if state.versions.contexts().len() >= MAX_CONTEXTS => {
+            None if context != DEFAULT_CONTEXT && state.versions.contexts().len() >= MAX_CONTEXTS => {
                 return Err(not_permitted(&format!(
                     "The registry has {MAX_CONTEXTS} contexts. Use one of them."
                 )));

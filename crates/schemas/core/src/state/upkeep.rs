@@ -3,6 +3,8 @@
 //! A registry counts on from the highest id in the log. Compaction removes that id after a hard deletion. So
 //! a *mark* takes the next id: a soft-deleted schema under a reserved subject. Other registries count on from
 //! the mark too. It has an id of its own, so that they never serve it in place of a deleted schema.
+//!
+//! The mark lies above all ids that were deleted for good. So an import takes no unused id up to the mark.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -98,6 +98,12 @@ impl Versions {
         highest(context).max(highest(FLOOR_CONTEXT))
     }
 
+    /// True if a schema that is gone may have had this id: a deleted one, or one that a backup has lacked.
+    pub(crate) fn may_be_retired(&self, context: &str, id: i32) -> bool {
+        let mut contexts = [context, FLOOR_CONTEXT].into_iter().filter_map(|name| self.context(name));
+        contexts.any(|context| context.mark > 0 && id <= context.mark)
+    }
+
     /// Returns the versions that have an id.
     pub(crate) fn users(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
         self.context(context).into_iter().flat_map(move |context| context.users(id, ""))
