@@ -10,9 +10,11 @@ mod register;
 mod rights;
 mod settings;
 mod versions;
+mod work;
 
-use std::{cell::Cell, sync::Arc};
+use std::{cell::RefCell, sync::Arc};
 
+use self::{rights::Verdicts, work::Work};
 use crate::{
     Append, Decision, MAX_APPEND_BYTES, Operation, Record, Registry, Request, Response, Rights,
     append::batch_bytes,
@@ -24,11 +26,6 @@ use crate::{
     version::Version,
 };
 
-/// Maximum bytes of schemas that a search, or a check, parses and compares. Beyond them, the request fails.
-const MAX_WORK_BYTES: usize = 32 << 20;
-/// The least bytes that a parse or a comparison counts as. So a check makes at most 4,096 of them.
-const MIN_WORK_BYTES: usize = 8 << 10;
-
 /// One request while it is decided.
 pub(crate) struct Call<'a> {
     registry: &'a Registry,
@@ -38,14 +35,24 @@ pub(crate) struct Call<'a> {
     rights: &'a dyn Rights,
     /// The end of the log before the first look at the state.
     offset: i64,
-    work_left: Cell<usize>,
+    work: Work,
+    verdicts: RefCell<Verdicts>,
 }
 
 impl<'a> Call<'a> {
     pub(crate) fn new(registry: &'a Registry, request: &'a Request, rights: &'a dyn Rights) -> Self {
         let Request { route, query, body } = request;
         let offset = registry.end_offset();
-        Self { registry, route, query, body, rights, offset, work_left: Cell::new(MAX_WORK_BYTES) }
+        Self {
+            registry,
+            route,
+            query,
+            body,
+            rights,
+            offset,
+            work: Work::default(),
+            verdicts: RefCell::default(),
+        }
     }
 
     pub(crate) fn answer_quickly(&self) -> Option<Response> {
@@ -133,21 +140,6 @@ impl<'a> Call<'a> {
         Members::parse(self.body).map_err(|error| {
             Code::BadRequest.says(&format!("The body must be a JSON object: {:.200}.", error.to_string()))
         })
-    }
-
-    /// Counts a parse or a comparison. True if the request may still do it.
-    fn may_work(&self, bytes: usize) -> bool {
-        self.may_scan(bytes.max(MIN_WORK_BYTES))
-    }
-
-    /// Counts bytes that are only read once. True if the request may still do that.
-    fn may_scan(&self, bytes: usize) -> bool {
-        self.work_left.set(self.work_left.get().saturating_sub(bytes));
-        !self.is_exhausted()
-    }
-
-    fn is_exhausted(&self) -> bool {
-        self.work_left.get() == 0
     }
 
     /// Checks that the registry has room for records that add to it.

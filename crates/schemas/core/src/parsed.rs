@@ -8,7 +8,7 @@ use std::{
 use ottla_avro::Avro;
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
-use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema as _};
+use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema as _, limits::count_steps};
 
 use crate::content::{AVRO, Content, JSON, PROTOBUF};
 
@@ -32,16 +32,20 @@ impl Source {
     }
 
     pub(crate) fn parse(&self) -> Result<Parsed, Invalid> {
+        let (schema, steps) = count_steps(|| self.schema());
+        Ok(Parsed { schema: schema?, source_bytes: self.bytes(), steps })
+    }
+
+    fn schema(&self) -> Result<Any, Invalid> {
         let references = self.references.iter().map(|(name, it)| Referenced { name, text: &it.text });
         let references: Vec<_> = references.collect();
         let text = &self.content.text;
-        let schema = match &*self.content.format {
+        Ok(match &*self.content.format {
             AVRO => Any::Avro(Box::new(Avro::parse(text, &references)?)),
             JSON => Any::Json(Box::new(JsonSchema::parse(text, &references)?)),
             PROTOBUF => Any::Protobuf(Box::new(Protobuf::parse(text, &references)?)),
             other => return Err(Invalid(format!("The schemaType '{other:.100}' is not known."))),
-        };
-        Ok(Parsed { schema, source_bytes: self.bytes() })
+        })
     }
 }
 
@@ -54,6 +58,8 @@ enum Any {
 pub(crate) struct Parsed {
     schema: Any,
     pub(crate) source_bytes: usize,
+    /// The steps that the parse has taken.
+    pub(crate) steps: usize,
 }
 
 impl Parsed {

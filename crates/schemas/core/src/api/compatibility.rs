@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_schema_format::{Comparison, limits::MAX_FINDINGS};
+use ottla_schema_format::{
+    Comparison,
+    limits::{MAX_FINDINGS, count_steps},
+};
 
-use super::{Call, MAX_WORK_BYTES, draft::Draft, versions::select};
+use super::{Call, draft::Draft, versions::select};
 use crate::{
     config::Config,
     json::{Object, array, quoted},
@@ -53,19 +56,19 @@ impl Call<'_> {
             return Ok(all);
         }
         // The work of an earlier search differs between nodes, and must not change the verdict.
-        self.work_left.set(MAX_WORK_BYTES);
+        self.work.reset();
         let group = config.group.as_deref().filter(|name| !name.is_empty());
         let own_group = group.and_then(|name| draft.contract.properties().remove(name));
         for old in versions.iter().rev().filter(|version| !version.is_deleted) {
             let contract = &old.content.contract;
             if let Some(name) = group
-                && self.may_scan(contract.bytes())
+                && self.work.may_scan(contract.bytes())
                 && contract.properties().remove(name) != own_group
             {
                 continue;
             }
             self.compare_with(new, old, config, &mut all);
-            if self.is_exhausted() {
+            if self.work.is_exhausted() {
                 all.problems = vec![TOO_MUCH_WORK.into()];
             }
             all.warnings.truncate(MAX_FINDINGS);
@@ -86,8 +89,10 @@ impl Call<'_> {
             }
         };
         let mut read = |reader: &Parsed, writer: &Parsed, roles: String| {
-            if self.may_work(reader.source_bytes + writer.source_bytes) {
-                let Comparison { problems, warnings } = reader.reads(writer, config.policy());
+            if self.work.may_begin(reader.source_bytes + writer.source_bytes) {
+                let (Comparison { problems, warnings }, steps) =
+                    count_steps(|| reader.reads(writer, config.policy()));
+                self.work.add_steps(steps);
                 all.problems.extend(problems.iter().map(|problem| format!("{roles}: {problem}")));
                 all.warnings.extend(warnings.iter().map(|warning| format!("{roles}: {warning}")));
             }

@@ -180,7 +180,7 @@ impl Call<'_> {
     /// Returns `None` for a schema that cannot be parsed. The fingerprints let a repeated search get further.
     fn parse_in_search(&self, version: &Version) -> Answer<Option<Arc<Parsed>>> {
         let parsed = self.parse(version).ok();
-        if self.is_exhausted() {
+        if self.work.is_exhausted() {
             return Err(Code::Timeout.says("The subject has too many versions for one search. Try again."));
         }
         Ok(parsed)

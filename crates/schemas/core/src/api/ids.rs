@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Call, rights::Unreadable};
+use super::Call;
 use crate::{
     Response,
     content::Guid,
@@ -123,8 +123,7 @@ impl Call<'_> {
 
     fn first_readable(&self, mut users: Vec<Arc<Version>>) -> Option<Arc<Version>> {
         users.sort_by_key(|user| user.is_deleted);
-        let mut unreadable = Unreadable::new();
         let direct = users.iter().find(|user| self.may_read(&user.subject));
-        direct.or_else(|| users.iter().find(|user| self.may_read_version(user, &mut unreadable))).cloned()
+        direct.or_else(|| users.iter().find(|user| self.may_read_version(user))).cloned()
     }
 }

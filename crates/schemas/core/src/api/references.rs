@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_schema_format::Invalid;
+use ottla_schema_format::{Invalid, limits::count_steps};
 
-use super::{Call, rights::Unreadable};
+use super::Call;
 use crate::{
     content::{Content, Reference},
     parsed::{Parsed, Source},
@@ -62,7 +62,7 @@ impl Call<'_> {
         }
         for reference in references {
             let target = self.target(context, reference)?;
-            if !self.may_read_version(&target, &mut Unreadable::new()) {
+            if !self.may_read_version(&target) {
                 return Err(missing(reference));
             }
             reference.version = target.number;
@@ -83,18 +83,21 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Returns a stored schema in its parsed form.
-    pub(super) fn parse(&self, version: &Version) -> Result<Arc<Parsed>, Invalid> {
-        self.registry.cache.parse(self.source(version.context(), &version.content)?)
-    }
-
-    /// Returns a schema with all that it references, and counts the work of parsing them.
+    /// Returns a stored schema in its parsed form, and counts the work.
     ///
     /// The cache does not lower the count, so that all nodes decide alike.
+    pub(super) fn parse(&self, version: &Version) -> Result<Arc<Parsed>, Invalid> {
+        let source = self.source(version.context(), &version.content)?;
+        let (parsed, steps) = count_steps(|| self.registry.cache.parse(source));
+        self.work.add_steps(parsed.as_ref().map_or(steps, |parsed| parsed.steps));
+        parsed
+    }
+
+    /// Returns a schema with all that it references, and counts their bytes as work.
     pub(super) fn source(&self, context: &str, content: &Arc<Content>) -> Result<Source, Invalid> {
         let mut walk = Walk::default();
         let walked = self.walk(context, content, &mut walk);
-        if !self.may_work(content.bytes() + walk.bytes) {
+        if !self.work.may_begin(content.bytes() + walk.bytes) {
             return Err(Invalid("The request needs too much work.".into()));
         }
         walked.map(|()| Source { content: content.clone(), references: walk.found })

@@ -1,6 +1,6 @@
 //! The checks of a user's rights. They come before the first look at a subject, so a refusal reveals nothing.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Call, versions::select};
 use crate::{
@@ -12,8 +12,8 @@ use crate::{
     version::Version,
 };
 
-/// Versions that are known to be unreadable, by subject and number. A search visits each version once.
-pub(super) type Unreadable = BTreeSet<(Arc<str>, i32)>;
+/// Whether the user may read a version, by subject and number. So a request visits each version once.
+pub(super) type Verdicts = BTreeMap<(Arc<str>, i32), bool>;
 
 impl Call<'_> {
     pub(super) fn may_read(&self, subject: &str) -> bool {
@@ -51,17 +51,25 @@ impl Call<'_> {
     }
 
     /// True if the user may read the version's subject, or that of a schema that uses the version.
-    pub(super) fn may_read_version(&self, version: &Arc<Version>, unreadable: &mut Unreadable) -> bool {
-        let mut waiting = vec![version.clone()];
-        while let Some(version) = waiting.pop() {
-            if !unreadable.insert((version.subject.clone(), version.number)) {
-                continue;
-            }
-            if self.may_read(&version.subject) {
-                unreadable.clear();
+    pub(super) fn may_read_version(&self, version: &Arc<Version>) -> bool {
+        let mut verdicts = self.verdicts.borrow_mut();
+        // The versions that lead from the first one to the current one, which references them all.
+        let mut path = Vec::new();
+        let mut waiting = vec![(version.clone(), 0)];
+        while let Some((version, depth)) = waiting.pop() {
+            let place = (version.subject.clone(), version.number);
+            let known = verdicts.get(&place).copied();
+            path.truncate(depth);
+            if known.unwrap_or_else(|| self.may_read(&version.subject)) {
+                verdicts.extend(path.into_iter().map(|place| (place, true)));
                 return true;
             }
-            waiting.extend(self.registry.state().versions.referrers(&version).cloned());
+            if known.is_none() {
+                verdicts.insert(place.clone(), false);
+                path.push(place);
+                let state = self.registry.state();
+                waiting.extend(state.versions.referrers(&version).map(|it| (it.clone(), depth + 1)));
+            }
         }
         false
     }
@@ -70,16 +78,15 @@ impl Call<'_> {
     ///
     /// Deserializers fetch references by subject and number, and serializers look them up by their text.
     pub(super) fn read_as_reference(&self, subject: &str, action: Action) -> Option<String> {
-        let mut unreadable = Unreadable::new();
         match action {
             Action::Get(which @ Which::Number(_), shape) => {
                 let versions = self.versions(subject);
                 let version = select(subject, &versions, which, self.query.deleted).ok()?;
-                self.may_read_version(version, &mut unreadable).then(|| self.show(version, shape))
+                self.may_read_version(version).then(|| self.show(version, shape))
             }
             Action::LookUp => {
                 let mut versions = self.versions(subject);
-                versions.retain(|version| self.may_read_version(version, &mut unreadable));
+                versions.retain(|version| self.may_read_version(version));
                 self.look_up(subject, &versions).ok()
             }
             _ => None,

@@ -90,7 +90,7 @@ impl Call<'_> {
         }
         let wanted: BTreeSet<_> = self.query.keys.iter().zip(&self.query.values).collect();
         for version in visible(subject, versions, self.query.deleted)? {
-            if !self.may_scan(version.content.contract.bytes()) {
+            if !self.work.may_scan(version.content.contract.bytes()) {
                 return Err(Code::TooLarge.says("The subject has too much metadata. Delete old versions."));
             }
             let properties = version.content.contract.properties();

@@ -1,10 +1,12 @@
 //! Inputs that are too large for a golden script.
 
-use ottla_schemas_core::{MAX_BODY_BYTES, Response, Settings};
+use std::cell::Cell;
+
+use ottla_schemas_core::{MAX_BODY_BYTES, Operation, Resource, Response, Settings};
 use serde_json::{Value, json};
 
 use crate::{
-    log::{Node, json, settings},
+    log::{Node, json, request, settings},
     size::sized,
 };
 
@@ -95,6 +97,56 @@ fn limits_work_and_cache_when_a_subject_has_many_versions() {
     assert!((1..=settings().max_cache_bytes).contains(&node.registry.cache_bytes()));
 }
 
+/// Checks that a transitive check passes with `few` equal versions, and is refused with `many`.
+fn check_work(format: &str, old: &str, new: &str, few: usize, many: usize) {
+    let node = &mut Node::new(Settings { max_cache_bytes: 8 << 20, ..settings() });
+    node.send("PUT", "/config/a", r#"{"compatibility":"BACKWARD_TRANSITIVE"}"#);
+    let value = json!({"id": 1, "schemaType": format, "schema": old}).to_string();
+    let body = json!({"schemaType": format, "schema": new}).to_string();
+    for (versions, words) in [(0..few, r#""is_compatible":true"#), (few..many, "too much work")] {
+        for version in versions {
+            let key = json!({"keytype": "SCHEMA", "subject": "a", "version": version + 1});
+            node.put(key.to_string(), Some(&value));
+        }
+        let answer = node.send("POST", "/compatibility/subjects/a/versions?verbose=true", &body).body;
+        assert!(answer.contains(words), "{answer:.500}");
+    }
+}
+
+#[test]
+fn refuses_check_when_its_comparisons_take_too_many_steps() {
+    // Each of the 3,000 aliases counts for each 256 bytes of the old name: over a million steps in all.
+    let old = json!({"type": "fixed", "name": "F", "namespace": "n".repeat(90_000), "size": 1});
+    let aliases: Vec<_> = (0..3000).map(|at| format!("A{at}")).collect();
+    let new = json!({"type": "fixed", "name": "F", "aliases": aliases, "size": 1});
+    check_work("AVRO", &old.to_string(), &new.to_string(), 10, 16);
+}
+
+#[test]
+fn refuses_check_when_its_parses_take_too_many_steps() {
+    // The pattern counts as 400,000 steps, although the cache has the schema.
+    check_work("JSON", &json!({"pattern": "a".repeat(100_000)}).to_string(), "{}", 30, 41);
+}
+
+#[test]
+fn asks_for_each_right_once_when_references_repeat() {
+    let node = &mut Node::new(settings());
+    store(node, "Base", 1, &fixed("Base", 1), &[]);
+    for subject in 0..100 {
+        store(node, &format!("hidden{subject}"), 1, "\"Base\"", &[reference("Base")]);
+    }
+    store(node, "a-key", 1, "\"Base\"", &[reference("Base")]);
+    let questions = Cell::new(0);
+    let rights = |_: Operation, resource: Resource<'_>| {
+        questions.set(questions.get() + 1);
+        resource == Resource::Topic("a")
+    };
+    let body = json!({"schema": "\"Base\"", "references": vec![reference("Base"); 200]}).to_string();
+    let response = node.serve(&request("POST", "/subjects/a-value/versions", &body).unwrap(), &rights);
+    assert_eq!(response.status, 200, "{}", response.body);
+    assert!(questions.get() < 110, "{questions:?}");
+}
+
 #[test]
 fn deletes_in_parts_when_tombstones_exceed_a_batch() {
     let node = &mut Node::new(settings());
@@ -128,6 +180,7 @@ fn moves_ids_in_one_batch_when_contexts_are_at_their_limit() {
         store(node, &format!(":.{context:0>254}:a"), 1, "\"int\"", &[]);
     }
     assert_error(&register(node, ":.more:a", "\"int\"", &[]), 42205, "1000 contexts");
+    assert_eq!(register(node, "a", "\"int\"", &[]).status, 200, "the default context is always there");
     node.commit(node.registry.move_ids_ahead(1_000_000));
 }
 

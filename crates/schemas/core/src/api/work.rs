@@ -1,0 +1,48 @@
+//! The limits for the work of one search, or of one check.
+//!
+//! Sizes alone are no limit: two small schemas can take millions of steps to compare.
+
+use std::cell::Cell;
+
+use ottla_schema_format::limits::MAX_STEPS;
+
+/// Maximum bytes of the schemas that are parsed and compared. Beyond them, the request fails.
+const MAX_WORK_BYTES: usize = 32 << 20;
+/// Maximum steps of all parses and comparisons. Beyond them, the request fails.
+const MAX_WORK_STEPS: usize = 8 * MAX_STEPS;
+/// The least bytes that a parse or a comparison counts as. So a check makes at most 4,096 of them.
+const MIN_WORK_BYTES: usize = 8 << 10;
+
+/// The work that a request has done so far.
+#[derive(Default)]
+pub(super) struct Work {
+    bytes: Cell<usize>,
+    steps: Cell<usize>,
+}
+
+impl Work {
+    /// Counts a parse or a comparison before it begins. True if the request may still do it.
+    pub(super) fn may_begin(&self, bytes: usize) -> bool {
+        self.may_scan(bytes.max(MIN_WORK_BYTES))
+    }
+
+    /// Counts bytes that are only read once. True if the request may still do that.
+    pub(super) fn may_scan(&self, bytes: usize) -> bool {
+        self.bytes.set(self.bytes.get().saturating_add(bytes));
+        !self.is_exhausted()
+    }
+
+    /// Counts the steps that a parse or a comparison has taken.
+    pub(super) fn add_steps(&self, steps: usize) {
+        self.steps.set(self.steps.get().saturating_add(steps));
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.bytes.get() >= MAX_WORK_BYTES || self.steps.get() >= MAX_WORK_STEPS
+    }
+
+    pub(super) fn reset(&self) {
+        self.bytes.set(0);
+        self.steps.set(0);
+    }
+}
