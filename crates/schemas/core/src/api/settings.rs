@@ -2,7 +2,7 @@
 
 use super::{Call, respond};
 use crate::{
-    Decision, Operation, Response,
+    Decision, Operation, Resource, Response,
     config::{Config, IMPORT, MODES, READONLY_OVERRIDE, READWRITE, lineage, one_of, value_of},
     json::{Members, Object},
     key::{Key, Kind},
@@ -70,9 +70,18 @@ impl Call<'_> {
         }
     }
 
-    /// Every user may read the settings of a context, because each subject shows them as its defaults.
+    /// Every user may read the global settings, because each subject shows them as its defaults.
     fn require_reading(&self, scope: &str) -> Answer<()> {
-        if subject::is_wide(scope) { Ok(()) } else { self.require(Operation::Describe, scope) }
+        let on_cluster = |operation| self.rights.allows(operation, Resource::Cluster);
+        match scope {
+            "" | ALL_CONTEXTS => Ok(()),
+            _ if subject::is_wide(scope)
+                && (on_cluster(Operation::Describe) || on_cluster(Operation::AlterConfigs)) =>
+            {
+                Ok(())
+            }
+            _ => self.require(Operation::Describe, scope),
+        }
     }
 
     fn require_altering(&self, scope: &str) -> Answer<()> {
