@@ -153,9 +153,11 @@ fn merge(lower: Option<&str>, upper: Option<&str>) -> Option<Box<str>> {
         return upper.or(lower).map(Box::from);
     };
     for (name, value) in added {
+        // Other arrays have no names and are no sets, so they would grow with each version.
+        let is_known = PHASES.contains(&name.as_str()) || name == "sensitive";
         match (merged.entry(name).or_insert(Value::Null), value) {
             (Value::Object(old), Value::Object(new)) => old.extend(new),
-            (Value::Array(old), Value::Array(new)) => {
+            (Value::Array(old), Value::Array(new)) if is_known => {
                 let names: BTreeSet<_> = new.iter().filter_map(|rule| rule["name"].as_str()).collect();
                 old.retain(|rule| !rule["name"].as_str().is_some_and(|name| names.contains(name)));
                 old.extend(new);
