@@ -1,6 +1,6 @@
 //! Writes the first inputs for the fuzzers to `corpus`: a body of every request and response in every
-//! version, headers, batches of every codec, logins, handshakes, chains, key stores, settings and remote
-//! objects.
+//! version, headers, batches of every codec, logins, handshakes, chains, key stores, settings, remote
+//! objects and schemas.
 
 use std::{fs, path::Path};
 
@@ -9,6 +9,34 @@ use ottla_codec::{
     samples::{self, Fill},
 };
 use ottla_records::{BatchBuilder, Codec, Header};
+
+/// For each format of schemas: a schema, its reference, and a payload.
+const SCHEMAS: [[&str; 3]; 3] = [
+    [
+        r#"{"type":"record","name":"R","fields":[{"name":"a","type":["null","Other","R"],"default":null}]}"#,
+        r#"{"type":"enum","name":"Other","symbols":["A","B"]}"#,
+        "\x02\x02",
+    ],
+    [
+        r#"syntax = "proto3"; import "Other"; message M { oneof o { int32 a = 1; } map<string, N> b = 2; }"#,
+        r#"syntax = "proto3"; message N { repeated string c = 1; }"#,
+        "\x08\x01",
+    ],
+    [
+        r#"{"properties":{"a":{"oneOf":[{"$ref":"Other"},{"pattern":"^a+"}]}},"required":["a"]}"#,
+        r#"{"type":"array","items":{"type":"integer","minimum":1}}"#,
+        r#"{"a":"aa"}"#,
+    ],
+];
+/// Requests and records of the schema registry.
+const REGISTRY: &str = r#"POST /subjects/a/versions {"schema":"\"int\"","metadata":{"properties":{"k":"v"}}}
+PUT /config/a {"compatibility":"FULL_TRANSITIVE","defaultRuleSet":{"domainRules":[{"name":"r"}]}}
+RECORD {"keytype":"SCHEMA","subject":"b","version":1} {"id":5,"schema":"\"long\""}
+PUT /mode/:.c: {"mode":"IMPORT"}
+POST /subjects/:.c:a/versions {"schema":"[]","id":7,"references":[{"name":"A","subject":":.:a","version":1}]}
+GET /schemas/ids/7?subject=a&format=resolved
+DELETE /subjects/b
+DELETE /subjects/b?permanent=true"#;
 
 fn main() -> std::io::Result<()> {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
@@ -107,5 +135,8 @@ fn main() -> std::io::Result<()> {
     for (kind, name) in (0..6u8).zip(names.split(' ')) {
         put("remote", name, &[&[kind], &fs::read(objects.join(name))?[..]].concat())?;
     }
-    Ok(())
+    for (kind, parts) in (0..3u8).zip(SCHEMAS) {
+        put("schemas", &format!("format-{kind}"), &[&[kind], parts.join("\0").as_bytes()].concat())?;
+    }
+    put("schemas", "registry", format!("\x03{REGISTRY}").as_bytes())
 }

@@ -1,0 +1,87 @@
+//! Fuzzes the schema registry. The first byte chooses a format, or the API.
+//!
+//! A format gets three parts with zero bytes between them: a schema, its reference, and a payload.
+//! The API gets lines: `METHOD PATH BODY` is a request, and `RECORD KEY VALUE` a record of another registry.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use ottla_avro::Avro;
+use ottla_json_schema::JsonSchema;
+use ottla_protobuf::Protobuf;
+use ottla_schema_format::{Form, Policy, Referenced, Schema};
+use ottla_schemas_core::{AllRights, Decision, Registry, Request, Settings, State};
+
+/// Maximum appends of one request. More mean that the request never ends.
+const MAX_APPENDS: usize = 100;
+
+fuzz_target!(|data: &[u8]| {
+    let [kind, rest @ ..] = data else { return };
+    match kind % 4 {
+        0 => format::<Avro>(rest),
+        1 => format::<Protobuf>(rest),
+        2 => format::<JsonSchema>(rest),
+        _ => api(&String::from_utf8_lossy(rest)),
+    }
+});
+
+fn format<S: Schema>(data: &[u8]) {
+    let mut parts = data.splitn(3, |byte| *byte == 0);
+    let [text, other, payload] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+    let other = String::from_utf8_lossy(other);
+    let references =
+        Vec::from_iter((!other.is_empty()).then_some(Referenced { name: "Other", text: &other }));
+    let Ok(schema) = S::parse(&String::from_utf8_lossy(text), &references) else { return };
+    if let Err(error) = S::parse(&schema.print(Form::Stored), &references) {
+        panic!("the stored text does not parse: {error}");
+    }
+    for form in [Form::Normalized, Form::Serialized, Form::Resolved] {
+        schema.print(form);
+    }
+    if let Ok(other) = S::parse(&other, &[]) {
+        schema.reads(&other, Policy::Strict);
+        other.reads(&schema, Policy::Lenient);
+    }
+    let fits = schema.check(&[0], payload).is_ok();
+    if let Ok(json) = schema.decode(&[0], payload, 1 << 20) {
+        assert!(fits, "a refused payload is decoded");
+        let _ = schema.encode(&[0], &json);
+    }
+    if let Ok(encoded) = schema.encode(&[0], &String::from_utf8_lossy(payload)) {
+        assert_eq!(schema.check(&[0], &encoded), Ok(()));
+    }
+}
+
+fn api(lines: &str) {
+    let settings = Settings {
+        cluster_id: String::new(),
+        version: String::new(),
+        max_state_bytes: 1 << 20,
+        max_cache_bytes: 1 << 20,
+    };
+    let registry = Registry::new(settings, State::default());
+    for line in lines.lines() {
+        let mut words = line.splitn(3, ' ');
+        let [method, target, body] = std::array::from_fn(|_| words.next().unwrap_or_default());
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        if method == "RECORD" {
+            let value = (!body.is_empty()).then_some(body.as_bytes());
+            registry.apply(registry.end_offset(), 0, Some(target.as_bytes()), value);
+        } else if let Ok(request) = Request::new(method, path, query, body.into()) {
+            registry.answer_quickly(&request, &AllRights);
+            assert!((0..MAX_APPENDS).any(|_| step(&registry, &request)), "the request never ends");
+        }
+    }
+}
+
+/// Decides a request, and applies its records. True if the request is answered.
+fn step(registry: &Registry, request: &Request) -> bool {
+    let Decision::Append(append) = registry.decide(request, &AllRights) else { return true };
+    assert!(request.may_write());
+    let skipped = registry.stats().skipped_records;
+    for record in &append.records {
+        registry.apply(registry.end_offset(), 0, Some(&record.key), record.value.as_deref());
+    }
+    assert_eq!(registry.stats().skipped_records, skipped, "an own record is unreadable");
+    append.response.is_some()
+}
