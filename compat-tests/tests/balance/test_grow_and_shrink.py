@@ -98,6 +98,7 @@ def check_history(cluster, load: Load) -> None:
     balancing.check_records(cluster, BALLAST)
 
 
+@pytest.mark.long
 @pytest.mark.heavy
 @pytest.mark.parametrize("loaded", ["ottla"], indirect=True)
 def test_loses_nothing_when_controller_dies_during_moves(loaded):
