@@ -7,8 +7,8 @@ use std::{
     fmt::{Display, Write as _},
 };
 
-use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
+use ottla_schema_format::json::members;
+use serde::de::{DeserializeOwned, Error as _};
 
 /// Returns a string with quotes and escapes.
 pub(crate) fn quoted(text: &str) -> String {
@@ -83,16 +83,17 @@ impl Object {
 }
 
 /// The members of an object, which are parsed only on demand. A null counts as absent.
-pub(crate) struct Members<'a>(BTreeMap<String, &'a RawValue>);
+pub(crate) struct Members<'a>(BTreeMap<String, &'a str>);
 
 impl<'a> Members<'a> {
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(bytes).map(Self)
+        let text = str::from_utf8(bytes).map_err(serde_json::Error::custom)?;
+        Ok(Self(members(text)?.into_iter().collect()))
     }
 
     /// Removes a member, and returns its JSON.
     pub(crate) fn take_raw(&mut self, name: &str) -> Option<&'a str> {
-        self.0.remove(name).map(RawValue::get).filter(|json| *json != "null")
+        self.0.remove(name).filter(|json| *json != "null")
     }
 
     /// Removes a member, and returns its value. The error is a sentence that names the member.

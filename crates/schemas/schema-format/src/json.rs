@@ -5,13 +5,11 @@
 
 use std::{collections::HashMap, fmt};
 
-use serde::{
-    Deserializer as _,
-    de::{MapAccess, Visitor},
-};
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 
 use crate::{Invalid, limits::MAX_DEPTH};
+
+const WHITE_SPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
 /// A value. `Display` prints it without white space.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,25 +34,24 @@ impl Json {
     /// # Errors
     /// The text is no JSON, or is nested deeper than [`MAX_DEPTH`].
     pub fn parse(text: &str) -> Result<Self, Invalid> {
-        Self::of_raw(serde_json::from_str(text).map_err(no_json)?, MAX_DEPTH)
+        serde_json::from_str::<IgnoredAny>(text).map_err(no_json)?;
+        Self::of_valid(text.trim_matches(WHITE_SPACE), MAX_DEPTH)
     }
 
-    /// Each level reads its text once more, because only a raw value shows the digits of a number.
-    fn of_raw(raw: &RawValue, depth_left: usize) -> Result<Self, Invalid> {
-        let text = raw.get();
-        let inner = |raw| Self::of_raw(raw, depth_left - 1);
+    /// Each level reads its text once more, because only the text shows the digits of a number.
+    fn of_valid(text: &str, depth_left: usize) -> Result<Self, Invalid> {
+        let inner = |text| Self::of_valid(text, depth_left - 1);
         Ok(match text.bytes().next() {
             Some(b'[' | b'{') if depth_left == 0 => {
                 return Err(Invalid(format!("The JSON is nested deeper than {MAX_DEPTH} levels.")));
             }
             Some(b'[') => {
-                let items: Vec<&RawValue> = serde_json::from_str(text).map_err(no_json)?;
+                let items = parts(text, ['[', ']'], &[',']).expect("the text is a valid array");
                 Self::Array(items.into_iter().map(inner).collect::<Result<_, _>>()?)
             }
             Some(b'{') => {
-                let members =
-                    serde_json::Deserializer::from_str(text).deserialize_map(Members).map_err(no_json)?;
-                let members = members.into_iter().map(|(key, raw)| Ok((key, inner(raw)?)));
+                let members = without_repetitions(members(text).map_err(no_json)?);
+                let members = members.into_iter().map(|(key, text)| Ok((key, inner(text)?)));
                 Self::Object(members.collect::<Result<_, _>>()?)
             }
             Some(b'"') => Self::String(serde_json::from_str(text).map_err(no_json)?),
@@ -81,27 +78,50 @@ fn no_json(error: serde_json::Error) -> Invalid {
     Invalid(format!("The text is no valid JSON: {error}."))
 }
 
-struct Members;
+/// Returns the keys of an object in their order, each with the unchanged text of its value.
+///
+/// # Errors
+/// The text is no JSON, or no object.
+pub fn members(text: &str) -> Result<Vec<(String, &str)>, serde_json::Error> {
+    let Some(parts) = parts(text, ['{', '}'], &[':', ',']) else {
+        // Only the whole text gives an error with the right line and column.
+        let error = serde_json::from_str::<HashMap<String, IgnoredAny>>(text).err();
+        return Err(error.unwrap_or_else(|| serde::de::Error::custom("expected an object")));
+    };
+    parts.chunks_exact(2).map(|pair| Ok((serde_json::from_str(pair[0])?, pair[1]))).collect()
+}
 
-impl<'a> Visitor<'a> for Members {
-    type Value = Vec<(String, &'a RawValue)>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Self::Value, M::Error> {
-        let mut members: Self::Value = Vec::new();
-        let mut places = HashMap::new();
-        while let Some((key, value)) = map.next_entry::<String, &RawValue>()? {
-            let place = *places.entry(key.clone()).or_insert(members.len());
-            match members.get_mut(place) {
-                Some(earlier) => earlier.1 = value,
-                None => members.push((key, value)),
-            }
+/// Returns the values between two brackets. `separators` has the signs after the values of one item.
+///
+/// serde_json's `RawValue` would do this. But its feature lets any JSON nest beyond the parser's limit.
+fn parts<'a>(text: &'a str, [open, close]: [char; 2], separators: &[char]) -> Option<Vec<&'a str>> {
+    let inner = text.trim_matches(WHITE_SPACE).strip_prefix(open)?.strip_suffix(close)?;
+    let mut rest = inner.trim_matches(WHITE_SPACE);
+    let mut parts = Vec::new();
+    while !rest.is_empty() {
+        if let Some(last) = parts.len().checked_sub(1) {
+            rest = rest.strip_prefix(separators[last % separators.len()])?.trim_start_matches(WHITE_SPACE);
         }
-        Ok(members)
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let (value, after) = rest.split_at_checked(values.byte_offset())?;
+        parts.push(value);
+        rest = after.trim_start_matches(WHITE_SPACE);
     }
+    parts.len().is_multiple_of(separators.len()).then_some(parts)
+}
+
+fn without_repetitions(all: Vec<(String, &str)>) -> Vec<(String, &str)> {
+    let mut members: Vec<(String, &str)> = Vec::new();
+    let mut places = HashMap::new();
+    for (key, value) in all {
+        let place = *places.entry(key.clone()).or_insert(members.len());
+        match members.get_mut(place) {
+            Some(earlier) => earlier.1 = value,
+            None => members.push((key, value)),
+        }
+    }
+    members
 }
 
 /// Writes a string with quotes and escapes. Hexadecimal digits are capitals, as in Java's output.
@@ -177,7 +197,27 @@ mod tests {
         }
     }
 
+    /// Any crate could switch the feature `raw_value` on. Each string with this key would get a new limit.
+    #[test]
+    fn keeps_a_string_when_it_has_the_key_of_raw_values() {
+        let text = r#"{"$serde_json::private::RawValue":"[]"}"#;
+        assert!(serde_json::from_str::<serde_json::Value>(text).unwrap().is_object());
+    }
+
     proptest! {
+        #[test]
+        fn splits_an_object_only_when_the_library_reads_it(
+            inner in r#"( ?("a"|"ö}"|1) ?[:,]? ?(-1.5e3|1|"x,"|true|\[1, \{\}\]|\{"b":2\}|\[|\})? ?,?){0,3}"#,
+        ) {
+            let text = format!(" {{{inner}}}");
+            let value = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+            let read = |all: Vec<(String, &str)>| all.into_iter().map(|it| (it.0, value(it.1))).collect();
+            prop_assert_eq!(members(&text).ok().map(read), serde_json::from_str::<serde_json::Map<_, _>>(&text).ok());
+            let array = format!("[{inner}]");
+            let printed = Json::parse(&array).ok().map(|json| json.to_string());
+            prop_assert_eq!(printed.as_deref().map(value), serde_json::from_str(&array).ok());
+        }
+
         #[test]
         fn prints_the_same_string_when_it_has_escapes(text in "[\\x00-\\x7fö😀]*") {
             let printed = Json::String(text.clone()).to_string();
