@@ -85,20 +85,25 @@ class Api:
         assert response.headers["Content-Type"] == own.get("Accept", CONTENT_TYPE)
         return Answer(response.status, json.loads(response.read()))
 
-    def ok(self, method: str, path: str, body: dict | None = None) -> Any:
-        """Returns the body of a response that must be a success. Repeats the request after the status 503."""
+    def answered(self, method: str, path: str, body: dict | None = None, **headers: str) -> Answer:
+        """Repeats a request until its status is not 503."""
         answers = []
 
         def is_answered() -> bool:
-            answers.append(self.call(method, path, body))
+            answers.append(self.call(method, path, body, **headers))
             return answers[-1].status != 503
 
         try:
             until(f"an answer to {method} {path}", is_answered)
         except AssertionError as late:
             raise AssertionError(answers[-1:]) from late
-        assert answers[-1].status == 200, answers[-1]
-        return answers[-1].body
+        return answers[-1]
+
+    def ok(self, method: str, path: str, body: dict | None = None) -> Any:
+        """Returns the body of a response that must be a success. Repeats the request after the status 503."""
+        answer = self.answered(method, path, body)
+        assert answer.status == 200, answer
+        return answer.body
 
     def get(self, path: str) -> Any:
         return self.ok("GET", path)

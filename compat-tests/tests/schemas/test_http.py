@@ -4,7 +4,7 @@ import json
 import resource
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
@@ -39,6 +39,14 @@ def test_has_one_error_format_when_it_refuses_a_request(registry, unique):
     assert registry.call("GET", path).error == (404, 40401)
 
 
+def test_serves_no_request_when_its_head_is_too_long(registry):
+    assert registry.call("GET", "/schemas/types", Padding="x" * (17 << 10)).status == 200
+    # The server may reset the connection before its response is read.
+    with closing(registry.connect()) as link, suppress(ConnectionError):
+        link.request("GET", "/schemas/types", headers={"Padding": "x" * (60 << 10)})
+        assert link.getresponse().status == 431
+
+
 def test_refuses_a_change_when_a_web_page_sends_it(registry, unique):
     subject = unique("browsed")
     registry.register(subject, record("Browsed"))
@@ -52,7 +60,7 @@ def test_refuses_a_change_when_a_web_page_sends_it(registry, unique):
 @pytest.mark.parametrize("kind", ["application/json", "application/vnd.schemaregistry+json", CONTENT_TYPE])
 def test_answers_in_the_type_that_the_client_accepts(registry, kind):
     headers = {"Content_Type": f"{kind}; charset=UTF-8", "Accept": kind}
-    assert registry.call("POST", "/subjects/typed/versions", record("Typed"), **headers).status == 200
+    assert registry.answered("POST", "/subjects/typed/versions", record("Typed"), **headers).status == 200
 
 
 def test_stores_a_large_schema_when_it_comes_in_chunks(registry, unique):

@@ -11,6 +11,7 @@ mod lines;
 mod site;
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, VecDeque},
     future::ready,
     net::{IpAddr, SocketAddr},
@@ -52,9 +53,13 @@ const MAX_CONNECTIONS: usize = 256;
 const MAX_HEAD: usize = 64 << 10;
 /// Longest time for a TLS handshake, and for the head of each request. So it also ends idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest time until a connection's first request: a TLS handshake and a head. Then it is closed.
+const FIRST_TIMEOUT: Duration = HEAD_TIMEOUT.saturating_mul(2);
 /// Longest time from the head of a request to the end of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Replaces [`MAX_HEAD`] for programs, which have many connections and no cookies. A token of 16 KiB fits.
+const MAX_API_HEAD: usize = 20 << 10;
 /// Longest time between two requests of a program. Most clients close their idle connections
 /// earlier, so their requests do not meet a closing one.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -65,6 +70,7 @@ const RECHECK: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy)]
 struct Rules {
     connections: usize,
+    head_bytes: usize,
     head_timeout: Duration,
     /// Longest time from the head of a request to that of the next.
     request_timeout: Duration,
@@ -75,6 +81,7 @@ struct Rules {
 /// The rules for few visitors.
 const STRICT: Rules = Rules {
     connections: MAX_CONNECTIONS,
+    head_bytes: MAX_HEAD,
     head_timeout: HEAD_TIMEOUT,
     request_timeout: RESPONSE_TIMEOUT,
     recheck: Duration::ZERO,
@@ -126,6 +133,7 @@ pub fn start_api(
 ) -> Task {
     let rules = Rules {
         connections: max_connections,
+        head_bytes: MAX_API_HEAD,
         head_timeout: IDLE_TIMEOUT,
         request_timeout: IDLE_TIMEOUT,
         recheck: RECHECK,
@@ -185,35 +193,34 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rul
     }
 }
 
+/// Closes connections at the limit. A long list loses several, so that few accepts have to walk it.
 fn make_room(open: &mut VecDeque<Weak<Connection>>, limit: usize) {
-    if open.len() >= limit {
-        open.retain(|connection| connection.strong_count() > 0);
-    }
     if open.len() < limit {
         return;
     }
-    let mut chosen: Vec<_> =
-        open.iter().enumerate().filter_map(|(at, it)| Some((at, it.upgrade()?))).collect();
-    keep_most_frequent(&mut chosen, |(_, it)| it.machine);
-    keep_most_frequent(&mut chosen, |(_, it)| *it.visitor.lock());
-    if let Some((at, connection)) = chosen.iter().min_by_key(|(_, it)| *it.asked.borrow()) {
-        open.remove(*at);
-        connection.evicted.notify_one();
-    }
+    let mut live: Vec<_> = open.drain(..).filter_map(|it| it.upgrade()).enumerate().collect();
+    let excess = (live.len() + limit.div_ceil(MAX_CONNECTIONS)).saturating_sub(limit).min(live.len());
+    let of_machine = frequencies(live.iter().map(|(_, it)| it.machine).collect());
+    let of_visitor = frequencies(live.iter().map(|(_, it)| (it.machine, *it.visitor.lock())).collect());
+    live.sort_by_cached_key(|(at, it)| (Reverse((of_machine[*at], of_visitor[*at])), *it.asked.borrow()));
+    live.drain(..excess).for_each(|(_, it)| it.evicted.notify_one());
+    live.sort_by_key(|(at, _)| *at);
+    open.extend(live.iter().map(|(_, it)| Arc::downgrade(it)));
 }
 
-fn keep_most_frequent<T>(items: &mut Vec<T>, address: impl Fn(&T) -> Option<IpAddr>) {
-    let addresses: Vec<_> = items.iter().map(address).collect();
+/// Returns how often each item occurs.
+fn frequencies<T: Ord>(items: Vec<T>) -> Vec<usize> {
     let mut counts = BTreeMap::<_, usize>::new();
-    addresses.iter().for_each(|it| *counts.entry(it).or_default() += 1);
-    let most = counts.values().max();
-    let counted = std::mem::take(items).into_iter().zip(&addresses);
-    items.extend(counted.filter(|(_, address)| counts.get(address) == most).map(|(item, _)| item));
+    items.iter().for_each(|it| *counts.entry(it).or_default() += 1);
+    items.iter().map(|it| counts[&it]).collect()
 }
 
-/// Ends when the last request is too old. A client may not read its response.
+/// Ends when the first request is late, or the last one is too old. A client may not read its response.
 async fn overdue(mut asked: watch::Receiver<bool>, limit: Duration) {
-    while let Ok(Ok(())) = timeout(limit, asked.changed()).await {}
+    let mut wait = FIRST_TIMEOUT;
+    while let Ok(Ok(())) = timeout(wait, asked.changed()).await {
+        wait = limit;
+    }
 }
 
 /// Serves the requests of a connection. Returns the reason for its end.
@@ -250,7 +257,7 @@ async fn converse(
         routes.call(request)
     });
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(rules.head_timeout).max_buf_size(MAX_HEAD);
+    server.timer(TokioTimer::new()).header_read_timeout(rules.head_timeout).max_buf_size(rules.head_bytes);
     server.half_close(rules.allows_half_close).title_case_headers(true);
     server.serve_connection(TokioIo::new(stream), service).await.map_err(|error| error.to_string())?;
     Err("the client has ended it".into())
@@ -333,6 +340,27 @@ mod tests {
             let mut open = honest.iter().chain(&flood).map(Arc::downgrade).collect();
             make_room(&mut open, MAX_CONNECTIONS);
             assert_eq!([&honest[0], &honest[1], &flood[0]].map(Arc::weak_count), [1, 1, 0]);
+        }
+    }
+
+    #[test]
+    fn closes_several_connections_when_the_limit_is_high() {
+        let all: Vec<Arc<Connection>> = (0..1024).map(|_| Arc::default()).collect();
+        all[0].asked.send_replace(true);
+        let mut open = all.iter().map(Arc::downgrade).collect();
+        make_room(&mut open, all.len());
+        let closed: Vec<_> = (0..all.len()).filter(|at| Arc::weak_count(&all[*at]) == 0).collect();
+        assert_eq!(closed, [1, 2, 3, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn allows_a_long_pause_only_after_the_first_request() {
+        for has_asked in [false, true] {
+            let (asked, seen) = watch::channel(false);
+            if has_asked {
+                asked.send_replace(true);
+            }
+            assert_eq!(timeout(IDLE_TIMEOUT / 2, overdue(seen, IDLE_TIMEOUT)).await.is_err(), has_asked);
         }
     }
 
