@@ -13,12 +13,14 @@ from harness.nodes.certificates import CA, key_store, trust_store
 from harness.nodes.identity import Provider
 from harness.nodes.secure_cluster import USERS, SecureCluster
 from harness.waiting import until
+from harness.wire import raw
 from harness.wire.connection import Connection, Place
 from harness.wire.encoding import Writer, request_frame  # noqa: TID251
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no registry"), pytest.mark.xdist_group("schemas-access")]
 
 TLS = {"ottla.schema.registry.ssl.enable": "true"}
+NOT_LEADER, DENIED, INVALID_RECORD = 6, 31, 87
 
 
 @pytest.fixture(scope="module")
@@ -62,23 +64,23 @@ def test_gives_a_user_the_rights_of_its_topics(cluster):
     app, eve = as_user(cluster, "app"), as_user(cluster, "eve")
     orders, secret = app.register("orders-value", record("Order")), app.register("secret-value", record("Secret"))
     assert eve.get("/subjects") == []
-    assert eve.call("GET", "/subjects/orders-value/versions/1").error[0] == 403
+    assert eve.answered("GET", "/subjects/orders-value/versions/1").error[0] == 403
     denial = "User:eve is Denied operation = DESCRIBE from host = 127.0.0.1 on resource = Topic:LITERAL:orders"
     until("the log line", lambda: denial in cluster.nodes[1].log)
     allow_eve(cluster, "read", "orders")
     assert (eve.get("/subjects"), eve.name_of(orders)) == (["orders-value"], "Order")
-    assert eve.call("GET", f"/schemas/ids/{secret}").error == (404, 40403)
+    assert eve.answered("GET", f"/schemas/ids/{secret}").error == (404, 40403)
     changes = {
         "write": ("POST", "/subjects/orders-value/versions", record("Order", "a")),
         "alter-configs": ("PUT", "/config/orders-value", {"compatibility": "FULL"}),
         "delete": ("DELETE", "/subjects/orders-value"),
     }
     for operation, change in changes.items():
-        assert eve.call(*change).error[0] == 403
+        assert eve.answered(*change).error[0] == 403
         allow_eve(cluster, operation, "orders")
         eve.ok(*change)
-    assert eve.call("PUT", "/config", {"compatibility": "NONE"}).error[0] == 403
-    assert eve.call("POST", "/subjects/shop.Buyer/versions", record("Buyer")).error[0] == 403
+    assert eve.answered("PUT", "/config", {"compatibility": "NONE"}).error[0] == 403
+    assert eve.answered("POST", "/subjects/shop.Buyer/versions", record("Buyer")).error[0] == 403
     allow_eve(cluster, "write", "subject:shop.Buyer")
     eve.register("shop.Buyer", record("Buyer"))
 
@@ -87,7 +89,10 @@ def test_ends_a_login_when_its_scram_password_changes(cluster):
     admin = rdkafka.admin(cluster.bootstrap, cluster.login_of("node"))
     sasl.add_scram(admin, "sam", "old", ("SCRAM-SHA-512",))
     old, new = as_user(cluster, "sam", "old"), as_user(cluster, "sam", "new")
-    until("the user", lambda: old.call("GET", "/schemas/types").status == 200)
+    # Early logins would count as guesses.
+    with connect(cluster, "node") as client:
+        question = ("DescribeUserScramCredentials", 0, {"Users": [{"Name": "sam"}]})
+        until("the user on node 1", lambda: client.ask(*question)["Results"][0]["ErrorCode"] == 0)
     with closing(old.connect()) as link:
         assert old.call("GET", "/schemas/types", link=link).status == 200
         sasl.add_scram(admin, "sam", "new", ("SCRAM-SHA-512",))
@@ -104,20 +109,37 @@ def test_confirms_no_password_when_its_name_is_guessed(cluster):
     as_user(cluster, "app", node=2).get("/schemas/types")
 
 
+def private_error(client: Connection, batch: bytes = b"") -> int:
+    """Returns the error code of an append by OttlaSchemas. The request names no topic, so it does no harm."""
+    ottla_schemas, append = 30_004, b"\2"
+    body = Writer().raw(append + bytes(16 + 8 + 4)).uvarint(len(batch) + 1).raw(batch).tags()
+    client.write(request_frame(ottla_schemas, 0, 1, body.data, header=2))
+    return int.from_bytes(client.receive()[5:7])
+
+
 def test_refuses_the_private_api_without_cluster_action(cluster):
-    """The request names no topic, so it does no harm."""
-    ottla_schemas, find_end, not_leader, denied = 30_004, b"\1", 6, 31
-    body = Writer().raw(find_end + bytes(16 + 8 + 4)).uvarint(1).tags()
-    for user, expected in (("app", denied), ("node", not_leader)):
+    for user, expected in (("app", DENIED), ("node", NOT_LEADER)):
         with connect(cluster, user) as client:
-            client.write(request_frame(ottla_schemas, 0, 1, body.data, header=2))
-            assert int.from_bytes(client.receive()[5:7]) == expected
+            assert private_error(client) == expected
+
+
+def test_refuses_the_private_api_to_clients_and_producers(tmp_path):
+    node = sasl.SaslBroker(tmp_path)
+    login = sasl.librdkafka("PLAIN", node.user, node.password)
+    try:
+        with Connection(node.start()) as peer, Connection(Place(node.host, node.secure.port, login)) as client:
+            assert (private_error(peer), private_error(client)) == (NOT_LEADER, DENIED)
+            assert private_error(peer, raw.build_batch([b"{}"], producer_id=7, epoch=0, sequence=0)) == INVALID_RECORD
+    finally:
+        node.kill()
 
 
 def test_stays_closed_when_the_cluster_has_only_acls(new_broker):
     broker = new_broker(address() | acls.PROPERTIES).start()
     assert Api(broker).call("GET", "/subjects").error == (401, 40101)
     until("the warning", lambda: "WARN No client can log in to the schema registry" in broker.log)
+    with Connection(broker) as client:
+        assert private_error(client) == DENIED, "the lack of ACLs is no grant"
 
 
 def test_accepts_a_token_when_its_provider_has_signed_it(tmp_path):

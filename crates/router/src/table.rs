@@ -279,6 +279,7 @@ fn private_lines() -> Vec<Line<Services>> {
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
         line(|s| ottla_schemas::OttlaSchemas {
+            listener: s.config.listeners.to_brokers.as_str().into(),
             replicas: s.replicas.clone(),
             groups: s.coordinators.clone(),
         }),

@@ -17,7 +17,7 @@ use ottla_service::Task;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::{memory, open_files, security::Security};
+use crate::{memory, open_files, schema_registry, security::Security};
 
 /// The bound listeners of this process.
 pub(crate) struct AllBound {
@@ -146,7 +146,7 @@ impl Connections {
             let total = Some(config.connections.max_connection_creation_rate);
             Configurable {
                 limits: config.connections.clone(),
-                by_memory: memory::max_connections(&config.memory),
+                process_max: process_max(config, of_controller),
                 by_listener: of_listeners(&config.layers, &names, "max.connections"),
                 rates: AcceptRates {
                     total: total.filter(|rate| *rate != i32::MAX).map(f64::from),
@@ -161,7 +161,7 @@ impl Connections {
             exempt: configured.exempt.clone(),
             per_listener: configured.by_listener.clone(),
             rates: configured.rates.clone(),
-            ..connection_limits(&configured.limits, configured.by_memory).await
+            ..connection_limits(&configured.limits, configured.process_max).await
         };
         let first = images.get();
         let mut configured = read(&config, &first);
@@ -198,8 +198,8 @@ impl Connections {
 #[derive(Debug, PartialEq)]
 struct Configurable {
     limits: ConfiguredLimits,
-    /// Number of connections that the memory budget allows.
-    by_memory: usize,
+    /// Number of connections that the memory and the file descriptors allow.
+    process_max: usize,
     by_listener: HashMap<Arc<str>, usize>,
     rates: AcceptRates,
     /// See [`ConnectionLimits::exempt`].
@@ -233,12 +233,21 @@ fn of_addresses(image: &Image) -> AcceptRates {
     rates
 }
 
-/// Converts the configured limits. `process_max` always leaves enough file descriptors for the logs,
-/// and is at most `by_memory`.
-async fn connection_limits(configured: &ConfiguredLimits, by_memory: usize) -> ConnectionLimits {
+/// Returns the number of connections that fits the memory, and leaves enough file descriptors for the logs
+/// and for the schema registry.
+fn process_max(config: &BrokerConfig, of_controller: bool) -> usize {
+    let mut files = open_files::for_connections().unwrap_or(usize::MAX);
+    if config.schema_registry.is_on() && !of_controller {
+        files = schema_registry::files_left(config.memory.total.bytes, files);
+    }
+    files.min(memory::max_connections(&config.memory))
+}
+
+/// Converts the configured limits.
+async fn connection_limits(configured: &ConfiguredLimits, process_max: usize) -> ConnectionLimits {
     let limit = |n: i32| if n == i32::MAX { None } else { usize::try_from(n).ok() };
     let mut limits = ConnectionLimits {
-        process_max: open_files::for_connections().into_iter().chain([by_memory]).min(),
+        process_max: Some(process_max),
         total: limit(configured.max_connections),
         per_ip: limit(configured.max_connections_per_ip),
         ..ConnectionLimits::default()

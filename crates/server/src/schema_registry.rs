@@ -7,10 +7,23 @@ use ottla_router::OttlaSchemas;
 use ottla_schemas_manager::{RegistryParts, SchemaRegistry};
 use tokio::net::TcpListener;
 
-use crate::{broker_role::BrokerParts, memory, node::NodeParts, open_files};
+use crate::{broker_role::BrokerParts, node::NodeParts, open_files};
 
 /// Maximum number of the registry's connections on any node. Each further one closes another.
 const MAX_CONNECTIONS: usize = 16_384;
+/// Bytes of the budget for each connection. It can hold a head, a small body and the buffers of TLS.
+const PER_CONNECTION: usize = 256 << 10;
+
+/// Returns the registry's limit of connections, if the budget has `memory` bytes and all connections of the
+/// process may have `files`.
+fn max_connections(memory: usize, files: Option<usize>) -> usize {
+    (memory / PER_CONNECTION).min(files.unwrap_or(usize::MAX) / 2).min(MAX_CONNECTIONS)
+}
+
+/// Returns the part of the connections' `files` that the registry leaves to the broker's listeners.
+pub(crate) fn files_left(memory: usize, files: usize) -> usize {
+    files - max_connections(memory, Some(files))
+}
 
 /// Opens the registry's port, if the registry is on.
 pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>> {
@@ -27,10 +40,11 @@ pub(crate) fn start(
     listener: TcpListener,
 ) -> SchemaRegistry {
     let config = &node.config;
-    let here =
-        OttlaSchemas { replicas: broker.replicas.clone(), groups: broker.coordinators.all.groups.clone() };
-    let of_clients =
-        memory::max_connections(&config.memory).min(open_files::for_connections().unwrap_or(usize::MAX));
+    let here = OttlaSchemas {
+        replicas: broker.replicas.clone(),
+        groups: broker.coordinators.all.groups.clone(),
+        listener: config.listeners.to_brokers.as_str().into(),
+    };
     let parts = RegistryParts {
         cluster_id: node.cluster_id.clone(),
         version: node.build.version.clone(),
@@ -46,10 +60,26 @@ pub(crate) fn start(
             .has_tls
             .then(|| node.security.tls(SchemaRegistryConfig::LISTENER))
             .flatten(),
-        max_connections: (of_clients / 2).min(MAX_CONNECTIONS),
+        max_connections: max_connections(config.memory.total.bytes, open_files::for_connections()),
         clock: node.clock.clone(),
     };
     let registry = SchemaRegistry::start(parts, listener);
     node.exporter.show(registry.metrics());
     registry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_the_files_of_connections_with_the_listeners() {
+        for (memory, files, shares) in [
+            (128 << 20, 49_152, (512, 48_640)),
+            (8 << 30, 49_152, (16_384, 32_768)),
+            (8 << 30, 3096, (1548, 1548)),
+        ] {
+            assert_eq!((max_connections(memory, Some(files)), files_left(memory, files)), shares);
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! OttlaSchemas: the schema registry of a node reads and writes `_schemas`. This is a private API.
 //!
-//! Each broker serves it, also without a registry of its own. The sender needs ClusterAction on the cluster.
+//! Each broker serves it, also without a registry of its own, but only on the inter-broker listener. The
+//! sender needs a grant of ClusterAction on the cluster: `allow.everyone.if.no.acl.found` is not enough.
 //!
 //! An append is a compare-and-append: the batch is written only if the log ends at the sender's offset.
 //! Otherwise the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be committed.
@@ -13,6 +14,7 @@ use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAc
 use ottla_config::SchemaRegistryConfig;
 use ottla_coordinator_manager::{Coordinators, groups::DescribeGroup};
 use ottla_net::blocking::block_in_place;
+use ottla_records::BatchHeader;
 use ottla_replica_core::View;
 use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica, ReplicaManager, Ticket};
 use ottla_security_core::acl::{Operation, Resource};
@@ -35,6 +37,8 @@ pub struct OttlaSchemas {
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
+    /// Name of the inter-broker listener. Requests on other listeners are refused.
+    pub listener: Arc<str>,
 }
 
 impl Handler for OttlaSchemas {
@@ -44,10 +48,17 @@ impl Handler for OttlaSchemas {
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, refusal)
+        if ctx.allows(Operation::ClusterAction, Resource::CLUSTER) && ctx.is_broker() {
+            return Authorization::Pass;
+        }
+        Authorization::refuse(refusal(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
     }
 
-    fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        // This check cannot be in `authorize`, which runs only on nodes with an authorizer.
+        if *ctx.listener != *self.listener {
+            return Reply::Now(refusal(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        }
         Reply::later(self.clone().answer(request)).before_next_request()
     }
 }
@@ -59,6 +70,8 @@ impl OttlaSchemas {
             match request.action {
                 SchemasAction::Read => read(&self.replica(&request)?, &request).await,
                 SchemasAction::FindEnd => self.find_end(&*self.replica(&request)?),
+                // No limit of memory would count the producer's state.
+                SchemasAction::Append if has_producer_id(&request.batch) => Err(ErrorCode::INVALID_RECORD),
                 SchemasAction::Append => append(&self.replica(&request)?, &request).await,
                 SchemasAction::CheckGroup => self.check_group().await,
             }
@@ -95,6 +108,10 @@ impl OttlaSchemas {
 /// True if clients may not change the topic's records, because this broker has a registry.
 pub(super) fn is_owned_by_registry(replicas: &ReplicaManager, topic: &str) -> bool {
     topic == SchemaRegistryConfig::TOPIC && replicas.config().schema_registry.is_on()
+}
+
+fn has_producer_id(batch: &[u8]) -> bool {
+    BatchHeader::parse(batch).is_ok_and(|header| header.has_producer_id())
 }
 
 fn refusal(code: ErrorCode) -> OttlaSchemasResponse {
