@@ -34,7 +34,7 @@ def judge(registry, subjects: list[str], bodies: list[dict]) -> list[dict]:
     """Returns the registry's answers for a pair, in the form of java/avro/AvroOracle.java."""
     answers = []
     for subject, body in zip(subjects, bodies):
-        answer = registry.call("POST", f"/subjects/{subject}/versions", body)
+        answer = registry.answered("POST", f"/subjects/{subject}/versions", body)
         if answer.status == 200:
             resolved = registry.get(f"/subjects/{subject}/versions/1?format=resolved")
             answers.append({"stored": answer.body["schema"], "resolved": resolved["schema"]})

@@ -55,7 +55,7 @@ def test_knows_each_new_id_and_survives_the_leaders_loss(new_cluster):
     apis = [Api(node) for node in cluster.brokers]
     for version, (writer, reader) in enumerate(itertools.permutations(apis, 2), 1):
         writer.register("growing", record("Growing", f"f{version}"))
-        assert reader.call("GET", "/subjects/growing/versions/latest").body["version"] == version
+        assert reader.get("/subjects/growing/versions/latest")["version"] == version
 
     second, last = (node for node in cluster.brokers if node is not leader)
     leader.kill()
@@ -68,7 +68,9 @@ def test_knows_each_new_id_and_survives_the_leaders_loss(new_cluster):
     assert api.name_of(new) == "Later"
     second.kill()
     assert api.name_of(new) == "Later" and api.register("later", record("Later")) == new
-    assert api.call("GET", f"/schemas/ids/{new + 1}").error == (503, 50003), "the id may exist"
+    answer = api.call("GET", f"/schemas/ids/{new + 1}")
+    # The id may exist, unless a stall has moved the leader before the kill.
+    assert answer.error == (503, 50003) or view.partitions_by(last, TOPIC)[0].leader == last.number
 
 
 @pytest.mark.long

@@ -37,7 +37,7 @@ def switch_on(broker) -> Api:
 
 def refusal(api: Api, subject: str = "refused") -> str | None:
     """Returns the message if the registry refuses a registration because of the cluster's state."""
-    answer = api.call("POST", f"/subjects/{subject}/versions", record("Refused"))
+    answer = api.answered("POST", f"/subjects/{subject}/versions", record("Refused"))
     return answer.body["message"] if answer.status == 422 and answer.error == (422, 42205) else None
 
 
