@@ -96,6 +96,19 @@ def test_refuses_token_when_a_claim_is_malformed(signed, provider, case):
     assert not accepts(signed, provider.token(**MALFORMED[case]))
 
 
+@pytest.mark.only("ottla", reason="the key is special only for a library of Rust")
+def test_survives_when_a_token_nests_json_in_strings(signed, provider):
+    """With its feature `raw_value`, serde_json parses the string after this key with a new limit of depth."""
+    claims = ""
+    for _ in range(60):
+        escaped = claims.replace("\\", "\\u005c").replace('"', "\\u0022")
+        claims = 125 * "[" + f'{{"$serde_json::private::RawValue":"{escaped}"'
+    token = provider.sign('{"a":' + claims)
+    assert len(token) < 65_000, "a longer token is not parsed"
+    assert not accepts(signed, token)
+    assert accepts(signed, provider.token())
+
+
 @pytest.mark.long
 def test_refuses_endless_token_when_sessions_are_limited(provider, tmp_path):
     """Kafka accepts the token, although it could be used for ever."""
