@@ -145,7 +145,7 @@ def test_repeats_a_test_only_when_it_has_not_passed(tmp_path):
     def run() -> tuple[int, set[str]]:
         (tmp_path / "ran").write_text("")
         command = [sys.executable, "-m", "pytest", "-p", "harness.progress", "-n1", "--dist", "loadgroup"]
-        # Otherwise this pytest would delete the gigabytes of earlier runs, and stall the disk for other tests.
+        # Otherwise this pytest would delete the gigabytes of earlier runs, while other tests use the disk.
         command += ["--basetemp", str(tmp_path / "temporary")]
         environment = {"STEP_PROGRESS": str(tmp_path), "PYTHONPATH": str(settings.CHECKOUT / "compat-tests")}
         code = subprocess.run(command, cwd=tmp_path, env=os.environ | environment).returncode
