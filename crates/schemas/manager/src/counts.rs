@@ -10,6 +10,7 @@ pub(crate) struct Counts {
     /// Responses with a status below 400, below 500, and from 500 on.
     responses: [Counter; 3],
     pub(crate) changes: Counter,
+    pub(crate) refused_changes: Counter,
 }
 
 impl Counts {
@@ -41,6 +42,8 @@ impl Source for Service {
             .value(stats.skipped_records);
         text.counter("ottla_schema_registry_changes_total", "Changes that this node has stored")
             .value(self.counts.changes.get());
+        text.counter("ottla_schema_registry_refused_changes_total", "Changes refused for an unsafe cluster")
+            .value(self.counts.refused_changes.get());
         let mut responses =
             text.counter("ottla_schema_registry_responses_total", "Responses by class of status");
         for (status, count) in ["2xx", "4xx", "5xx"].iter().zip(&self.counts.responses) {

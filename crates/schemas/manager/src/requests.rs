@@ -127,6 +127,7 @@ impl Service {
     }
 
     fn refuse(&self, reason: &str) -> Response {
+        self.counts.refused_changes.add(1);
         let message = format!("The schema registry refuses changes. {reason}");
         if self.warnings.admits(reason, self.parts.clock.ticks()) {
             warn!("{message}");
