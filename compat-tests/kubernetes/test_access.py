@@ -112,15 +112,17 @@ def test_rolls_when_controllers_are_separate(release, clients, tmp_path):
 def test_advertises_its_name_when_behind_a_load_balancer(release):
     """No load balancer exists here, so the test uses the inner addresses of the Services."""
     external = {"type": "LoadBalancer", "host": "kafka-{id}.example.com"}
-    release.deploy(
-        replicas=1, replicationFactor=1, controllers={"count": 1}, external=external, console={"service": True}
-    )
+    sites = {"console": {"service": True}, "schemaRegistry": {"enabled": True}}
+    release.deploy(replicas=1, replicationFactor=1, controllers={"count": 1}, external=external, **sites)
     address = {name: service["spec"]["clusterIP"] for name, service in release.get("services").items()}
     for name in ("ottla-external-bootstrap", "ottla-external-0"):
         assert "broker 0 at kafka-0.example.com:9094" in run("kcat", "-L", "-m", "60", "-b", f"{address[name]}:9094")
     page = urllib.request.Request(f"http://{address['ottla-console']}:9405", headers={"Host": "ottla-console:9405"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(page) as response:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(page) as response:
         assert "Ottla" in response.read().decode()
+    with opener.open(f"http://{address['ottla']}:8081/subjects") as response:
+        assert json.load(response) == []
 
 
 def test_leaves_pods_pending_when_machines_are_missing(release):

@@ -99,6 +99,7 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"config": {"log.dirs": "/tmp"}}, "sets log.dirs itself"),
         ({"config": {"a": "b\nlog.dirs=/tmp"}}, "/config/a"),
         ({"config": {"ottla.http.address": "127.0.0.1:9404"}}, "sets ottla.http.address itself"),
+        ({"config": {"ottla.schema.registry.address": ":8081"}}, "sets ottla.schema.registry.address itself"),
         ({"config": {"authorizer.class.name": "any"}}, "sets authorizer.class.name itself"),
         ({"config": {"log.retention.ms": 2**63 - 1}}, "round the large number"),
         ({"config": {"ottla.console.mode": False}}, "on and off as booleans"),
@@ -137,10 +138,38 @@ def test_opens_the_console_when_tls_has_no_logins(render):
     assert key not in properties(render(tls={"secretName": "tls", "requireClientCertificates": True}))
 
 
+def test_opens_the_registry_only_to_the_peers_of_clients(render):
+    peers = [{"podSelector": {"matchLabels": {"team": "shop"}}}]
+    assert "8081" not in json.dumps({name: one for name, one in render().items() if name != "ConfigMap/ottla"})
+    objects = render(schemaRegistry={"enabled": True}, networkPolicy={"clients": peers})
+    assert {"ports": [{"port": 8081}], "from": peers} in objects["NetworkPolicy/ottla"]["spec"]["ingress"]
+    assert {"name": "registry", "port": 8081, "targetPort": "registry"} in objects["Service/ottla"]["spec"]["ports"]
+    assert {"name": "registry", "containerPort": 8081} in pod(objects)["spec"]["containers"][0]["ports"]
+    assert properties(objects)["ottla.schema.registry.address"] == "0.0.0.0:8081"
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ({}, ["false", None, None]),
+        ({"tls": {"secretName": "tls"}}, ["true", "CLIENTS", None]),
+        ({"tls": {"secretName": "tls", "requireClientCertificates": True}}, ["true", None, "required"]),
+        (
+            {"tls": {"secretName": "tls"}, "sasl": {"usersSecretName": "users", "nodesSecretName": "nodes"}},
+            ["true", None, None],
+        ),
+    ],
+)
+def test_gives_the_registry_the_tls_and_logins_of_clients(render, values, expected):
+    keys = properties(render(schemaRegistry={"enabled": True}, **values))
+    own = [keys.get(f"ottla.schema.registry.{key}") for key in ("ssl.enable", "login.listener")]
+    assert [*own, keys.get("listener.name.registry.ssl.client.auth")] == expected
+
+
 def test_gives_valid_settings_when_tiering_is_on(render, tmp_path):
     config = {"log.retention.ms": 604800000, "log.cleaner.min.cleanable.ratio": 0.25, "ssl.key.password": "a\\b"}
     tiering = {"url": "s3://bucket/prefix", "secretName": "keys"}
-    objects = render(config=config, tiering=tiering, console={"service": True})
+    objects = render(config=config, tiering=tiering, console={"service": True}, schemaRegistry={"enabled": True})
     keys = properties(objects)
     assert [keys[key] for key in config] == ["604800000", "0.25", "a\\\\b"]
     assert pod(objects)["spec"]["containers"][0]["envFrom"] == [{"secretRef": {"name": "keys"}}]

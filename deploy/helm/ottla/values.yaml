@@ -106,6 +106,11 @@ console:
   # Further names under which browsers reach the console, such as that of your Ingress.
   hostNames: []
 
+schemaRegistry:
+  # Each broker serves the schema registry (docs/schemas.md), at port 8081 of the Service for clients.
+  # It has the TLS, the logins and the ACLs of Kafka's clients, and networkPolicy.clients applies to it.
+  enabled: false
+
 tiering:
   # The object store, such as s3://bucket/prefix (docs/tiered-storage.md).
   url: ""

@@ -56,6 +56,13 @@ ottla.console.ssl.enable={{ not (empty .Values.tls.secretName) }}
   {{- $service := printf "%s-console" (include "ottla.name" .) }}
 ottla.console.host.names={{ concat (list $service (printf "%s.%s.svc" $service .Release.Namespace)) .Values.console.hostNames | join "," }}
 {{- end }}
+{{- if .Values.schemaRegistry.enabled }}
+ottla.schema.registry.address=0.0.0.0:8081
+ottla.schema.registry.ssl.enable={{ not (empty .Values.tls.secretName) }}
+  {{- if .Values.tls.requireClientCertificates }}
+listener.name.registry.ssl.client.auth=required
+  {{- end }}
+{{- end }}
 {{- with .Values.tiering.url }}
 ottla.remote.storage.url={{ . }}
 {{- end }}
@@ -65,7 +72,7 @@ ottla.remote.storage.url={{ . }}
 {{- $own := include "ottla.ownProperties" . }}
 {{- $taken := list "node.id" "broker.id" "process.roles" "listeners" "advertised.listeners" "broker.rack" "super.users" }}
 {{- $taken = concat $taken (list "log.dir" "metadata.log.dir" "controller.quorum.bootstrap.servers") }}
-{{- $taken = concat $taken (list "authorizer.class.name" "ottla.http.address") }}
+{{- $taken = concat $taken (list "authorizer.class.name" "ottla.http.address" "ottla.schema.registry.address") }}
 {{- range splitList "\n" $own }}
   {{- $taken = append $taken (splitList "=" . | first) }}
 {{- end }}
@@ -77,6 +84,9 @@ ottla.remote.storage.url={{ . }}
 {{- if and (eq (include "ottla.protocol" .) "SSL") (not .Values.tls.requireClientCertificates) }}
   {{- /* Otherwise the console asks for a login because the nodes show certificates, and no visitor has one. */}}
   {{- $_ := set $keys "ottla.console.login.listener" "CLIENTS" }}
+  {{- if .Values.schemaRegistry.enabled }}
+    {{- $_ := set $keys "ottla.schema.registry.login.listener" "CLIENTS" }}
+  {{- end }}
 {{- end }}
 {{- range .Values.env }}
   {{- /* A variable overrides the file. For example, KAFKA_LOG_DIRS would put the data beside the volume. */}}

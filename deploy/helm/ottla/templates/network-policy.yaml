@@ -29,6 +29,9 @@ spec:
       {{- end }}
       {{- $_ := set $open "9405" .Values.networkPolicy.console }}
     {{- end }}
+    {{- if .Values.schemaRegistry.enabled }}
+      {{- $_ := set $open "8081" .Values.networkPolicy.clients }}
+    {{- end }}
     {{- range $port, $peers := $open }}
     - ports: [{port: {{ $port }}}]
       {{- with $peers }}

@@ -53,6 +53,9 @@ spec:
             - {name: clients, containerPort: 9092}
             - {name: external, containerPort: 9094}
             - {name: console, containerPort: 9405}
+            {{- if .Values.schemaRegistry.enabled }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
             {{- end }}
             - {name: controller, containerPort: 9093}
             - {name: metrics, containerPort: 9404}

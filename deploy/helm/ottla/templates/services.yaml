@@ -12,6 +12,10 @@ spec:
     app.kubernetes.io/component: broker
   ports:
     - {name: clients, port: 9092}
+    {{- if .Values.schemaRegistry.enabled }}
+    # By its name, the port leads only to pods that already have the registry.
+    - {name: registry, port: 8081, targetPort: registry}
+    {{- end }}
 ---
 # Gives each node its name.
 apiVersion: v1
