@@ -146,7 +146,11 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
             quorum: s.quorum.clone(),
             cluster_id: wire(&s.cluster_id),
         }),
-        line(|s| describe_quorum::DescribeQuorum { quorum: s.quorum.clone(), image: s.image.clone() }),
+        line(|s| describe_quorum::DescribeQuorum {
+            quorum: s.quorum.clone(),
+            image: s.image.clone(),
+            clock: s.clock.clone(),
+        }),
         line(|s| add_raft_voter::AddRaftVoter(voters(s))),
         line(|s| remove_raft_voter::RemoveRaftVoter(voters(s))),
         line(|s| update_raft_voter::UpdateRaftVoter::new(voters(s), s.image.clone())),

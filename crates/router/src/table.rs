@@ -489,7 +489,10 @@ fn lines() -> Vec<Line<Services>> {
             replicas: s.replicas.clone(),
             image: s.image.clone(),
         }),
-        line(|s| forwarded(s, |quorum| describe_quorum::DescribeQuorum { quorum, image: s.image.clone() })),
+        line(|s| {
+            let (image, clock) = (s.image.clone(), s.clock.clone());
+            forwarded(s, |quorum| describe_quorum::DescribeQuorum { quorum, image, clock })
+        }),
         line(|s| {
             forwarded(s, |quorum| add_raft_voter::AddRaftVoter(Voters::new(quorum, &s.cluster_id, &s.config)))
         }),

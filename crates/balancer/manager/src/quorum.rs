@@ -51,16 +51,39 @@ pub async fn watch_voters(client: &Client, first: ottla_client::Quorum) -> Resul
 
 fn compare(first: &ottla_client::Quorum, now: &ottla_client::Quorum) -> Quorum {
     let leader = now.leader.replica_id;
-    let voters = now.state.current_voters.iter().map(|voter| {
-        let before = first.state.current_voters.iter().find(|before| before.replica_id == voter.replica_id);
-        let before = before.map_or(-1, |before| before.last_caught_up_timestamp);
-        Voter {
-            id: voter.replica_id.0,
-            lag: now.leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
-            current: voter.replica_id == leader || voter.last_caught_up_timestamp > before,
-        }
+    // A voter's own time in `first` is no proof: the last message of a dead voter can show in a later answer.
+    let asked = first.leader.last_caught_up_timestamp;
+    let voters = now.state.current_voters.iter().map(|voter| Voter {
+        id: voter.replica_id.0,
+        lag: now.leader.log_end_offset.saturating_sub(voter.log_end_offset.max(0)),
+        current: voter.replica_id == leader || voter.last_caught_up_timestamp > asked,
     });
     let mut voters: Vec<_> = voters.collect();
     voters.shared_sort_by_key(|voter| voter.id);
     Quorum { leader: leader.0, voters }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_codec::messages::describe_quorum_response::{PartitionData, ReplicaState};
+
+    use super::*;
+
+    /// Returns an answer with these times of the voters 1 to 3. Voter 1 leads.
+    fn answer(times: [i64; 3]) -> ottla_client::Quorum {
+        let voter = |(id, time): (i32, i64)| {
+            ReplicaState::default().with_replica_id(id.into()).with_last_caught_up_timestamp(time)
+        };
+        let voters: Vec<_> = (1..).zip(times).map(voter).collect();
+        let leader = voters[0].clone();
+        let state = PartitionData::default().with_current_voters(voters);
+        ottla_client::Quorum { state, nodes: Vec::new(), leader }
+    }
+
+    #[test]
+    fn doubts_a_voter_when_its_message_precedes_the_request() {
+        let quorum = compare(&answer([1000, 700, 700]), &answer([1300, 950, 1200]));
+        let current: Vec<_> = quorum.voters.iter().map(|voter| voter.current).collect();
+        assert_eq!(current, [true, false, true]);
+    }
 }

@@ -22,7 +22,7 @@ use ottla_codec::{
 use ottla_metadata::ImageCell;
 use ottla_raft::{QuorumView, ReplicaView, VoterEndpoint};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NO_LEADER};
+use ottla_types::{ApiError, Clock, ErrorCode, METADATA_TOPIC, NO_LEADER};
 use uuid::Uuid;
 
 use crate::{
@@ -40,16 +40,20 @@ const UNKNOWN: &str = "This server does not host this topic-partition.";
 pub(crate) struct DescribeQuorum {
     pub(crate) quorum: Arc<dyn Quorum>,
     pub(crate) image: Arc<ImageCell>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl DescribeQuorum {
     /// Returns the quorum's view. The view can be slightly older than the last answered change, but the image
-    /// never is. So the high watermark comes from the newer of the two.
+    /// never is. So the high watermark comes from the newer of the two. As in Kafka, the leader's own times
+    /// are the present time, so that a client can tell which voters have answered since its request.
     fn view(&self) -> QuorumView {
         let mut view = self.quorum.view();
         view.high_watermark = view.high_watermark.max(self.image.load().position.offset + 1);
         if let Some(leader) = view.voters.iter_mut().find(|voter| Some(voter.id) == view.leader) {
             leader.log_end = leader.log_end.max(view.high_watermark);
+            leader.last_fetch = leader.last_fetch.max(self.clock.wall());
+            leader.last_caught_up = leader.last_fetch;
         }
         view
     }
@@ -183,7 +187,7 @@ mod tests {
     use ottla_types::Millis;
 
     use super::*;
-    use crate::testing::{FakeQuorum, ask, body, image};
+    use crate::testing::{FakeQuorum, Stopped, ask, body, image};
 
     fn request(topic: &'static str) -> DescribeQuorumRequest {
         let topic = RequestTopic::default()
@@ -211,7 +215,7 @@ mod tests {
         let view =
             QuorumView { leader: Some(1), epoch: 1, high_watermark: 906, voters, ..QuorumView::default() };
         *quorum.view.lock() = view;
-        DescribeQuorum { quorum, image: image() }
+        DescribeQuorum { quorum, image: image(), clock: Arc::new(Stopped) }
     }
 
     async fn response(node: &DescribeQuorum, version: i16, request: DescribeQuorumRequest) -> String {
@@ -251,6 +255,18 @@ mod tests {
                  4c4c45520a3132372e302e302e315e1e000000"
             )
         );
+    }
+
+    #[test]
+    fn gives_the_leader_the_present_time_when_the_view_is_old() {
+        let node = node(true);
+        let old = |voter| ReplicaView { last_fetch: Millis(7), last_caught_up: Millis(7), ..voter };
+        let quorum = FakeQuorum::new(true);
+        let view = node.view();
+        *quorum.view.lock() = QuorumView { voters: view.voters.into_iter().map(old).collect(), ..view };
+        let view = DescribeQuorum { quorum, ..node }.view();
+        let times: Vec<_> = view.voters.iter().map(|voter| voter.last_caught_up).collect();
+        assert_eq!(times, [Stopped.wall(), Millis(7), Millis(7)]);
     }
 
     #[tokio::test]
