@@ -3,6 +3,7 @@
 //! Schemas and payloads are hostile input. No function of a [`Schema`] panics, opens a file or a connection,
 //! or exceeds the [`limits`].
 
+pub mod envelope;
 pub mod json;
 pub mod limits;
 

@@ -1,0 +1,143 @@
+//! The bytes with which a serializer names the schema of a key or value. Reading them allocates nothing.
+//!
+//! The id is the byte 0 and four bytes, or the byte 1 and a GUID. It precedes the payload, or is in a header.
+//! Protobuf's message indexes follow the id in either place: a count and the indexes, as zigzag varints.
+
+use crate::limits::MAX_DEPTH;
+
+/// The header with the id of the key's schema.
+pub const KEY_HEADER: &[u8] = b"__key_schema_id";
+/// The header with the id of the value's schema.
+pub const VALUE_HEADER: &[u8] = b"__value_schema_id";
+
+/// The name of a schema in a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SchemaId {
+    /// An id, which is unique within a context.
+    Id(i32),
+    /// A GUID, which is the same in all registries.
+    Guid([u8; 16]),
+}
+
+/// Room for the indexes of a Protobuf message.
+pub type Indexes = [usize; MAX_DEPTH];
+
+/// A key or value that names its schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Envelope<'a> {
+    /// The schema.
+    pub id: SchemaId,
+    /// The payload in Avro and JSON Schema. For Protobuf, use [`message`](Self::message).
+    pub payload: &'a [u8],
+    /// The bytes after the id, if the id is in a header.
+    pub in_header: Option<&'a [u8]>,
+}
+
+impl<'a> Envelope<'a> {
+    /// Splits a key or value. `header` is the value of its last [`KEY_HEADER`] or [`VALUE_HEADER`].
+    ///
+    /// A header wins over a prefix, as in the deserializers. Returns `None` if there is no valid id.
+    pub fn split(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Self> {
+        let (id, rest) = match header.unwrap_or(data).split_first()? {
+            (0, rest) => {
+                rest.split_first_chunk().map(|(id, rest)| (SchemaId::Id(i32::from_be_bytes(*id)), rest))?
+            }
+            // No serializer puts a GUID before the payload.
+            (1, rest) if header.is_some() => {
+                rest.split_first_chunk().map(|(guid, rest)| (SchemaId::Guid(*guid), rest))?
+            }
+            _ => return None,
+        };
+        Some(match header {
+            Some(_) => Self { id, payload: data, in_header: Some(rest) },
+            None => Self { id, payload: rest, in_header: None },
+        })
+    }
+
+    /// Returns the indexes of a Protobuf message, and its payload. `None` if the indexes are malformed.
+    pub fn message<'r>(&self, room: &'r mut Indexes) -> Option<(&'r [usize], &'a [u8])> {
+        let mut rest = self.in_header.unwrap_or(self.payload);
+        let count = take_varint(&mut rest)?;
+        // A lone 0 stands for the first message.
+        room[0] = 0;
+        for index in room.get_mut(..count)? {
+            *index = take_varint(&mut rest)?;
+        }
+        Some((&room[..count.max(1)], if self.in_header.is_some() { self.payload } else { rest }))
+    }
+}
+
+/// Takes a zigzag varint of 32 bits. `None` if it is negative, too long, or cut.
+fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
+    let last = bytes.iter().take(5).position(|byte| *byte < 0x80)?;
+    let (varint, rest) = bytes.split_at(last + 1);
+    *bytes = rest;
+    let zigzag = varint.iter().rfold(0u64, |sum, byte| sum << 7 | u64::from(byte & 0x7f));
+    u32::try_from(zigzag).ok().filter(|it| it.is_multiple_of(2)).map(|it| it as usize / 2)
+}
+
+/// Returns the bytes that name a schema. `message` has Protobuf's indexes, and is empty for other formats.
+pub fn head(id: SchemaId, message: &[usize]) -> Vec<u8> {
+    let mut bytes = match id {
+        SchemaId::Id(id) => [&[0], &id.to_be_bytes()[..]].concat(),
+        SchemaId::Guid(guid) => [&[1], &guid[..]].concat(),
+    };
+    match message {
+        [] => {}
+        [0] => bytes.push(0),
+        _ => {
+            for number in [message.len()].iter().chain(message) {
+                let mut zigzag = number << 1;
+                while zigzag >= 0x80 {
+                    bytes.push(zigzag as u8 | 0x80);
+                    zigzag >>= 7;
+                }
+                bytes.push(zigzag as u8);
+            }
+        }
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(header: Option<&[u8]>, data: &[u8]) -> Option<(Vec<usize>, Vec<u8>)> {
+        let mut room = [9; MAX_DEPTH];
+        let (indexes, payload) = Envelope::split(header, data)?.message(&mut room)?;
+        Some((indexes.into(), payload.into()))
+    }
+
+    #[test]
+    fn prefers_the_header_when_both_places_have_an_id() {
+        let data = b"\0\0\0\x01\x02x";
+        let prefixed = Envelope::split(None, data).unwrap();
+        assert_eq!((prefixed.id, prefixed.payload), (SchemaId::Id(258), &b"x"[..]));
+        let headed = Envelope::split(Some(&[1; 17]), data).unwrap();
+        assert_eq!((headed.id, headed.payload), (SchemaId::Guid([1; 16]), &data[..]));
+        assert_eq!(Envelope::split(Some(&[1; 16]), data), None);
+        for data in [&b""[..], b"\0\0\0\0", &[1; 17], b"{}   "] {
+            assert_eq!(Envelope::split(None, data), None);
+        }
+    }
+
+    #[test]
+    fn reads_and_writes_indexes_when_they_follow_the_id() {
+        for (indexes, bytes) in [(&[0][..], &[0][..]), (&[1], &[2, 2]), (&[64, 0], &[4, 0x80, 1, 0])] {
+            let prefix = [&[0, 0, 0, 0, 7], bytes].concat();
+            assert_eq!(head(SchemaId::Id(7), indexes), prefix);
+            let expected = Some((indexes.to_vec(), b"x".to_vec()));
+            assert_eq!(message(None, &[&prefix[..], b"x"].concat()), expected);
+            assert_eq!(message(Some(&[&[1; 17], bytes].concat()), b"x"), expected);
+        }
+    }
+
+    #[test]
+    fn refuses_indexes_when_they_are_cut_negative_or_too_many() {
+        let many = [&[0xca, 1][..], &[0; 101]].concat();
+        for bytes in [&[][..], &[2], &[1], &[2, 3], &[0x80; 9], &[2, 0xfe, 0xff, 0xff, 0xff, 0x7f], &many] {
+            assert_eq!(message(None, &[&[0; 5], bytes].concat()), None, "{bytes:?}");
+        }
+    }
+}
