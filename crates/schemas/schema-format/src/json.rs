@@ -1,7 +1,7 @@
 //! JSON that keeps the order of its keys and the digits of its numbers.
 //!
-//! A schema's GUID is a hash of its printed text, so printing must change neither. serde_json does the
-//! parsing. Its own value sorts keys and rounds numbers. Its features against that would affect all crates.
+//! A schema's GUID is a hash of its printed text, so printing must change neither. serde_json checks
+//! the text. Its own value sorts keys and rounds numbers. Its features against that would affect all crates.
 
 use std::{collections::HashMap, fmt};
 
@@ -35,30 +35,38 @@ impl Json {
     /// The text is no JSON, or is nested deeper than [`MAX_DEPTH`].
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         serde_json::from_str::<IgnoredAny>(text).map_err(no_json)?;
-        Self::of_valid(text.trim_matches(WHITE_SPACE), MAX_DEPTH)
+        Self::take(&mut &*text, MAX_DEPTH)
     }
 
-    /// Each level reads its text once more, because only the text shows the digits of a number.
-    fn of_valid(text: &str, depth_left: usize) -> Result<Self, Invalid> {
-        let inner = |text| Self::of_valid(text, depth_left - 1);
-        Ok(match text.bytes().next() {
+    /// Takes the next value from the rest of a valid text.
+    fn take(rest: &mut &str, depth_left: usize) -> Result<Self, Invalid> {
+        *rest = rest.trim_start_matches(is_gap);
+        Ok(match rest.bytes().next() {
             Some(b'[' | b'{') if depth_left == 0 => {
                 return Err(Invalid(format!("The JSON is nested deeper than {MAX_DEPTH} levels.")));
             }
             Some(b'[') => {
-                let items = parts(text, ['[', ']'], &[',']).expect("the text is a valid array");
-                Self::Array(items.into_iter().map(inner).collect::<Result<_, _>>()?)
+                *rest = &rest[1..];
+                let mut items = Vec::new();
+                while !take_end(rest) {
+                    items.push(Self::take(rest, depth_left - 1)?);
+                }
+                Self::Array(items)
             }
             Some(b'{') => {
-                let members = without_repetitions(members(text).map_err(no_json)?);
-                let members = members.into_iter().map(|(key, text)| Ok((key, inner(text)?)));
-                Self::Object(members.collect::<Result<_, _>>()?)
+                *rest = &rest[1..];
+                let mut members = Vec::new();
+                while !take_end(rest) {
+                    members.push((take_string(rest)?, Self::take(rest, depth_left - 1)?));
+                }
+                Self::Object(without_repetitions(members))
             }
-            Some(b'"') => Self::String(serde_json::from_str(text).map_err(no_json)?),
-            Some(b'n') => Self::Null,
-            Some(b't') => Self::Bool(true),
-            Some(b'f') => Self::Bool(false),
-            _ => Self::Number(text.to_owned()),
+            Some(b'"') => Self::String(take_string(rest)?),
+            _ => match take_word(rest) {
+                "null" => Self::Null,
+                word @ ("true" | "false") => Self::Bool(word == "true"),
+                digits => Self::Number(digits.to_owned()),
+            },
         })
     }
 
@@ -78,12 +86,37 @@ fn no_json(error: serde_json::Error) -> Invalid {
     Invalid(format!("The text is no valid JSON: {error}."))
 }
 
+/// True for the characters between two values.
+fn is_gap(character: char) -> bool {
+    WHITE_SPACE.contains(&character) || matches!(character, ',' | ':')
+}
+
+/// True if an array or an object ends here. Takes the gap, and the closing bracket if there is one.
+fn take_end(rest: &mut &str) -> bool {
+    *rest = rest.trim_start_matches(is_gap);
+    rest.strip_prefix([']', '}']).map(|after| *rest = after).is_some() || rest.is_empty()
+}
+
+fn take_string(rest: &mut &str) -> Result<String, Invalid> {
+    let mut strings = serde_json::Deserializer::from_str(rest).into_iter();
+    let string = strings.next().transpose().map_err(no_json)?;
+    *rest = &rest[strings.byte_offset()..];
+    Ok(string.unwrap_or_default())
+}
+
+fn take_word<'a>(rest: &mut &'a str) -> &'a str {
+    let end = rest.find(|next| is_gap(next) || matches!(next, ']' | '}')).unwrap_or(rest.len());
+    let (word, after) = rest.split_at(end);
+    *rest = after;
+    word
+}
+
 /// Returns the keys of an object in their order, each with the unchanged text of its value.
 ///
 /// # Errors
 /// The text is no JSON, or no object.
 pub fn members(text: &str) -> Result<Vec<(String, &str)>, serde_json::Error> {
-    let Some(parts) = parts(text, ['{', '}'], &[':', ',']) else {
+    let Some(parts) = keys_and_values(text) else {
         // Only the whole text gives an error with the right line and column.
         let error = serde_json::from_str::<HashMap<String, IgnoredAny>>(text).err();
         return Err(error.unwrap_or_else(|| serde::de::Error::custom("expected an object")));
@@ -91,16 +124,16 @@ pub fn members(text: &str) -> Result<Vec<(String, &str)>, serde_json::Error> {
     parts.chunks_exact(2).map(|pair| Ok((serde_json::from_str(pair[0])?, pair[1]))).collect()
 }
 
-/// Returns the values between two brackets. `separators` has the signs after the values of one item.
+/// Returns the texts of an object's keys and values, in turn.
 ///
 /// serde_json's `RawValue` would do this. But its feature lets any JSON nest beyond the parser's limit.
-fn parts<'a>(text: &'a str, [open, close]: [char; 2], separators: &[char]) -> Option<Vec<&'a str>> {
-    let inner = text.trim_matches(WHITE_SPACE).strip_prefix(open)?.strip_suffix(close)?;
+fn keys_and_values(text: &str) -> Option<Vec<&str>> {
+    let inner = text.trim_matches(WHITE_SPACE).strip_prefix('{')?.strip_suffix('}')?;
     let mut rest = inner.trim_matches(WHITE_SPACE);
     let mut parts = Vec::new();
     while !rest.is_empty() {
         if let Some(last) = parts.len().checked_sub(1) {
-            rest = rest.strip_prefix(separators[last % separators.len()])?.trim_start_matches(WHITE_SPACE);
+            rest = rest.strip_prefix([':', ','][last % 2])?.trim_start_matches(WHITE_SPACE);
         }
         let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
         values.next()?.ok()?;
@@ -108,11 +141,11 @@ fn parts<'a>(text: &'a str, [open, close]: [char; 2], separators: &[char]) -> Op
         parts.push(value);
         rest = after.trim_start_matches(WHITE_SPACE);
     }
-    parts.len().is_multiple_of(separators.len()).then_some(parts)
+    parts.len().is_multiple_of(2).then_some(parts)
 }
 
-fn without_repetitions(all: Vec<(String, &str)>) -> Vec<(String, &str)> {
-    let mut members: Vec<(String, &str)> = Vec::new();
+fn without_repetitions(all: Vec<(String, Json)>) -> Vec<(String, Json)> {
+    let mut members: Vec<(String, Json)> = Vec::new();
     let mut places = HashMap::new();
     for (key, value) in all {
         let place = *places.entry(key.clone()).or_insert(members.len());
@@ -213,9 +246,10 @@ mod tests {
             let value = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
             let read = |all: Vec<(String, &str)>| all.into_iter().map(|it| (it.0, value(it.1))).collect();
             prop_assert_eq!(members(&text).ok().map(read), serde_json::from_str::<serde_json::Map<_, _>>(&text).ok());
-            let array = format!("[{inner}]");
-            let printed = Json::parse(&array).ok().map(|json| json.to_string());
-            prop_assert_eq!(printed.as_deref().map(value), serde_json::from_str(&array).ok());
+            for text in [format!("[{inner}]"), format!("[{text},[{inner}] ] "), text, inner] {
+                let printed = Json::parse(&text).ok().map(|json| json.to_string());
+                prop_assert_eq!(printed.as_deref().map(value), serde_json::from_str(&text).ok());
+            }
         }
 
         #[test]
