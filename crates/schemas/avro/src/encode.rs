@@ -55,6 +55,10 @@ impl Encoder<'_> {
                 self.payload.extend(not_finite(word).ok_or_else(misfit)?.to_le_bytes());
             }
             (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
+            // Confluent's deserializers expect no length if the whole schema is `bytes`.
+            (Kind::Bytes, Json::String(text)) if id == self.model.root => {
+                self.payload = latin1(text).ok_or_else(misfit)?;
+            }
             (Kind::Bytes, Json::String(text)) => self.bytes(&latin1(text).ok_or_else(misfit)?),
             (Kind::Fixed(size), Json::String(text)) => {
                 self.payload.extend(latin1(text).filter(|bytes| bytes.len() == *size).ok_or_else(misfit)?);

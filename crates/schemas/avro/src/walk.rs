@@ -45,6 +45,11 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     fn all(&mut self) -> Result<(), Fault> {
+        // Confluent's serializers write no length if the whole schema is `bytes`.
+        if matches!(self.model[self.model.root].kind, Kind::Bytes) {
+            self.print_bytes(self.rest);
+            return self.check_length();
+        }
         self.value(self.model.root, 0)?;
         if !self.rest.is_empty() {
             refuse!("The payload has {} bytes after the end of its value.", self.rest.len());

@@ -31,7 +31,7 @@ fn converts_each_type_as_the_specification_says() {
         ("'float'", b"\x00\x00\x80\xff", "'-Infinity'"),
         ("'double'", b"\0\0\0\0\0\0\xf8\x3f", "1.5"),
         ("'double'", b"\0\0\0\0\0\0\xf8\x7f", "'NaN'"),
-        ("'bytes'", b"\x04\x00\xf6", "'\\u0000ö'"),
+        (&field("'bytes'"), b"\x04\x00\xf6", "{'a':'\\u0000ö'}"),
         ("'string'", b"\x06\n\xc3\xb6", "'\\nö'"),
         (FIXED, b"a\xff", "'aÿ'"),
         (ENUM, b"\x02", "'B'"),
@@ -48,6 +48,19 @@ fn converts_each_type_as_the_specification_says() {
         assert_eq!(schema.check(&[], payload), Ok(()));
         assert_eq!(schema.decode(&[], payload, 100), Ok(json(value)));
         assert_eq!(schema.encode(&[], &json(value)).as_deref(), Ok(*payload), "{value}");
+    }
+}
+
+#[test]
+fn expects_no_length_when_the_whole_schema_is_bytes() {
+    for text in ["'bytes'", "{'type':'bytes','connect.name':'x'}"] {
+        let schema = parse(text);
+        for (payload, value) in [(&b"ab\xff"[..], "'abÿ'"), (b"", "''")] {
+            assert_eq!(schema.check(&[], payload), Ok(()));
+            assert_eq!(schema.decode(&[], payload, 6), Ok(json(value)));
+            assert_eq!(schema.encode(&[], &json(value)).as_deref(), Ok(payload));
+        }
+        assert!(schema.decode(&[], b"abcde", 6).is_err());
     }
 }
 
@@ -70,7 +83,7 @@ fn refuses_payload_when_it_does_not_fit() {
         ("'int'", b"\x80\x80\x80\x80\x10", "more bits than an int"),
         ("'int'", b"\x80\x80\x80\x80\x80\x00", "more bits than an int"),
         ("'long'", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02", "more bits than a long"),
-        ("'bytes'", b"\x01", "length -1"),
+        (&field("'bytes'"), b"\x01", "length -1"),
         ("'string'", b"\x02\xff", "UTF-8"),
         ("{'type':'map','values':'null'}", b"\x02\x02\xff\x00", "UTF-8"),
         (ENUM, b"\x04", "index 2, but the enum has 2"),

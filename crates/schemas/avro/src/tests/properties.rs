@@ -207,8 +207,9 @@ proptest! {
         let value = json(&shape.value("n", &mut Choices(more.iter())));
         let payload = schema.encode(&[], &value).unwrap();
         prop_assert_eq!(schema.decode(&[], &payload, value.len()), Ok(value));
+        let has_no_length = matches!(shape, Shape::Primitive(index) if PRIMITIVES[index].0 == "bytes");
         for len in 0..payload.len() {
-            prop_assert!(schema.check(&[], &payload[..len]).is_err());
+            prop_assert_eq!(schema.check(&[], &payload[..len]).is_ok(), has_no_length);
         }
     }
 
