@@ -29,6 +29,8 @@ const COST_PER_BYTE: usize = 32;
 const BASE_COST: usize = 1 << 20;
 /// Maximum bytes of memory for encoding one JSON text. A costlier text is refused.
 const MAX_ENCODE_COST: usize = 64 << 20;
+/// The message that is an array in JSON.
+const LIST_VALUE: &str = "google.protobuf.ListValue";
 
 /// Returns the JSON of a payload that has passed the check.
 pub(crate) fn decode(
@@ -78,16 +80,17 @@ pub(crate) fn encode(types: &Types, pool: &Pool, message: usize, json: &str) -> 
 
 /// Returns the names of the repeated fields whose items can be `null`.
 fn lists_of_nulls(types: &Types) -> HashSet<&str> {
-    let fields =
-        types.messages.iter().filter(|message| !message.is_well_known).flat_map(|message| &message.fields);
-    fields
+    // The list of `ListValue` has no name in JSON. But a user can extend other well-known messages.
+    let messages = types.messages.iter().filter(|it| !(it.is_well_known && it.name == LIST_VALUE));
+    messages
+        .flat_map(|message| &message.fields)
         .filter(|field| field.label == Label::Repeated)
         .filter(|field| matches!(&*types.name(field.kind), "google.protobuf.Value" | NULL_VALUE))
         .flat_map(|field| [&*field.name, &*field.json_name])
         .collect()
 }
 
-/// Refuses `null` in place of a list whose items can be `null`. The library would panic.
+/// Refuses `null` in place of a list whose items can be `null`. The library would write `[null]`.
 fn refuse_null_lists(json: &Json, lists: &HashSet<&str>) -> Result<(), Invalid> {
     match json {
         Json::Array(items) => items.iter().try_for_each(|item| refuse_null_lists(item, lists)),

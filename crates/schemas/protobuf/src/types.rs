@@ -15,8 +15,15 @@ pub(crate) struct Types {
     pub(crate) package: String,
     /// The messages of the schema's own file, with the nested ones.
     pub(crate) own: Range<usize>,
-    /// The outermost messages of the schema's own file, in their order.
-    pub(crate) outermost: Vec<usize>,
+    /// The outermost messages of the schema's own file.
+    pub(crate) outermost: Nested,
+}
+
+/// The messages of a scope in their order. Each record is looked up here, in constant time for each index.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Nested {
+    pub(crate) all: Vec<usize>,
+    pub(crate) without_map_entries: Vec<usize>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -27,7 +34,7 @@ pub(crate) struct MessageType {
     pub(crate) fields: Vec<FieldType>,
     pub(crate) rules: Rules,
     pub(crate) oneofs: Vec<String>,
-    pub(crate) nested: Vec<usize>,
+    pub(crate) nested: Nested,
     pub(crate) extension_ranges: Vec<Range<i32>>,
     pub(crate) is_map_entry: bool,
     pub(crate) is_proto3: bool,
@@ -76,18 +83,17 @@ pub(crate) enum Label {
 impl Types {
     /// Follows a record's indexes through all messages. Returns `None` for a map's entry, which no record is.
     pub(crate) fn with_map_entries(&self, indexes: &[usize]) -> Option<usize> {
-        let found = self.follow(indexes, |messages, index| messages.get(index).copied())?;
+        let found = self.follow(indexes, |nested| &nested.all)?;
         (!self.messages[found].is_map_entry).then_some(found)
     }
 
     /// Follows a record's indexes through the messages that are no entries of maps.
     pub(crate) fn without_map_entries(&self, indexes: &[usize]) -> Option<usize> {
-        self.follow(indexes, |messages, index| {
-            messages.iter().copied().filter(|&message| !self.messages[message].is_map_entry).nth(index)
-        })
+        self.follow(indexes, |nested| &nested.without_map_entries)
     }
 
-    fn follow(&self, indexes: &[usize], pick: impl Fn(&[usize], usize) -> Option<usize>) -> Option<usize> {
+    fn follow(&self, indexes: &[usize], list: fn(&Nested) -> &[usize]) -> Option<usize> {
+        let pick = |nested, index: usize| list(nested).get(index).copied();
         let (&first, inner) = indexes.split_first().unwrap_or((&0, &[]));
         let outermost = pick(&self.outermost, first)?;
         inner.iter().try_fold(outermost, |outer, &index| pick(&self.messages[outer].nested, index))

@@ -13,7 +13,7 @@ use crate::{
     names::{self, Meaning, Names, join},
     options::{self, Flag},
     refuse,
-    types::{EnumType, FieldType, Kind, Label, MessageType, Scalar, Types},
+    types::{EnumType, FieldType, Kind, Label, MessageType, Nested, Scalar, Types},
     wire::MAX_NUMBER,
 };
 
@@ -64,13 +64,8 @@ struct Definer<'a> {
 
 impl<'a> Definer<'a> {
     /// Gives the types of a scope their names, so that fields can use them. Returns the messages.
-    fn declare(
-        &mut self,
-        scope: &str,
-        messages: &'a [Message],
-        enums: &[Enum],
-    ) -> Result<Vec<usize>, Invalid> {
-        let mut indexes = Vec::new();
+    fn declare(&mut self, scope: &str, messages: &'a [Message], enums: &[Enum]) -> Result<Nested, Invalid> {
+        let mut indexes = Nested::default();
         for message in messages {
             names::check(scope, &message.name)?;
             let name = join(scope, &message.name);
@@ -93,7 +88,10 @@ impl<'a> Definer<'a> {
                 is_well_known: self.is_well_known,
                 ..MessageType::default()
             });
-            indexes.push(index);
+            indexes.all.push(index);
+            if !self.types.messages[index].is_map_entry {
+                indexes.without_map_entries.push(index);
+            }
         }
         enums.iter().try_for_each(|declared| self.declare_enum(scope, declared))?;
         Ok(indexes)
@@ -143,6 +141,10 @@ impl<'a> Definer<'a> {
             refuse!("The field {} needs a number from 1 to {MAX_NUMBER}, outside 19000 to 19999.", name());
         }
         let kind = self.names.field_kind(scope, field)?;
+        // prost-reflect would read its bytes as a map's, and so build values that `json` has not counted.
+        if matches!(kind, Kind::Group(group) if self.types.messages[group].is_map_entry) {
+            refuse!("The group {} has the option map_entry. Remove the option, or use a map.", name());
+        }
         let oneof = field.real_oneof();
         let label = field.written_label(self.is_proto3);
         if oneof.is_some_and(|oneof| oneof >= oneofs || label != Label::None) {

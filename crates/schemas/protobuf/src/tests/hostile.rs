@@ -69,6 +69,15 @@ fn refuses_schema_when_it_would_grow_in_memory() {
 }
 
 #[test]
+fn refuses_group_when_it_poses_as_a_map() {
+    let entry = "option map_entry = true; optional bool key = 1; optional M value = 2;";
+    assert_refused(
+        &format!("message M {{ repeated group G = 1 {{ {entry} }} }}"),
+        "M.g has the option map_entry",
+    );
+}
+
+#[test]
 fn refuses_descriptor_when_it_has_countless_empty_parts() {
     assert_refused(&base64(&b"\x22\x00".repeat(250_000)), "too much work");
 }

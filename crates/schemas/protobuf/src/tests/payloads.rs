@@ -124,6 +124,18 @@ fn refuses_json_when_it_does_not_fit() {
 }
 
 #[test]
+fn refuses_null_when_a_list_extends_a_well_known_message() {
+    let schema = parse(
+        "import 'google/protobuf/descriptor.proto'; import 'google/protobuf/struct.proto';
+         message M { optional google.protobuf.FieldOptions options = 1; }
+         extend google.protobuf.FieldOptions { repeated google.protobuf.Value list = 5000; }",
+    );
+    assert!(schema.encode(&[0], r#"{"options":{"[list]":[null]}}"#).is_ok());
+    let error = schema.encode(&[0], r#"{"options":{"[list]":null}}"#).unwrap_err();
+    assert!(error.0.contains("cannot be null"), "{error}");
+}
+
+#[test]
 fn stays_within_its_stack_when_payloads_are_deep() {
     let schema = with_well_known_types();
     let nested = |depth| (0..depth).fold(Vec::new(), |inner, _| delimited(1, &inner));
