@@ -1,23 +1,16 @@
 //! Checks payloads with boon.
 
-use std::error::Error;
-
-use boon::{Compiler, Draft, ErrorKind, Format, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
+use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
 use ottla_schema_format::Invalid;
 use serde_json::Value;
 
-use crate::{
-    flat::{self, DECIMALS},
-    graph::Graph,
-    value::{Decimal, shown},
-    work,
-};
+use crate::{flat, graph::Graph, multiple, value::shown, work};
 
 /// Maximum number of subschemas for boon, whose time to compile grows with their square. With more, each
 /// payload is refused.
 const MAX_SUBSCHEMAS: usize = 5_000;
 /// Maximum segments of paths in boon's errors. If a payload could cause more, its refusal names no place.
-const MAX_SEGMENTS: usize = 500_000;
+const MAX_SEGMENTS: usize = 200_000;
 /// The address of the flat schema. For this host, boon does not load and apply the meta-schemas.
 const ADDRESS: &str = "https://json-schema.org/flat";
 
@@ -41,19 +34,7 @@ impl Checker {
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         compiler.set_default_draft(Draft::V2020_12);
         compiler.enable_format_assertions();
-        let checks = [
-            digits::<1>,
-            digits::<2>,
-            digits::<3>,
-            digits::<4>,
-            digits::<5>,
-            digits::<6>,
-            digits::<7>,
-            digits::<8>,
-        ];
-        for (name, func) in DECIMALS.into_iter().zip(checks) {
-            compiler.register_format(Format { name, func });
-        }
+        multiple::FORMATS.iter().for_each(|(_, format)| compiler.register_format(*format));
         let failed = |error: boon::CompileError| {
             Invalid(format!("Payloads cannot be checked against this schema: {}.", shown(&error.to_string())))
         };
@@ -74,14 +55,6 @@ impl Checker {
             self.schemas.validate(payload, self.root).map_err(|error| explain(&error))?;
         }
         Err(Invalid("The payload does not fit the schema. It is too large to search for the place.".into()))
-    }
-}
-
-/// Refuses a number with more than `MOST` digits after the point.
-fn digits<const MOST: i32>(value: &Value) -> Result<(), Box<dyn Error>> {
-    match value.as_f64() {
-        Some(number) if Decimal::of(number).exponent < -MOST => Err("too many digits".into()),
-        _ => Ok(()),
     }
 }
 

@@ -11,11 +11,9 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     graph::{Edge, Graph, Node, Part, Role},
-    value::{Decimal, Kind, Kinds},
+    multiple::Multiple,
+    value::{Kind, Kinds},
 };
-
-/// The names of the formats that allow at most 1, 2, … digits after the point.
-pub(crate) const DECIMALS: [&str; 8] = ["0.1", "0.01", "0.001", "1e-4", "1e-5", "1e-6", "1e-7", "1e-8"];
 
 /// Returns a schema that has the graph's root in `not`, and the number of its subschemas.
 pub(crate) fn schema(graph: &Graph) -> (Value, usize) {
@@ -36,25 +34,6 @@ pub(crate) fn schema(graph: &Graph) -> (Value, usize) {
     (keywords.into_iter().collect(), subschemas)
 }
 
-/// The way to check `multipleOf`. boon divides doubles, and so finds that 19.99 is no multiple of 0.01.
-enum Multiple {
-    /// The divisor is exact as a double.
-    Divide,
-    /// A format counts the digits after the point. That is loose unless the divisor is a power of ten.
-    Digits { format: Option<&'static str>, is_loose: bool },
-}
-
-impl Multiple {
-    fn of(divisor: f64) -> Self {
-        if divisor.fract() == 0.0 || (divisor * 1024.0).fract() == 0.0 {
-            return Self::Divide;
-        }
-        let Decimal { digits, exponent } = Decimal::of(divisor);
-        let format = usize::try_from(-exponent - 1).ok().and_then(|index| DECIMALS.get(index)).copied();
-        Self::Digits { format, is_loose: digits != 1 || format.is_none() }
-    }
-}
-
 fn has_unchecked_names(graph: &Graph, node: &Node) -> bool {
     node.edges(Role::Pattern).iter().any(|edge| graph.pattern(&edge.name).is_none())
 }
@@ -65,7 +44,7 @@ fn loose_nodes(graph: &Graph) -> Vec<bool> {
     for (id, node) in graph.nodes.iter().enumerate() {
         node.edges.iter().for_each(|edge| parents[edge.to].push(id));
         let multiple = node.rules.limits.get("multipleOf").map(|divisor| Multiple::of(*divisor));
-        if matches!(multiple, Some(Multiple::Digits { is_loose: true, .. }))
+        if matches!(multiple, Some(Multiple::Format { is_loose: true, .. }))
             || node.rules.pattern.as_ref().is_some_and(|text| graph.pattern(text).is_none())
             || has_unchecked_names(graph, node)
         {
@@ -167,7 +146,7 @@ impl<'a> Writer<'a> {
         }
         for (&keyword, &number) in &rules.limits {
             match (keyword == "multipleOf").then(|| Multiple::of(number)) {
-                Some(Multiple::Digits { format, .. }) => out["format"] = format.unwrap_or_default().into(),
+                Some(Multiple::Format { name, .. }) => out["format"] = name.unwrap_or_default().into(),
                 _ if keyword == "maxContains" && self.is_loose(part, Role::Contains) => {}
                 _ => out[keyword] = number.into(),
             }

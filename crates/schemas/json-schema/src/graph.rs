@@ -101,6 +101,8 @@ pub(crate) struct Node {
     pub(crate) has_default: bool,
     /// The steps that it takes to go through the rules once.
     pub(crate) weight: usize,
+    /// The keywords that can refuse a value of the right type by themselves.
+    pub(crate) checks: usize,
 }
 
 impl Node {
@@ -129,6 +131,10 @@ impl Node {
         let required = self.rules.required.iter().map(|name| BYTES_PER_STEP + name.len());
         let pattern = self.rules.pattern.iter().map(String::len);
         self.weight = 1 + values.chain(required).chain(pattern).sum::<usize>() / BYTES_PER_STEP;
+        let Rules { values, limits, pattern, unique, required, .. } = &self.rules;
+        let plain = [values.is_some(), pattern.is_some(), *unique, !required.is_empty()];
+        let nested = [Role::OneOf, Role::Not, Role::Contains].map(|role| !self.edges(role).is_empty());
+        self.checks = limits.len() + plain.into_iter().chain(nested).filter(|is_used| *is_used).count();
     }
 }
 

@@ -9,6 +9,7 @@ mod checker;
 mod compare;
 mod flat;
 mod graph;
+mod multiple;
 mod pattern;
 mod payload;
 mod print;

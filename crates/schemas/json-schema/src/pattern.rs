@@ -9,7 +9,7 @@ use regex::{Regex, RegexBuilder};
 use regex_syntax::{
     ParserBuilder,
     ast::{self, ErrorKind},
-    hir::{Class, Hir, HirKind, Look},
+    hir::{Class, Hir, HirKind, Look, Repetition},
     utf8::Utf8Sequences,
 };
 
@@ -30,6 +30,7 @@ const POSITIONS_PER_STEP: usize = 8;
 
 pub(crate) struct Pattern {
     pub(crate) regex: Regex,
+    /// The result of [`width`].
     positions: usize,
     /// The bytes after which a match has ended or failed.
     reach: usize,
@@ -86,7 +87,28 @@ fn compile(text: &str, copies: usize, states_left: &mut usize) -> Option<Pattern
     let is_anchored = tree.properties().look_set_prefix().contains(Look::Start);
     let reach = if is_anchored { tree.properties().maximum_len() } else { None };
     let regex = RegexBuilder::new(&text).size_limit(MAX_COMPILED_BYTES).build().ok()?;
-    Some(Pattern { regex, positions: size.positions, reach: reach.unwrap_or(usize::MAX) })
+    let positions = width(&tree, &mut if is_anchored { 1 } else { usize::MAX });
+    Some(Pattern { regex, positions, reach: reach.unwrap_or(usize::MAX) })
+}
+
+/// Returns the most positions at which a match can be at once. That is few for `^.{1,1000}$`.
+///
+/// `starts` is the number of places in a text where `tree` can begin. It becomes that for the next part.
+fn width(tree: &Hir, starts: &mut usize) -> usize {
+    match tree.kind() {
+        HirKind::Concat(parts) => parts.iter().map(|part| width(part, starts)).fold(1, usize::saturating_add),
+        HirKind::Literal(_) | HirKind::Class(_) => Size::of(tree).positions,
+        HirKind::Repetition(Repetition { min, max, sub, .. }) if matches!(sub.kind(), HirKind::Class(_)) => {
+            // From each start, a match has reached exactly one copy of the class.
+            let positions = Size::of(tree).positions.min(starts.saturating_mul(2));
+            *starts = starts.saturating_add(max.map_or(usize::MAX, |max| (max - min) as usize));
+            positions
+        }
+        _ => {
+            *starts = starts.saturating_add(tree.properties().maximum_len().unwrap_or(usize::MAX));
+            Size::of(tree).positions
+        }
+    }
 }
 
 /// Rewrites JavaScript's syntax for the crate regex. Returns `None` where dialects disagree.
@@ -94,6 +116,7 @@ fn compile(text: &str, copies: usize, states_left: &mut usize) -> Option<Pattern
 /// boon would do part of this, but parses the whole pattern again for each `\d`.
 fn translate(text: &str) -> Option<String> {
     const SPACES: &str = r"\t-\r \xA0\x{FEFF}\x{2028}\x{2029}\p{Zs}";
+    const SHORT_CLASSES: [&str; 6] = [r"\d", r"\D", r"\w", r"\W", r"\s", r"\S"];
     let mut out = String::new();
     let mut in_class = false;
     let mut chars = text.chars();
@@ -114,8 +137,12 @@ fn translate(text: &str) -> Option<String> {
             },
             '[' if in_class || rest.starts_with(']') || rest.starts_with("^]") => return None,
             '&' | '-' | '~' if in_class && rest.starts_with(char) => return None,
-            // Flags are Java's alone, and `(?i)` takes milliseconds for each large class.
-            '(' if !in_class && rest.starts_with('?') && !rest[1..].starts_with([':', '<']) => return None,
+            '-' if in_class && SHORT_CLASSES.iter().any(|class| rest.starts_with(class)) => out += r"\-",
+            // The memory of a match grows with the capturing groups times the states.
+            '(' if !in_class => {
+                chars = group_content(rest)?.chars();
+                out += "(?:";
+            }
             _ => {
                 in_class = char == '[' || in_class && char != ']';
                 out.push(char);
@@ -123,6 +150,17 @@ fn translate(text: &str) -> Option<String> {
         }
     }
     Some(out)
+}
+
+/// Returns the text after a `(`, without a group's name or `?:`. Returns `None` for look-around and flags.
+///
+/// Flags are Java's alone, and `(?i)` takes milliseconds for each large class.
+fn group_content(rest: &str) -> Option<&str> {
+    let Some(special) = rest.strip_prefix('?') else { return Some(rest) };
+    special.strip_prefix(':').or_else(|| {
+        let named = special.strip_prefix('<')?;
+        named.trim_start_matches(|next: char| next.is_alphanumeric() || next == '_').strip_prefix('>')
+    })
 }
 
 /// The size of a pattern whose repetitions are written out.

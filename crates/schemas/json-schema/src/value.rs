@@ -1,4 +1,4 @@
-//! Facts about single JSON values: their kind, their equality and their decimal digits.
+//! Facts about single JSON values: their kind and their equality.
 
 use ottla_schema_format::json::Json;
 use serde_json::{Number, Value};
@@ -86,24 +86,6 @@ pub(crate) fn of_json(json: &Json) -> Value {
         Json::String(text) => Value::String(text.clone()),
         Json::Array(items) => items.iter().map(of_json).collect(),
         Json::Object(members) => members.iter().map(|(key, value)| (key.clone(), of_json(value))).collect(),
-    }
-}
-
-/// The absolute value of a number as it is written: `digits` times ten to the power of `exponent`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Decimal {
-    /// It does not end with 0, unless it is 0.
-    pub(crate) digits: u64,
-    pub(crate) exponent: i32,
-}
-
-impl Decimal {
-    pub(crate) fn of(number: f64) -> Self {
-        let text = format!("{:e}", number.abs());
-        let (mantissa, exponent) = text.split_once('e').unwrap_or_default();
-        let digits = mantissa.replace('.', "");
-        let exponent = exponent.parse::<i32>().unwrap_or_default() + 1 - digits.len() as i32;
-        Self { digits: digits.parse().unwrap_or_default(), exponent }
     }
 }
 

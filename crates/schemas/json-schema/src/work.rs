@@ -28,23 +28,33 @@ const VISIT_STEPS: usize = 3;
 /// Maximum number of subschemas that are applied within each other. A payload that needs more is refused,
 /// because boon takes up to 22 KiB of stack for each in an unoptimised build.
 const MAX_NESTING: usize = 64;
+/// Maximum number of checks that may fail. A payload that needs more is refused, because boon keeps about
+/// 250 bytes for each failure.
+const MAX_FAILURES: usize = 200_000;
 /// Up to this length, boon compares all pairs of an array for `uniqueItems`.
 const SHORT_ARRAY: usize = 20;
 
 /// Returns the most segments of paths that boon's errors for this payload can have together.
 ///
 /// # Errors
-/// The check would take too many steps or too much stack.
+/// The check would take too many steps, too much memory or too much stack.
 pub(crate) fn count(graph: &Graph, payload: &Value, bytes: usize) -> Result<usize, Invalid> {
     let steps = Steps::new(MAX_STEPS.min(BASE_STEPS + STEPS_PER_BYTE * bytes));
-    let mut walk = Walk { steps, segments: 0 };
+    let mut walk = Walk { steps, segments: 0, failures: 0 };
     walk.visit(graph.part(0), payload, 1)?;
+    if walk.failures > MAX_FAILURES {
+        return Err(Invalid(format!(
+            "The payload needs more than {MAX_FAILURES} checks. Split it into several records."
+        )));
+    }
     Ok(walk.segments)
 }
 
 struct Walk {
     steps: Steps,
     segments: usize,
+    /// The checks that may fail.
+    failures: usize,
 }
 
 impl Walk {
@@ -62,11 +72,15 @@ impl Walk {
                 "The payload is nested too deeply: over {MAX_NESTING} subschemas apply within each other."
             )));
         }
-        self.take(VISIT_STEPS)?;
+        // For the keywords `unevaluated…`, boon lists all members, even if the type is wrong.
+        let members = value.as_array().map(Vec::len).or(value.as_object().map(Map::len));
+        self.take(VISIT_STEPS + members.unwrap_or(0))?;
         self.segments += depth;
         if !part.rules.kinds.has(Kind::of(value)) {
+            self.failures += 1;
             return Ok(());
         }
+        self.failures += part.checks;
         self.take(part.weight + part.rules.limits.len())?;
         self.segments += depth * part.rules.limits.len();
         match value {
@@ -88,7 +102,6 @@ impl Walk {
     }
 
     fn array(&mut self, part: Part<'_>, items: &[Value], depth: usize) -> Result<(), Invalid> {
-        self.take(items.len())?;
         if part.rules.unique {
             self.unique(items)?;
         }
@@ -121,7 +134,7 @@ impl Walk {
         let names = part.child(Role::Names);
         let patterns = part.edges(Role::Pattern);
         for (name, value) in members {
-            self.take(1 + name.len() / BYTES_PER_STEP)?;
+            self.take(name.len() / BYTES_PER_STEP)?;
             let named = part.named(Role::Property, name);
             let mut is_other = named.is_none();
             if let Some(edge) = named {

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::{
     graph::{BYTES_PER_STEP, Part},
-    value::{Decimal, Kind, shown},
+    multiple::is_multiple,
+    value::{Kind, shown},
 };
 
 /// A lower bound. An upper bound is a lower bound of the negative. Of two bounds, the greater is the tighter.
@@ -56,16 +57,6 @@ fn measure(value: &Value) -> f64 {
         Value::Object(members) => members.len() as f64,
         other => other.as_f64().unwrap_or_default(),
     }
-}
-
-fn is_multiple(number: f64, divisor: f64) -> bool {
-    let number = Decimal::of(number);
-    let divisor = Decimal::of(divisor);
-    // Further factors of ten cannot help: 64 bits have fewer than 64 factors of two or five.
-    let tens = (number.exponent - divisor.exponent).min(64);
-    let modulus = u128::from(divisor.digits.max(1));
-    let rest = (0..tens).fold(u128::from(number.digits) % modulus, |rest, _| rest * 10 % modulus);
-    number.digits == 0 || tens >= 0 && rest == 0
 }
 
 impl Case<'_> {

@@ -67,6 +67,17 @@ fn refuses_payload_when_its_check_is_exponential() {
     assert_refused(&twice, &nested("{'ab':", "1", "}", 60), "too much work");
 }
 
+#[test]
+fn counts_the_members_when_a_branch_has_another_type() {
+    let nulls = list(1_000, |_| "{'type':'null'}".into());
+    let parsed = schema(&format!(
+        "{{D20,'anyOf':[{nulls},true],'unevaluatedItems':true,'unevaluatedProperties':true}}"
+    ));
+    assert_eq!(check(&parsed, "[1]"), Ok(()));
+    assert_refused(&parsed, &format!("[{}]", list(500, |_| "1".into())), "too much work");
+    assert_refused(&parsed, &format!("{{{}}}", list(500, |n| format!("'{n}':1"))), "too much work");
+}
+
 /// Runs a test with a quarter of the real stack left for its callers.
 fn on_small_stack(test: fn()) {
     std::thread::Builder::new().stack_size(3 << 19).spawn(test).unwrap().join().unwrap();
@@ -115,12 +126,31 @@ fn refuses_payload_when_it_needs_too_much_memory() {
 }
 
 #[test]
+fn refuses_payload_when_boon_would_keep_too_many_errors() {
+    let bounds = "{'minimum':5,'maximum':0,'exclusiveMinimum':5,'exclusiveMaximum':0,'multipleOf':2}";
+    let parsed = schema(&format!("{{'anyOf':[{}]}}", list(10, |_| format!("{{'items':{bounds}}}"))));
+    assert_refused(&parsed, &format!("[{}]", list(4_001, |_| "1001".into())), "more than 200000 checks");
+}
+
+#[test]
 fn refuses_payload_when_a_match_takes_too_long() {
-    let parsed = schema("{'pattern':'[ab]*a[ab]{2000}c'}");
-    assert_refused(&parsed, &format!("'{}'", "ab".repeat(5_000)), "too much work");
+    for start in ["", "[ab]*", "^[ab]*", "^[ab]{0,2000}", "^(?:a|ab)*"] {
+        let parsed = schema(&format!("{{'pattern':'{start}a[ab]{{2000}}c'}}"));
+        assert_refused(&parsed, &format!("'{}'", "ab".repeat(5_000)), "too much work");
+    }
     let enumeration =
         schema(&format!("{{'items':{{'enum':[{}]}}}}", list(10_000, |index| index.to_string())));
     assert_refused(&enumeration, &format!("[{}]", list(10_000, |_| "9".into())), "too much work");
+}
+
+/// A match keeps two places for each capturing group in each state. A pattern like this one kept 270 MB.
+#[test]
+fn captures_nothing_when_a_pattern_has_many_groups() {
+    let pattern = format!("^{}(?<name>b)[(]a{{40000}}", "()".repeat(900));
+    let parsed = schema(&format!("{{'pattern':'{pattern}'}}"));
+    let regex = &parsed.graph.pattern(&pattern).unwrap().regex;
+    assert_eq!(regex.captures_len(), 1);
+    assert!(regex.as_str().ends_with("(?:)(?:b)[(]a{40000}"));
 }
 
 #[test]

@@ -62,7 +62,12 @@ fn accepts_prices_that_boon_alone_refuses() {
     assert!(!Oracle::new(Oracle::QUICK, &json(cents)).unwrap().accepts(&19.99.into()));
     separates(&[
         (cents, "19.99", "19.991"),
-        ("{'multipleOf':0.05}", "0.15", "0.151"),
+        ("{'multipleOf':0.05}", "0.15", "0.16"),
+        ("{'not':{'multipleOf':0.05}}", "0.16", "0.15"),
+        ("{'multipleOf':0.2}", "1e300", "0.3"),
+        // Only its factor 0.05 is checked.
+        ("{'multipleOf':0.15}", "0.45", "0.46"),
+        ("{'not':{'multipleOf':0.15},'type':'number'}", "0.05", "null"),
         ("{'multipleOf':0.25}", "0.75", "0.3"),
         ("{'multipleOf':1e-8}", "0.00000007", "0.000000007"),
     ]);
@@ -84,9 +89,21 @@ fn matches_patterns_as_javascript_does() {
         (r"{'pattern':'^\\<a\\/\\>\\b'}", "'<a/>b'", "'a/'"),
         (r"{'pattern':'^\\p{L}{1,20}$'}", "'Jörg'", "'J1'"),
         ("{'pattern':'^.{1,255}$'}", &format!("'{}'", "ö".repeat(255)), "''"),
+        (r"{'pattern':'^[.-\\w]+$'}", "'a-b.c'", "'a/b'"),
         (r"{'patternProperties':{'\\d':{'minimum':1},'[0-9]':{'maximum':1}}}", "{'1':1}", "{'1':2}"),
         (r"{'patternProperties':{'\\d':{'minimum':1},'[0-9]':{'maximum':1}}}", "{'1':1}", "{'1':0}"),
     ]);
+}
+
+#[test]
+fn accepts_long_strings_when_a_pattern_only_counts() {
+    let text = "a".repeat(900);
+    separates(&[
+        ("{'pattern':'^.{1,1000}$'}", &format!("'{text}'"), &format!("'{text}{text}'")),
+        (r"{'pattern':'^\\w{1,64}@[a-z.]{1,1000}$'}", &format!("'a@{text}'"), &format!("'{text}'")),
+    ]);
+    let ids = schema("{'items':{'pattern':'^[0-9a-f]{64}$'}}");
+    assert_eq!(check(&ids, &format!("[{}]", list(2_000, |index| format!("'{index:064x}'")))), Ok(()));
 }
 
 #[test]
