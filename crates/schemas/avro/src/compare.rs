@@ -93,6 +93,7 @@ impl<'a> Comparer<'a> {
                     has_tried = true;
                     if self.content_reads(branch, writer)? {
                         self.found.problems.truncate(earlier_problems);
+                        self.warn_of_namespace(ours, theirs);
                         return Ok(true);
                     }
                 }
@@ -190,7 +191,15 @@ impl<'a> Comparer<'a> {
                      Remove its alias `{:.200}`.",
                     second.name
                 ))?,
-                (None, _) if field.default.is_some() => true,
+                (None, _) if let Some(default) = &field.default => {
+                    if default.has_unknown_symbol {
+                        self.warn(format_args!(
+                            "The default of the reader's schema is no symbol of its enum, \
+                             so Java's readers fail on the writer's data."
+                        ));
+                    }
+                    true
+                }
                 (None, _) => self.problem(format_args!(
                     "The reader's schema has this field without a default, and the writer's schema lacks it. \
                      Give it a `default`, or add its old name to its `aliases`."
@@ -201,21 +210,38 @@ impl<'a> Comparer<'a> {
         Ok(all)
     }
 
-    fn warn_of_units(&mut self, ours: Option<Unit>, theirs: Option<Unit>) {
-        if ours == theirs || self.found.warnings.len() == MAX_FINDINGS {
-            return;
+    /// Java finds an enum or a fixed type in a union only by its full name.
+    fn warn_of_namespace(&mut self, ours: &Type, theirs: &Type) {
+        if let (Kind::Enum { .. } | Kind::Fixed(_), Some(named), Some(old)) =
+            (&ours.kind, &ours.named, theirs.name())
+            && named.name != *old
+            && !named.aliases.contains(old)
+        {
+            self.warn(format_args!(
+                "The union of the reader's schema has {old} in another namespace, \
+                 where Java's readers do not find it. Add {old} to the reader's `aliases`."
+            ));
         }
-        let change = match (ours, theirs) {
-            (Some(Unit::Scale(new)), Some(Unit::Scale(old))) => {
-                format!("The scale is {new} in the reader's schema, and {old} in the writer's schema.")
-            }
-            (Some(Unit::Time(new)), Some(Unit::Time(old))) => {
-                format!("The logical type is {new} in the reader's schema, and {old} in the writer's schema.")
-            }
-            _ => return,
-        };
-        let rule = format!("{change} Avro does not convert the values, so readers get wrong ones.");
-        self.found.warnings.push(placed(&self.path, &rule));
+    }
+
+    fn warn_of_units(&mut self, ours: Option<Unit>, theirs: Option<Unit>) {
+        const HARM: &str = "Avro does not convert the values, so readers get wrong ones.";
+        match (ours, theirs) {
+            _ if ours == theirs => {}
+            (Some(Unit::Scale(new)), Some(Unit::Scale(old))) => self.warn(format_args!(
+                "The scale is {new} in the reader's schema, and {old} in the writer's schema. {HARM}"
+            )),
+            (Some(Unit::Time(new)), Some(Unit::Time(old))) => self.warn(format_args!(
+                "The logical type is {new} in the reader's schema, and {old} in the writer's schema. {HARM}"
+            )),
+            _ => {}
+        }
+    }
+
+    fn warn(&mut self, rule: Arguments<'_>) {
+        if self.found.warnings.len() < MAX_FINDINGS {
+            self.found.warnings.push(placed(&self.path, &rule.to_string()));
+        }
     }
 
     fn problem(&mut self, rule: Arguments<'_>) -> Verdict {

@@ -17,6 +17,8 @@ pub(crate) struct Fitting<'a> {
     /// The full names of the records around the field. Java refuses a default with a value of one.
     pub(crate) open_records: &'a [String],
     pub(crate) steps: &'a mut Steps,
+    /// True once an enum has got a text that is none of its symbols.
+    pub(crate) has_unknown_symbol: bool,
 }
 
 impl Fitting<'_> {
@@ -38,7 +40,7 @@ impl Fitting<'_> {
             refuse!("The default {:.100} is no value of the type `{label:.200}`.", value.to_string());
         };
         text::sort_keys(&mut normalized);
-        Ok(DefaultValue { stored, normalized })
+        Ok(DefaultValue { stored, normalized, has_unknown_symbol: self.has_unknown_symbol })
     }
 
     /// Returns the value with floating point numbers where the type has them. `None` if it does not fit.
@@ -52,7 +54,13 @@ impl Fitting<'_> {
         let fits = match (&self.model[of].kind, value) {
             (Kind::Null, Json::Null) | (Kind::Boolean, Json::Bool(_)) => true,
             // Java checks neither the symbol of an enum nor the size of a fixed value.
-            (Kind::String | Kind::Bytes | Kind::Fixed(_) | Kind::Enum { .. }, Json::String(_)) => true,
+            (Kind::String | Kind::Bytes | Kind::Fixed(_), Json::String(_)) => true,
+            (Kind::Enum { symbols, .. }, Json::String(text)) => {
+                // Comparing a name is much less work than a usual step.
+                self.steps.take(symbols.len() * weight(text) / 16)?;
+                self.has_unknown_symbol |= !symbols.contains(text);
+                true
+            }
             (Kind::Int, Json::Number(digits)) => digits.parse::<i32>().is_ok(),
             (Kind::Long, Json::Number(digits)) => digits.parse::<i64>().is_ok(),
             (kind @ (Kind::Float | Kind::Double), Json::Number(_)) => return Ok(floating(kind, value)),

@@ -97,6 +97,8 @@ pub(crate) struct Field {
 pub(crate) struct DefaultValue {
     pub(crate) stored: Json,
     pub(crate) normalized: Json,
+    /// True if it gives an enum a text that is none of its symbols. Java fails only when it needs the value.
+    pub(crate) has_unknown_symbol: bool,
 }
 
 /// The part of a logical type that says what a number counts.

@@ -177,8 +177,12 @@ impl Parser {
             Some("ignore") => Some("ignore"),
             Some(_) => refuse!("The `order` must be \"ascending\", \"descending\" or \"ignore\"."),
         };
-        let mut fitting =
-            Fitting { model: &self.model, open_records: &self.open_records, steps: &mut self.steps };
+        let mut fitting = Fitting {
+            model: &self.model,
+            open_records: &self.open_records,
+            steps: &mut self.steps,
+            has_unknown_symbol: false,
+        };
         let default = json.get("default").map(|value| fitting.default(of, value));
         Ok(Field {
             name: name.to_owned(),

@@ -89,6 +89,23 @@ fn warns_when_scale_or_time_unit_changes() {
 }
 
 #[test]
+fn warns_when_only_javas_reader_would_fail() {
+    let moved = |more| field(&format!("['null',{{'type':'enum','name':'n.E','symbols':['A','B']{more}}}]"));
+    let added = |symbol| field(&format!("['null',{ENUM}],'default':'{symbol}'"));
+    let old = field(&ENUM.replace("'E'", "'old.E'"));
+    for (writer, failing, mended, warning) in [
+        (old, moved(""), moved(",'aliases':['old.E']"), "Add `old.E` to the reader's `aliases`"),
+        (record(""), added("C"), added("B"), "Field `a`: The default of the reader's schema is no symbol"),
+    ] {
+        let found = compare(&writer, &failing);
+        assert_eq!((found.problems.len(), found.warnings.len()), (0, 1), "{found:?}");
+        assert_has(&found.warnings[0], warning);
+        assert_eq!(compare(&writer, &mended), Comparison::default());
+        assert_eq!(compare(&failing, &failing), Comparison::default());
+    }
+}
+
+#[test]
 fn keeps_problem_when_a_failed_type_is_used_again() {
     // The union finds a second branch, and drops the problem of the first. The field `b` has no choice.
     let small = "{'type':'enum','name':'n.E','symbols':['A']}";
