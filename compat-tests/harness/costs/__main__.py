@@ -1,5 +1,5 @@
 """Sends expensive, valid requests of at most 100 kB to a broker with much state, and prints the worst of each API.
-Each page of the console gets a row, too.
+Each page of the console gets a row, too. `--api registry` chooses the rows of the schema registry.
 
 One user has all permissions, the other has none. Bold values are above a limit: 20 ms of a worker, 64 MB, or 16 kB
 of log. The exit status is then 1. OTTLA_BIN names a binary to use instead of a new build.
@@ -16,7 +16,7 @@ from pathlib import Path
 from bench import publish
 
 from harness import settings
-from harness.costs import pages, table
+from harness.costs import pages, registry, table
 from harness.costs.measure import Cost
 from harness.costs.run import run
 
@@ -38,8 +38,9 @@ def _parse() -> argparse.Namespace:
 
 
 def _measure(names: list[str], memory: int) -> Iterator[list[Cost]]:
-    for measure, of_pages in ((run, False), (pages.run, True)):
-        chosen = [name for name in names if name.startswith("/") == of_pages]
+    measure_of = lambda name: pages.run if name.startswith("/") else registry.run if name == registry.NAME else run
+    for measure in (run, pages.run, registry.run):
+        chosen = [name for name in names if measure_of(name) is measure]
         if chosen or not names:
             with tempfile.TemporaryDirectory(prefix="ottla-costs-") as directory:
                 yield from measure(Path(directory), chosen, memory)

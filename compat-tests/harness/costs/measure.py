@@ -119,10 +119,14 @@ class Meter:
         self.close()
         self.broker.kill()
         self.broker.log_file.write_text("")
-        state.wait_until_loaded(self.broker.start(), self.known)
+        self.broker.start()
+        self._wait_until_loaded()
         self._probe = Probe(self.broker)
         self._probe.settle()
         self._at_start = memory(self.broker)["RssAnon"]
+
+    def _wait_until_loaded(self) -> None:
+        state.wait_until_loaded(self.broker, self.known)
 
     def close(self) -> None:
         while self._connections:

@@ -24,7 +24,7 @@ class Page(NamedTuple):
         return self.url.partition("?")[0]
 
 
-class _Response:
+class PageResponse:
     """Reads a page until its connection ends."""
 
     def __init__(self, connection: Connection):
@@ -39,7 +39,7 @@ class _Response:
 
 
 class _PageMeter(Meter):
-    response = _Response
+    response = PageResponse
 
     def prepare(self, client: state.Client, shape: Shape) -> bytes:
         address = self.broker.properties[browser.ADDRESS]
