@@ -94,7 +94,7 @@ def _finished(command: list, stdin: str) -> Outcome:
 
 
 #: Begin of the lines on standard error that only Ottla's tools print: hints, and a word while they wait.
-HELP = r"Hint: |WARN Waiting up to \d+ s more"
+HELP = r"Hint: |(WARN )?Waiting up to \d+ s more"
 #: Commands with these options only read. They are repeated until the broker has applied an earlier change.
 READS = ("--describe", "--list", "--export")
 
