@@ -185,6 +185,29 @@ impl<'a> Entries<'a> {
         }
     }
 
+    /// Same as [`for_each`](Self::for_each), and also passes each record. Passes `None` for a compressed
+    /// record of more than `hold` bytes that is not in memory.
+    pub(crate) fn for_each_record(
+        mut self,
+        hold: usize,
+        mut each: impl FnMut(i32, Entry, Option<&RecordView<'_>>),
+    ) -> Result<(), BatchError> {
+        let base = self.base;
+        loop {
+            self.cursor.whole_records(|index, fields, size| {
+                each(index, Entry::new(base, skip::Shape::of(fields, size)), Some(&base.view(*fields)));
+            })?;
+            let index = self.cursor.index;
+            if index == self.cursor.count {
+                return self.cursor.end();
+            }
+            // A record that is found is complete in the window, so the next round reads it.
+            if self.cursor.locate(hold)?.is_none() {
+                each(index, Entry::new(base, skip::large_record(&mut self.cursor)?), None);
+            }
+        }
+    }
+
     #[cold]
     fn fault(&self, index: i32, fault: RecordFault) -> BatchError {
         BatchError::Record { index, fault }

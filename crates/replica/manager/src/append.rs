@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig};
 use ottla_net::blocking::Computations;
 use ottla_records::{
-    BatchHeader, ProduceRules, Validated, check_produce, compression,
-    validate::{self, Refusal, TargetCompression},
+    BatchHeader, ProduceRules, Validated, compression,
+    validate::{self, Inspector, Refusal, TargetCompression, check_inspected},
 };
 use ottla_replica_core::{
     Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal, TransactionEnd,
@@ -196,8 +196,9 @@ impl Replica {
         records: &Bytes,
         options: &AppendOptions<'_>,
         client: Option<&Creator<'_>>,
+        inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Appended, ProduceRefusal> {
-        self.append_if_at(records, options, client, None)
+        self.append_if_at(records, options, client, None, inspector)
     }
 
     /// Appends this broker's own batch with acks=all, if the log ends at `offset`. Waits for the disk.
@@ -212,7 +213,7 @@ impl Replica {
         offset: Offset,
     ) -> Result<Ticket, ErrorCode> {
         let options = AppendOptions::coordinator(Origin::Client, Some(epoch));
-        self.append_if_at(batch, &options, None, Some(offset))
+        self.append_if_at(batch, &options, None, Some(offset), None)
             .map(|it| it.ticket)
             .map_err(|refusal| refusal.code)
     }
@@ -223,10 +224,11 @@ impl Replica {
         options: &AppendOptions<'_>,
         client: Option<&Creator<'_>>,
         log_end: Option<Offset>,
+        inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Appended, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
-        let validated = self.validate(records, &settings, options, wall).map_err(|refusal| {
+        let validated = self.validate(records, &settings, options, wall, inspector).map_err(|refusal| {
             debug!("{}: refused a batch: {}", self.name, refusal.message);
             self.count_invalid(&refusal);
             ProduceRefusal::of_batch(refusal, self.view().log_start)
@@ -440,15 +442,16 @@ impl Replica {
         settings: &TopicConfig,
         options: &AppendOptions<'_>,
         wall: Millis,
+        mut inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Validated, Refusal> {
-        check(records, self.rules(settings, options, wall)).or_else(|refusal| {
+        check(records, self.rules(settings, options, wall), inspector.as_deref_mut()).or_else(|refusal| {
             let step_ms = self.clock.uncorrected().since(wall);
             if refusal.code != ErrorCode::INVALID_TIMESTAMP || step_ms <= 0 {
                 return Err(refusal);
             }
             let mut rules = self.rules(settings, options, wall);
             rules.timestamp_after_max_ms = rules.timestamp_after_max_ms.saturating_add(step_ms);
-            check(records, rules)
+            check(records, rules, inspector)
         })
     }
 
@@ -494,24 +497,36 @@ fn recompresses(records: &[u8], rules: &ProduceRules<'_>) -> bool {
     BatchHeader::parse(records).and_then(|header| header.compression()).is_ok_and(|source| source != target)
 }
 
-/// Validates a batch. If the batch decompresses to more than usual, validates it in [`LONG_CHECKS`], so
-/// that other tasks can run.
-fn check(records: &Bytes, rules: ProduceRules<'_>) -> Result<Validated, Refusal> {
+/// Validates a batch. If the batch decompresses to more than usual, or the inspector needs time, validates it
+/// in [`LONG_CHECKS`], so that other tasks can run.
+fn check(
+    records: &Bytes,
+    rules: ProduceRules<'_>,
+    mut inspector: Option<&mut (dyn Inspector + '_)>,
+) -> Result<Validated, Refusal> {
+    let has_long_inspection = inspector.as_ref().is_some_and(|inspector| {
+        BatchHeader::parse(records).is_ok_and(|header| inspector.expects_long_work(&header))
+    });
+    let mut pass = |rules: &ProduceRules<'_>, may_take_long| {
+        if let Some(inspector) = &mut inspector {
+            inspector.begin(may_take_long);
+        }
+        check_inspected(records, rules, inspector.as_deref_mut())
+    };
     if rules.origin == validate::Origin::Coordinator {
         // A coordinator holds its lock, so it must not wait for the batches of clients.
-        return check_produce(records, &rules);
+        return pass(&rules, true);
     }
     let expected = (records.len() as u64).saturating_mul(USUAL_RATIO).saturating_add(4096);
-    if expected >= rules.max_uncompressed_bytes
+    if has_long_inspection
+        || expected >= rules.max_uncompressed_bytes
         || (expected > LONG_COMPRESSION && recompresses(records, &rules))
     {
-        return LONG_CHECKS.run(|| check_produce(records, &rules));
+        return LONG_CHECKS.run(|| pass(&rules, true));
     }
-    let quick = ProduceRules { max_uncompressed_bytes: expected, ..rules };
-    match check_produce(records, &quick) {
+    match pass(&ProduceRules { max_uncompressed_bytes: expected, ..rules }, false) {
         Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
-            let rules = ProduceRules { max_uncompressed_bytes: rules.max_uncompressed_bytes, ..quick };
-            LONG_CHECKS.run(|| check_produce(records, &rules))
+            LONG_CHECKS.run(|| pass(&rules, true))
         }
         checked => checked,
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ottla_config::{BrokerConfig, Creator, MemoryPart, StateMemory};
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Metrics, Traffic};
+use ottla_records::validate::Inspector;
 use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
 use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, Log, LogDir, MAX_DISK_THREADS, in_parallel};
@@ -48,6 +49,8 @@ pub struct ReplicaManager {
     losses: Arc<Counter>,
     newly_held: Arc<NewlyHeld>,
     cleaner: Arc<Cleaner>,
+    /// The ticks until which the schema registry of any broker has claimed its topic.
+    schemas_claimed_until: Mutex<Millis>,
 }
 
 impl ReplicaManager {
@@ -81,8 +84,17 @@ impl ReplicaManager {
         used.add(MemoryPart::TailCache.name(), &parts.dirs, |dirs| {
             dirs.opened().iter().map(|dir| dir.storage.tail_bytes()).sum()
         });
-        let manager =
-            Self { parts, hosting, upkeep, watchdog, started_with_loss, losses, newly_held, cleaner };
+        let manager = Self {
+            parts,
+            hosting,
+            upkeep,
+            watchdog,
+            started_with_loss,
+            losses,
+            newly_held,
+            cleaner,
+            schemas_claimed_until: Mutex::default(),
+        };
         manager.start_threads().map_err(|source| {
             let path =
                 manager.parts.dirs.opened().first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
@@ -177,6 +189,17 @@ impl ReplicaManager {
     #[must_use]
     pub fn has_session(&self) -> bool {
         self.parts.standing.has_session()
+    }
+
+    /// Notes that a schema registry owns `_schemas` for the next `ms` milliseconds.
+    pub fn claim_schemas(&self, ms: i64) {
+        *self.schemas_claimed_until.lock() = self.parts.registry.clock.ticks().plus(ms);
+    }
+
+    /// True while the last [claim](Self::claim_schemas) lasts.
+    #[must_use]
+    pub fn are_schemas_claimed(&self) -> bool {
+        self.parts.registry.clock.ticks() < *self.schemas_claimed_until.lock()
     }
 
     /// True if this broker is cut off from the cluster, and sends its clients elsewhere (ADR 0048).
@@ -314,22 +337,26 @@ impl ReplicaManager {
         records: &Bytes,
         options: &AppendOptions<'_>,
     ) -> Result<Appended, ProduceRefusal> {
-        self.append_for(None, replica, records, options)
+        self.append_for(None, replica, records, options, None)
     }
 
     /// Same as [`append`](Self::append). A new producer of `client` needs room in the memory for producers.
     ///
     /// # Errors
-    /// Also [`ProduceRefusal::no_memory`].
+    /// Also [`ProduceRefusal::no_memory`], and the refusal of the inspector.
     pub fn append_for(
         &self,
         client: Option<&Creator<'_>>,
         replica: &Arc<Replica>,
         records: &Bytes,
         options: &AppendOptions<'_>,
+        inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Appended, ProduceRefusal> {
-        let result = replica.append(records, options, client);
-        replica.count_append(records.len(), &result);
+        let result = replica.append(records, options, client, inspector);
+        // A postponed batch is counted at its next attempt.
+        if !result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED) {
+            replica.count_append(records.len(), &result);
+        }
         result
     }
 

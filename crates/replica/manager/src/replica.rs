@@ -339,6 +339,12 @@ impl Replica {
         *self.view.lock()
     }
 
+    /// Returns the topic's rules for schemas, if it has any.
+    #[must_use]
+    pub fn schema_validation(&self) -> Option<Arc<ottla_config::SchemaValidation>> {
+        self.settings.load().schema_validation.clone()
+    }
+
     /// Returns the topic's settings.
     #[must_use]
     pub fn settings(&self) -> Arc<TopicConfig> {

@@ -73,7 +73,7 @@ impl Replica {
     ) -> Result<Ticket, ErrorCode> {
         let batch = marker(BatchBuilder::new(0), (id, epoch), end, self.clock.wall().0);
         let origin = Origin::Marker { coordinator_epoch: end.coordinator_epoch, transaction_version };
-        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None);
+        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
         Ok(appended.map_err(|refusal| refusal.code)?.ticket)
     }
 }

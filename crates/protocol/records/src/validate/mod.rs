@@ -44,6 +44,7 @@
 //! As in Kafka, uncompressed records may have any offset deltas.
 
 mod header;
+mod inspector;
 mod records;
 mod refusal;
 mod rewrite;
@@ -61,6 +62,7 @@ use crate::{
     stamp::{self, Stamped},
 };
 
+pub use inspector::Inspector;
 pub use refusal::{Defect, Refusal};
 pub use split::{check_format, is_transactional, request_fault};
 
@@ -182,6 +184,18 @@ impl Validated {
 /// # Errors
 /// The refusal, with the code of the first failed check in Kafka's order.
 pub fn check_produce(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Validated, Refusal> {
+    check_inspected(records, rules, None)
+}
+
+/// Same as [`check_produce`], and shows each record to an inspector whose pass has begun.
+///
+/// # Errors
+/// Also the inspector's refusal, if the batch has no other fault.
+pub fn check_inspected(
+    records: &Bytes,
+    rules: &ProduceRules<'_>,
+    mut inspector: Option<&mut (dyn Inspector + '_)>,
+) -> Result<Validated, Refusal> {
     let batch = split::only_batch(records, rules)?;
     let source = batch.compression().map_err(|error| Refusal::of_batch(&error))?;
     if rules.origin == Origin::Client {
@@ -190,20 +204,26 @@ pub fn check_produce(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Valida
     let validated = match rules.compression {
         // Control batches are never recompressed.
         TargetCompression::Codec(target, level) if target != source && !batch.header.is_control() => {
-            rewrite::rewrite(&batch, target, level, rules)
+            rewrite::rewrite(&batch, target, level, rules, inspector.as_deref_mut())
         }
-        _ => in_place(batch, source, rules),
+        _ => in_place(batch, source, rules, inspector.as_deref_mut()),
     }?;
     let size = validated.batch.bytes.len();
     if size > rules.segment_bytes {
         return Err(Refusal::larger_than_segment(size, rules.segment_bytes));
     }
+    inspector.map_or(Ok(()), Inspector::end)?;
     Ok(validated)
 }
 
 /// Checks a batch that keeps its payload. The broker may change only the header.
-fn in_place(mut batch: Batch, source: Codec, rules: &ProduceRules<'_>) -> Result<Validated, Refusal> {
-    let latest = records::check(&batch, source, rules)?;
+fn in_place(
+    mut batch: Batch,
+    source: Codec,
+    rules: &ProduceRules<'_>,
+    inspector: Option<&mut (dyn Inspector + '_)>,
+) -> Result<Validated, Refusal> {
+    let latest = records::check(&batch, source, rules, inspector)?;
     let (kind, max_timestamp) = written_timestamp(latest.timestamp, rules);
     let mut header = batch.header;
     if header.timestamp_type() != kind || header.max_timestamp != max_timestamp {

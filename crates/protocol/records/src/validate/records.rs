@@ -1,7 +1,7 @@
 //! Checks every record of a client's batch.
 
 use super::{
-    ProduceRules,
+    Inspector, ProduceRules,
     refusal::{RecordErrors, Refusal},
 };
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     compression::Codec,
     error::BatchError,
     header::{NO_TIMESTAMP, TimestampType},
-    records::Entries,
+    records::{Entries, Entry},
 };
 
 /// The largest timestamp of a batch and its first record with that timestamp.
@@ -97,23 +97,36 @@ impl<'r> Checker<'r> {
 }
 
 /// Checks the records of a batch that keeps its payload.
-pub(super) fn check(batch: &Batch, source: Codec, rules: &ProduceRules<'_>) -> Result<Latest, Refusal> {
+pub(super) fn check(
+    batch: &Batch,
+    source: Codec,
+    rules: &ProduceRules<'_>,
+    inspector: Option<&mut (dyn Inspector + '_)>,
+) -> Result<Latest, Refusal> {
     let mut checker = Checker::new(batch, rules);
     let mut misplaced = None;
     let mut largest = 0_usize;
     let limit = rules.record_limit(source);
     // Compaction decompresses each record in one piece.
     let held = if rules.compacted && source != Codec::None { rules.max_held_bytes } else { usize::MAX };
-    let walked =
-        Entries::new(batch, rules.max_uncompressed_bytes, rules.max_held_bytes).and_then(|entries| {
-            entries.for_each(|index, entry| {
-                if entry.offset_delta != index && misplaced.is_none() {
-                    misplaced = Some((index, entry.offset_delta));
-                }
-                largest = largest.max(entry.size);
-                checker.record(index, entry.timestamp, entry.has_key);
-            })
-        });
+    let mut note = inlined(
+        #[inline(always)]
+        |index, entry: Entry| {
+            if entry.offset_delta != index && misplaced.is_none() {
+                misplaced = Some((index, entry.offset_delta));
+            }
+            largest = largest.max(entry.size);
+            checker.record(index, entry.timestamp, entry.has_key);
+        },
+    );
+    let entries = Entries::new(batch, rules.max_uncompressed_bytes, rules.max_held_bytes);
+    let walked = entries.and_then(|entries| match inspector {
+        None => entries.for_each(note),
+        Some(inspector) => entries.for_each_record(rules.max_held_bytes, |index, entry, record| {
+            note(index, entry);
+            inspector.record(record);
+        }),
+    });
     // As in Kafka, a large record hides faults behind it.
     let walked = if largest > limit { Err(BatchError::RecordTooLarge { limit }) } else { walked };
     walked.map_err(|error| Refusal::of_batch(&error))?;
@@ -125,6 +138,11 @@ pub(super) fn check(batch: &Batch, source: Codec, rules: &ProduceRules<'_>) -> R
         Some((index, delta)) if source != Codec::None => Err(misplaced_record(index, delta)),
         _ => Ok(checker.latest),
     }
+}
+
+/// Returns its argument. A closure can have an attribute only as an argument.
+fn inlined<F: FnMut(i32, Entry)>(closure: F) -> F {
+    closure
 }
 
 fn misplaced_record(index: i32, delta: i32) -> Refusal {

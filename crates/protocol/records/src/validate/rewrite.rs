@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 
-use super::{ProduceRules, Validated, records::Checker, refusal::Refusal, validated, written_timestamp};
+use super::{
+    Inspector, ProduceRules, Validated, records::Checker, refusal::Refusal, validated, written_timestamp,
+};
 use crate::{
     batch::Batch,
     builder::{self, RecordFields},
@@ -24,10 +26,11 @@ pub(super) fn rewrite(
     target: Codec,
     level: Option<i32>,
     rules: &ProduceRules<'_>,
+    inspector: Option<&mut (dyn Inspector + '_)>,
 ) -> Result<Validated, Refusal> {
     let mut checker = Checker::new(batch, rules);
-    let (base_timestamp, bytes) =
-        reencode(batch, target, level, rules, &mut checker).map_err(|error| Refusal::of_batch(&error))?;
+    let (base_timestamp, bytes) = reencode(batch, target, level, rules, &mut checker, inspector)
+        .map_err(|error| Refusal::of_batch(&error))?;
     checker.errors.into_result()?;
     let limit = rules.max_message_bytes;
     let mut bytes = bytes.filter(|bytes| bytes.len() <= limit).ok_or_else(|| {
@@ -56,6 +59,7 @@ fn reencode(
     level: Option<i32>,
     rules: &ProduceRules<'_>,
     checker: &mut Checker<'_>,
+    mut inspector: Option<&mut (dyn Inspector + '_)>,
 ) -> Result<(i64, Option<Vec<u8>>), BatchError> {
     let allowed = rules.record_limit(batch.compression()?);
     let limit =
@@ -73,6 +77,9 @@ fn reencode(
     let mut index = 0;
     while let Some(record) = records.try_next().map_err(explain)? {
         checker.record(index, record.timestamp, record.key.is_some());
+        if let Some(inspector) = &mut inspector {
+            inspector.record(Some(&record));
+        }
         let base = *base_timestamp.get_or_insert(record.timestamp);
         encoder = encoder.filter(|e| checker.errors.is_empty() && e.written() <= rules.max_message_bytes);
         if let Some(encoder) = &mut encoder {

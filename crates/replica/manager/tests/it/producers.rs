@@ -31,7 +31,9 @@ fn send(
     sequence: i32,
 ) -> Result<i64, ProduceRefusal> {
     let client = Creator::Client { principal: "User:ann", id: "flood", address: ([10, 0, 0, 1], 7).into() };
-    manager.append_for(Some(&client), replica, &idempotent(id, 0, sequence), &ONE).map(|it| it.base_offset)
+    manager
+        .append_for(Some(&client), replica, &idempotent(id, 0, sequence), &ONE, None)
+        .map(|it| it.base_offset)
 }
 
 /// Appends the batches of 1000 producers, as a leader with more memory does.
