@@ -214,3 +214,12 @@ groups:
         expr: increase(ottla_console_failed_logins_total[10m]) >= 9
         annotations:
           summary: "Many logins to the console of {{ $labels.instance }} have failed. Its log names the addresses"
+      - alert: SchemaRegistryUnavailable
+        expr: ottla_schema_registry_loaded == 0 or increase(ottla_schema_registry_responses_total{status="5xx"}[2m]) > 0
+        for: 5m
+        annotations:
+          summary: "The schema registry of {{ $labels.instance }} cannot read or write _schemas, or is too busy. Its responses name the cause"
+      - alert: SchemaRegistryRefusesChanges
+        expr: increase(ottla_schema_registry_refused_changes_total[10m]) > 0
+        annotations:
+          summary: "The schema registry of {{ $labels.instance }} refuses new schemas because of the cluster's state. Its log has the remedy"
