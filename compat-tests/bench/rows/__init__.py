@@ -11,6 +11,7 @@ from bench.rows import (
     node,
     partitions,
     queues,
+    schemas,
     security,
     sessions,
     syncs,
@@ -51,6 +52,9 @@ GROUPS = {
     "kernel-tls": security.kernel_tls,
     "acls": security.many_acls,
     "hostile": security.hostile_connections,
+    "registry-off": schemas.off,
+    "registry": schemas.lookups,
+    "registry-checks": schemas.checks,
 }
 
 #: The groups of each table in docs/benchmarks.md.

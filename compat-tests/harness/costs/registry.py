@@ -78,7 +78,8 @@ class _RegistryMeter(Meter):
         self.broker.write_config()
         self._probe = Probe(self.broker.start())
         frame = self.prepare(cost.client, cost.shape)
-        self._probe.exchange(self._connections[cost.client], frame, self.response)
+        # The status is 503 if the load takes over 10 s.
+        self._probe.exchange(self._connections[cost.client], frame, PageResponse)
         cost.worker_ms = self._probe.longest * 1000
         self._wait_until_loaded()
         self._probe.settle()
