@@ -22,6 +22,11 @@ impl SchemaRegistryConfig {
     pub const TOPIC: &str = "_schemas";
     /// The group in which the instances of Confluent's registry and of Karapace elect their writer.
     pub const GROUP: &str = "schema-registry";
+    /// Common beginning of the brokers' dynamic defaults in which the registry notes its ids (ADR 0075).
+    /// Each value begins with a number that only grows.
+    pub const ID_NOTES: &str = "ottla.schema.ids.";
+    /// The note with the number of ids that all restores together have skipped.
+    pub const SKIPPED_IDS: &str = "ottla.schema.ids.skipped";
 
     /// True if this node serves the registry.
     pub fn is_on(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use crate::{
+    SchemaRegistryConfig,
     fields::FromValue,
     jaas::LoginContexts,
     jvm::Jvm,
@@ -156,10 +157,15 @@ impl Layers {
         Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())
     }
 
-    /// True if these stored values would give the same layers.
+    /// True if these stored values would give the same layers, apart from the schema registry's notes.
     pub(crate) fn has_dynamic(&self, cluster: &Overrides, broker: &Overrides) -> bool {
+        // Each new schema changes a note. That must not make the broker apply all its settings again.
+        let is_setting =
+            |(name, _): &(&Arc<str>, &Arc<str>)| !name.starts_with(SchemaRegistryConfig::ID_NOTES);
+        let equal =
+            |a: &Overrides, b: &Overrides| a.iter().filter(is_setting).eq(b.iter().filter(is_setting));
         let is_same = |own: &Overrides, values: &Overrides, resource| {
-            own == values || *own == stored::usable_by_broker(values.clone(), resource)
+            equal(own, values) || equal(own, &stored::usable_by_broker(values.clone(), resource))
         };
         is_same(&self.cluster, cluster, BrokerResource::Default)
             && is_same(&self.broker, broker, BrokerResource::One)

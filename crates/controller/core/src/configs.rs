@@ -3,6 +3,7 @@
 
 mod client_metrics;
 pub(crate) mod cordons;
+mod schema_ids;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -166,6 +167,7 @@ fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> R
     for config in &wanted.configs {
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let after = apply_config_operation(scope, config, before)?;
+        schema_ids::check_growth(&config.name, before, after.as_deref())?;
         // Brokers of Kafka read a key store again when they see a record with its unchanged path.
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: after, written });
@@ -193,7 +195,7 @@ fn replace(
         changes.push(Setting { name: config.name.clone(), value: Some(value), written });
     }
     let names: HashSet<&str> = names.collect();
-    let gone = current.keys().filter(|name| !names.contains(&***name));
+    let gone = current.keys().filter(|name| !names.contains(&***name) && !schema_ids::is_note(name));
     changes.extend(gone.map(|name| Setting { name: wire(name), value: None, written: true }));
     set(state, scope, &resource, &changes, checks)
 }

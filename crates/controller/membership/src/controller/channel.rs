@@ -17,8 +17,8 @@ pub enum Channel {
     Partitions,
     /// Requests of clients.
     Clients,
-    /// The creation of topics for coordinators. If the quota of this node is used up, the controller delays
-    /// this connection.
+    /// The creation of topics for coordinators, and the schema registry's notes. If the quota of this node is
+    /// used up, the controller delays this connection.
     Topics,
     /// Questions of the console. A controller of Kafka closes this connection, because it does not know them.
     Console,

@@ -10,7 +10,7 @@ use ottla_codec::{
         AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
         AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
         BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest,
-        create_topics_request::CreatableTopic,
+        IncrementalAlterConfigsRequest, create_topics_request::CreatableTopic,
     },
 };
 use ottla_controller_core::Controller;
@@ -57,6 +57,7 @@ own_requests! {
     AssignReplicasToDirsRequest: 0..=0, Partitions;
     AllocateProducerIdsRequest: 0..=0, Partitions;
     CreateTopicsRequest: 2..=7, Topics;
+    IncrementalAlterConfigsRequest: 0..=1, Topics;
 }
 
 impl ActiveController {

@@ -1,0 +1,25 @@
+//! Guards the notes in which the schema registry reserves its ids (ADR 0075).
+//!
+//! A registry raises the number at the beginning of a note by one. So only one of two registries can replace
+//! a note, and a late request cannot undo a newer one.
+
+use ottla_config::SchemaRegistryConfig;
+use ottla_types::ApiError;
+
+use super::invalid_config;
+
+/// True if the key is a note. It stays when AlterConfigs omits it, because clients cannot read its value.
+pub(super) fn is_note(key: &str) -> bool {
+    key.starts_with(SchemaRegistryConfig::ID_NOTES)
+}
+
+/// Refuses a new value of a note unless its first number grows. An operator may delete a note.
+pub(super) fn check_growth(key: &str, before: Option<&str>, after: Option<&str>) -> Result<(), ApiError> {
+    let number = |value: &str| value.split(',').next().and_then(|it| it.parse::<i64>().ok()).unwrap_or(0);
+    match before.zip(after) {
+        Some((before, after)) if is_note(key) && number(after) <= number(before) => {
+            Err(invalid_config("The schema registry has stored a newer note of its ids."))
+        }
+        _ => Ok(()),
+    }
+}
