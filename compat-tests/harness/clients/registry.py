@@ -28,6 +28,23 @@ def enable(*nodes) -> None:
         node.configure()
 
 
+def switch_on(broker) -> "Api":
+    """Restarts a single broker with a registry."""
+    return Api(_restart(broker, address()))
+
+
+def switch_off(broker) -> None:
+    """Restarts a single broker without its registry."""
+    _restart(broker, {ADDRESS: ""})
+
+
+def _restart(broker, properties: dict[str, str]):
+    assert broker.terminate() == 0
+    broker.properties |= properties
+    broker.write_config()
+    return broker.start()
+
+
 def record(name: str, *fields: str) -> dict:
     """Returns the body that registers an Avro record. Its fields have defaults, so all versions are compatible."""
     fields = [{"name": field, "type": "int", "default": 0} for field in fields]

@@ -109,7 +109,7 @@ def test_confirms_no_password_when_its_name_is_guessed(cluster):
     as_user(cluster, "app", node=2).get("/schemas/types")
 
 
-def private_error(client: Connection, batch: bytes = b"") -> int:
+def private_error(client: Connection, batch: bytes = b"?") -> int:
     """Returns the error code of an append by OttlaSchemas. The request names no topic, so it does no harm."""
     ottla_schemas, append = 30_004, b"\2"
     body = Writer().raw(append + bytes(16 + 8 + 4)).uvarint(len(batch) + 1).raw(batch).tags()

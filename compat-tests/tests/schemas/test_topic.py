@@ -9,7 +9,7 @@ import pytest
 from harness import settings
 from harness.checks import metrics
 from harness.clients import rdkafka
-from harness.clients.registry import ADDRESS, TOPIC, Api, address, record
+from harness.clients.registry import ADDRESS, TOPIC, Api, address, record, switch_off, switch_on
 from harness.nodes import view
 from harness.ports import free_port
 from harness.waiting import until
@@ -26,13 +26,6 @@ def stored(subject: str, version: int, schema_id: int, name: str) -> dict:
     key = {"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1}
     value = {"subject": subject, "version": version, "id": schema_id, **record(name), "deleted": False}
     return {"key": json.dumps(key, separators=(",", ":")), "value": json.dumps(value)}
-
-
-def switch_on(broker) -> Api:
-    assert broker.terminate() == 0
-    broker.properties |= address()
-    broker.write_config()
-    return Api(broker.start())
 
 
 def refusal(api: Api, subject: str = "refused") -> str | None:
@@ -64,6 +57,40 @@ def test_keeps_ids_when_it_takes_over_another_registry(new_broker):
     broker.start()
     assert api.register("c-value", record("C")) == new + 1
     assert [api.name_of(number) for number in (41, new)] == ["A", "B"]
+
+
+def test_has_all_schemas_when_the_topic_was_given_back(new_broker):
+    broker = new_broker(address()).start()
+    api = Api(broker)
+    assert [api.register(subject, record("A")) for subject in ("a-value", "gone-value")] == [1, 1]
+    assert api.register("json-value", {"schemaType": "JSON", "schema": "{}"}) == 2
+    api.ok("PUT", "/config/a-value", {"compatibility": "FULL"})
+    api.ok("DELETE", "/subjects/gone-value")
+    api.ok("DELETE", "/subjects/gone-value?permanent=true")
+    switch_off(broker)
+
+    def version(subject: str, schema_id: int, schema: str, **more) -> tuple[str, dict]:
+        key = f'{{"keytype":"SCHEMA","subject":"{subject}","version":1,"magic":1}}'
+        return key, {"subject": subject, "version": 1, "id": schema_id, "schema": schema, "deleted": False} | more
+
+    text = '{"type":"record","name":"A","fields":[]}'
+    deletion = '{"keytype":"DELETE_SUBJECT","subject":"gone-value","magic":0}'
+    read = rdkafka.read_all(broker.bootstrap, TOPIC)
+    assert [(one.key().decode(), one.value() and json.loads(one.value())) for one in read] == [
+        version("a-value", 1, text),
+        version("gone-value", 1, text),
+        version("json-value", 2, "{}", schemaType="JSON"),
+        ('{"keytype":"CONFIG","subject":"a-value","magic":0}', {"subject": "a-value", "compatibilityLevel": "FULL"}),
+        (deletion, {"subject": "gone-value", "version": 1}),
+        version("__ottla_ids", 3, text.replace('"A"', '"OttlaHighestId"'), deleted=True),
+        (version("gone-value", 1, text)[0], None),
+        (deletion, None),
+    ]
+    rdkafka.produce(broker.bootstrap, TOPIC, [stored("b-value", 1, 4, "B")])
+
+    api = switch_on(broker)
+    assert api.get("/subjects") == ["a-value", "b-value", "json-value"]
+    assert [api.name_of(1), api.name_of(4), api.register("c-value", record("C"))] == ["A", "B", 5]
 
 
 @pytest.mark.parametrize("count", [4000, pytest.param(100_000, marks=pytest.mark.long)])
@@ -113,16 +140,6 @@ def test_refuses_changes_when_another_registry_runs(broker, registry):
         assert "another registry is running" in refusal(registry)
         assert other.ask("LeaveGroup", 1, {"GroupId": group, "MemberId": member})["ErrorCode"] == 0
     registry.register("refused", record("Refused"))
-
-
-def test_forgets_all_schemas_when_the_topic_is_deleted(broker, registry):
-    old = registry.register("lost", record("Lost"))
-    client = rdkafka.admin(broker.bootstrap)
-    client.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
-    until("the error line", lambda: f"ERROR {TOPIC} was deleted" in broker.log)
-    assert registry.get("/subjects") == []
-    assert registry.call("GET", f"/schemas/ids/{old}").error == (404, 40403)
-    assert registry.name_of(registry.register("found", record("Found"))) == "Found"
 
 
 def test_refuses_to_start_when_the_port_is_in_use(new_broker):

@@ -10,7 +10,7 @@ use ottla_avro::Avro;
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
 use ottla_schema_format::{Form, Policy, Referenced, Schema};
-use ottla_schemas_core::{AllRights, Decision, Registry, Request, Settings, State};
+use ottla_schemas_core::{AllRights, Decision, Notes, Registry, Request, Settings, State};
 
 /// Maximum appends of one request. More mean that the request never ends.
 const MAX_APPENDS: usize = 100;
@@ -60,6 +60,7 @@ fn api(lines: &str) {
         max_cache_bytes: 1 << 20,
     };
     let registry = Registry::new(settings, State::default());
+    let mut notes = Notes::new();
     for line in lines.lines() {
         let mut words = line.splitn(3, ' ');
         let [method, target, body] = std::array::from_fn(|_| words.next().unwrap_or_default());
@@ -69,15 +70,19 @@ fn api(lines: &str) {
             registry.apply(registry.end_offset(), 0, Some(target.as_bytes()), value);
         } else if let Ok(request) = Request::new(method, path, query, body.into()) {
             registry.answer_quickly(&request, &AllRights);
-            assert!((0..MAX_APPENDS).any(|_| step(&registry, &request)), "the request never ends");
+            assert!(
+                (0..MAX_APPENDS).any(|_| step(&registry, &request, &mut notes)),
+                "the request never ends"
+            );
         }
     }
 }
 
 /// Decides a request, and applies its records. True if the request is answered.
-fn step(registry: &Registry, request: &Request) -> bool {
-    let Decision::Append(append) = registry.decide(request, &AllRights) else { return true };
+fn step(registry: &Registry, request: &Request, notes: &mut Notes) -> bool {
+    let Decision::Append(append) = registry.decide(request, &AllRights, notes) else { return true };
     assert!(request.may_write());
+    notes.extend(append.notes.iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())));
     let skipped = registry.stats().skipped_records;
     for record in &append.records {
         registry.apply(registry.end_offset(), 0, Some(&record.key), record.value.as_deref());

@@ -6,6 +6,8 @@
 //! An append is a compare-and-append: the batch is written only if the log ends at the sender's offset.
 //! Otherwise the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be committed.
 //! Each other error proves that the log does not have the batch.
+//!
+//! An append without a batch claims the topic for the registries, so that this broker refuses other writers.
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -25,6 +27,8 @@ use crate::{Authorization, Handler, Reply, RequestContext};
 
 /// Longest wait of a read for records, and of an append for the in-sync replicas. Then the response is sent.
 const WAIT: Duration = Duration::from_secs(10);
+/// Milliseconds for which a claim lasts. Then clients may write again, unless this broker has a registry.
+const CLAIM_MS: i64 = 15_000;
 /// Bytes after which a read adds no further batch. The next read brings the rest.
 const READ_BYTES: usize = 512 << 10;
 
@@ -67,7 +71,11 @@ impl OttlaSchemas {
     /// Returns the response to a request of a sender that has the permission.
     pub fn answer(self, request: OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> {
         let answer = async move {
+            if request.action == SchemasAction::Append {
+                self.replicas.claim_schemas(CLAIM_MS);
+            }
             match request.action {
+                SchemasAction::Append if request.batch.is_empty() => Ok(OttlaSchemasResponse::default()),
                 SchemasAction::Read => read(&self.replica(&request)?, &request).await,
                 SchemasAction::FindEnd => self.find_end(&*self.replica(&request)?),
                 // No limit of memory would count the producer's state.
@@ -105,9 +113,10 @@ impl OttlaSchemas {
     }
 }
 
-/// True if clients may not change the topic's records, because this broker has a registry.
+/// True if clients may not change the topic's records, because this broker or another one has a registry.
 pub(super) fn is_owned_by_registry(replicas: &ReplicaManager, topic: &str) -> bool {
-    topic == SchemaRegistryConfig::TOPIC && replicas.config().schema_registry.is_on()
+    topic == SchemaRegistryConfig::TOPIC
+        && (replicas.config().schema_registry.is_on() || replicas.are_schemas_claimed())
 }
 
 fn has_producer_id(batch: &[u8]) -> bool {

@@ -16,7 +16,7 @@ use std::{cell::RefCell, sync::Arc};
 
 use self::{rights::Verdicts, work::Work};
 use crate::{
-    Append, Decision, MAX_APPEND_BYTES, Operation, Record, Registry, Request, Response, Rights,
+    Append, Decision, MAX_APPEND_BYTES, Notes, Operation, Record, Registry, Request, Response, Rights,
     append::batch_bytes,
     content::FORMATS,
     json::{Members, Object, array, quoted},
@@ -63,7 +63,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    pub(crate) fn decide(&self) -> Answer<Decision> {
+    pub(crate) fn decide(&self, notes: &Notes) -> Answer<Decision> {
         Ok(respond(match self.route {
             Route::Fixed(fixed) => self.fixed(*fixed),
             Route::Contexts => self.list_contexts(),
@@ -74,7 +74,7 @@ impl<'a> Call<'a> {
             Route::SubjectsOfId(id) => self.subjects_of_id(*id)?,
             Route::VersionsOfId(id) => self.versions_of_id(*id)?,
             Route::IdsOfGuid(guid) => self.ids_of_guid(*guid)?,
-            Route::Subject(subject, action) => return self.on_subject(subject, *action),
+            Route::Subject(subject, action) => return self.on_subject(subject, *action, notes),
             Route::Config(scope, Verb::Get) => self.get_config(scope)?,
             Route::Config(scope, Verb::Put) => return self.put_config(scope),
             Route::Config(scope, Verb::Delete) => return self.delete_config(scope),
@@ -84,7 +84,7 @@ impl<'a> Call<'a> {
         }))
     }
 
-    fn on_subject(&self, name: &str, action: Action) -> Answer<Decision> {
+    fn on_subject(&self, name: &str, action: Action, notes: &Notes) -> Answer<Decision> {
         let operation = match action {
             Action::Register => Operation::Write,
             Action::Delete | Action::DeleteVersion(_) => Operation::Delete,
@@ -106,7 +106,7 @@ impl<'a> Call<'a> {
             Action::WithMetadata => self.with_metadata(subject, versions)?,
             Action::LookUp => self.look_up(subject, versions)?,
             Action::Check(which) => self.check(subject, versions, which)?,
-            Action::Register => return self.register(subject, versions),
+            Action::Register => return self.register(subject, versions, notes),
             Action::Delete => return self.delete_subject(subject, versions),
             Action::DeleteVersion(which) => return self.delete_version(subject, versions, which),
         }))
@@ -161,7 +161,7 @@ impl<'a> Call<'a> {
                 "This change needs more than {MAX_APPEND_BYTES} bytes in the topic. Make it smaller."
             )));
         }
-        Ok(Append { expected_offset: self.offset, records, response, audit, warnings: Vec::new() })
+        Ok(Append { expected_offset: self.offset, records, response, audit, ..Append::default() })
     }
 
     /// Returns the decision to append records, and then to answer with `body`.

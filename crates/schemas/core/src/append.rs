@@ -22,17 +22,23 @@ pub enum Decision {
 /// Records to append as one batch, only if the log still ends at `expected_offset`.
 ///
 /// After a conflict, the driver catches up and decides again.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Append {
     /// The end of the log that the decision has seen.
     pub expected_offset: i64,
-    /// At least one record.
+    /// Keys and values of [`Notes`](crate::Notes), which the driver stores before the records. The controller
+    /// refuses a note whose first number does not grow. That is a conflict, too.
+    pub notes: Vec<(String, String)>,
+    /// True if the records skip an id that another node may be about to store. The driver first waits for that.
+    pub may_overtake: bool,
+    /// At least one record, unless there are notes.
     pub records: Vec<Record>,
     /// The answer once the batch is committed. With `None`, the driver catches up and decides again.
     pub response: Option<Response>,
     /// The change in one line, for the audit log. Names are quoted and escaped.
     pub audit: String,
-    /// Accepted changes that alter the meaning of values. The driver logs them once the batch is committed.
+    /// Accepted changes that alter the meaning of values, or the reason for skipped ids. The driver logs them
+    /// once the batch is committed.
     pub warnings: Vec<String>,
 }
 

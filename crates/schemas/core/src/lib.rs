@@ -3,6 +3,7 @@
 //! The [`State`] follows from the records of the topic `_schemas`. A [`Registry`] answers a [`Request`] from
 //! that state, or returns an [`Append`]. The driver appends those records only if the log still ends where
 //! the decision has seen it. So any node can decide, and no two decisions give out the same id.
+//! [`Notes`] in the cluster's metadata show whether the topic has lost ids.
 
 mod access;
 mod api;
@@ -12,6 +13,7 @@ mod content;
 mod contract;
 mod json;
 mod key;
+mod note;
 mod parsed;
 mod query;
 mod registry;
@@ -23,6 +25,7 @@ mod version;
 
 pub use access::{AllRights, Denied, Operation, Resource, Rights};
 pub use append::{Append, Decision, MAX_APPEND_BYTES, Record};
+pub use note::Notes;
 pub use registry::{Registry, Settings};
 pub use request::{CatchUp, MAX_BODY_BYTES, Request};
 pub use response::{CONTENT_TYPE, Response};

@@ -2,7 +2,7 @@
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::{Append, Decision, Request, Response, Rights, State, Stats, api::Call, parsed::Cache};
+use crate::{Append, Decision, Notes, Request, Response, Rights, State, Stats, api::Call, parsed::Cache};
 
 /// The facts and limits that a registry gets from its node.
 #[derive(Clone, Debug)]
@@ -33,7 +33,11 @@ impl Registry {
         Self { cache: Cache::new(settings.max_cache_bytes), settings, state: RwLock::new(state) }
     }
 
-    /// Applies a record, as [`State::apply`] does. See [`replace`](Self::replace) for gaps between offsets.
+    /// Applies a record, as [`State::apply`] does.
+    ///
+    /// A loaded copy that meets a gap between offsets was overtaken by compaction. It may have missed a
+    /// tombstone, so the driver must load anew. Gaps during a load are normal, but a load must take less time
+    /// than `delete.retention.ms`.
     pub fn apply(&self, offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.state_mut().apply(offset, timestamp, key, value);
     }
@@ -58,17 +62,6 @@ impl Registry {
         self.cache.bytes()
     }
 
-    /// Swaps in a state that was loaded anew.
-    ///
-    /// A loaded copy that meets a gap between offsets was overtaken by compaction. It may have missed a
-    /// tombstone, so the driver must load anew. Gaps during a load are normal, but a load must take less time
-    /// than `delete.retention.ms`.
-    pub fn replace(&self, state: State) {
-        let old = std::mem::replace(&mut *self.state_mut(), state);
-        // Freeing takes long, and the lock is released by now.
-        drop(old);
-    }
-
     /// Answers a light request within microseconds, without a need to catch up.
     ///
     /// Light requests are successful lookups by id or GUID, and those that do not depend on the state. With
@@ -78,25 +71,20 @@ impl Registry {
     }
 
     /// Decides any request, and changes nothing. It may parse and compare schemas for seconds.
-    pub fn decide(&self, request: &Request, rights: &dyn Rights) -> Decision {
-        match Call::new(self, request, rights).decide() {
-            Ok(Decision::Append(append)) => Decision::Append(self.upkeep().unwrap_or(append)),
+    ///
+    /// The notes may be out of date. The controller then refuses the note for a new id.
+    pub fn decide(&self, request: &Request, rights: &dyn Rights, notes: &Notes) -> Decision {
+        match Call::new(self, request, rights).decide(notes) {
+            Ok(Decision::Append(append)) => Decision::Append(self.upkeep(notes).unwrap_or(append)),
             Ok(Decision::Respond(response)) | Err(response) => Decision::Respond(response),
         }
     }
 
-    /// Returns records that make the topic of another registry safe against compaction.
+    /// Returns records or notes that keep ids safe after a takeover, a loss of records, or a restore.
     ///
     /// The driver appends them, and asks again. [`decide`](Self::decide) also returns them before any change.
-    pub fn upkeep(&self) -> Option<Append> {
-        self.state().upkeep()
-    }
-
-    /// Returns records that move the next id of every context ahead by `distance`, also of future contexts.
-    ///
-    /// A backup may lack the newest ids. So a restore appends these records before any registration.
-    pub fn move_ids_ahead(&self, distance: i32) -> Append {
-        self.state().move_ids_ahead(distance)
+    pub fn upkeep(&self, notes: &Notes) -> Option<Append> {
+        self.state().upkeep(notes)
     }
 
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {

@@ -1,5 +1,6 @@
 //! The state that follows from the records of `_schemas`.
 
+mod losses;
 mod spellings;
 mod upkeep;
 mod versions;

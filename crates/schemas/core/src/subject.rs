@@ -14,6 +14,10 @@ pub(crate) const FLOOR_CONTEXT: &str = ".__ottla";
 /// The scope in which newer versions of Confluent's registry keep settings for all contexts.
 pub(crate) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 
+/// Maximum number of contexts that have ever had an id. A schema in a further one is refused.
+///
+/// The marks of all contexts fit one batch.
+pub(crate) const MAX_CONTEXTS: usize = 1000;
 /// Maximum bytes of a new subject's name, without its context. A longer one is refused.
 const MAX_NAME_BYTES: usize = 1024;
 /// Maximum bytes of a new context's name. A longer one is refused.

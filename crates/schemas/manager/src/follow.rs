@@ -58,7 +58,7 @@ impl Service {
             let result = match self.loaded() {
                 Some(copy) if copy.topic == place.topic => self.read_more(place, copy).await,
                 Some(_) => {
-                    error!("{TOPIC} was deleted. Its schemas are lost, and new schemas get their ids again");
+                    error!("{TOPIC} was deleted, so its schemas are lost. Register them again");
                     self.copy.send_replace(None);
                     Ok(())
                 }
@@ -123,10 +123,7 @@ impl Service {
     async fn read_more(&self, place: Place, copy: LoadedCopy) -> Result<(), String> {
         let response = match self.ask_leader(place, copy.position.request(SchemasAction::Read)).await {
             Err(failure) if failure.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                error!(
-                    "{TOPIC} has lost records, so the schema registry loads it again. New schemas can get \
-                     the ids of lost ones"
-                );
+                error!("{TOPIC} has lost records, so the schema registry loads it again");
                 self.copy.send_replace(None);
                 return Err(failure.reason);
             }

@@ -10,6 +10,7 @@ mod counts;
 mod follow;
 mod http;
 mod link;
+mod notes;
 mod requests;
 mod rights;
 mod topic;

@@ -118,7 +118,6 @@ impl Service {
             Ok(()) => {
                 line.outcome = Some("Changed the schema registry");
                 self.counts.changes.add(1);
-                change.warnings.iter().for_each(|warning| warn!("{}: {warning}", change.audit));
             }
             Err(WriteError::Unknown(_)) => {}
             Err(_) => line.outcome = None,
@@ -171,9 +170,10 @@ impl Service {
         let threads = if call.has_body { &self.parsers } else { &self.readers };
         let thread = timeout_at(deadline, threads.clone().acquire_owned()).await.map_err(|_| busy())?;
         let call = call.clone();
+        let notes = self.parts.image.get().configs.broker_default().clone();
         let decided = spawn_blocking(move || {
             let _thread = thread;
-            let decision = copy.registry.decide(&call.request, &call.user);
+            let decision = copy.registry.decide(&call.request, &call.user, &notes);
             (copy, decision)
         });
         decided.await.map_err(|_| busy())

@@ -11,17 +11,26 @@ use ottla_net::blocking::block_in_place;
 use ottla_records::BatchBuilder;
 use ottla_schemas_core::Append;
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
-use tokio::time::sleep;
-use tracing::info;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
 
-use crate::{Service, follow::LoadedCopy, link::Failure, topic};
+use crate::{
+    Service,
+    follow::LoadedCopy,
+    link::{Failure, Place},
+    topic,
+};
 
 /// Pause after a failed write of the upkeep.
 const UPKEEP_PAUSE: Duration = Duration::from_secs(10);
+/// Pause after a conflict of the upkeep. Usually, another node has done the same work.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two claims of the topic. A claim lasts for 15 seconds.
+const CLAIM_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reason why a change is not acknowledged. Each text has the remedy.
 pub(crate) enum WriteError {
-    /// The log has records that the decision has not seen.
+    /// The log has records, or the metadata has a note, that the decision has not seen.
     Conflict,
     /// The change is not stored, and a later attempt may succeed.
     Failed(String),
@@ -32,8 +41,8 @@ pub(crate) enum WriteError {
 }
 
 impl Service {
-    /// Appends the records that were decided from `copy`, and waits until they are committed. The caller
-    /// holds the turn of the `writer`.
+    /// Stores the notes and records that were decided from `copy`, and waits until they are committed. The
+    /// caller holds the turn of the `writer`.
     pub(crate) async fn write(&self, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         self.check_safety().await?;
         let place = self.place();
@@ -41,6 +50,20 @@ impl Service {
         if copy.topic != place.topic || copy.position.next != append.expected_offset {
             return Err(WriteError::Conflict);
         }
+        if append.may_overtake && self.reach(place, append.expected_offset + 1).await.is_ok() {
+            return Err(WriteError::Conflict);
+        }
+        if !append.notes.is_empty() {
+            self.store_notes(&append.notes).await?;
+        }
+        if !append.records.is_empty() {
+            self.append(place, copy, append).await?;
+        }
+        append.warnings.iter().for_each(|warning| warn!("{}: {warning}", append.audit));
+        Ok(())
+    }
+
+    async fn append(&self, place: Place, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         let mut batch = BatchBuilder::new(0);
         let now = self.parts.clock.wall();
         for record in &append.records {
@@ -102,15 +125,33 @@ impl Service {
         }
     }
 
-    /// After each load, writes the records that protect a taken-over topic against compaction. Never returns.
+    /// Protects the ids between the changes of users. Never returns.
     pub(crate) async fn keep_up(self: Arc<Self>) {
+        tokio::join!(self.claim_topic(), self.write_upkeep());
+    }
+
+    /// Tells the topic's leader to refuse other producers. It may have no registry of its own.
+    async fn claim_topic(&self) {
+        loop {
+            let place = self.place();
+            let claim =
+                OttlaSchemasRequest { action: SchemasAction::Append, offset: -1, ..Default::default() };
+            // The reads report a leader that does not answer.
+            let _ = self.ask_leader(place, claim).await;
+            let _ = timeout(CLAIM_PAUSE, self.moved_from(place)).await;
+        }
+    }
+
+    /// After each load, writes the records and notes that the core needs for itself.
+    async fn write_upkeep(&self) {
         let mut copies = self.copy.subscribe();
         let mut finished = Weak::new();
         loop {
             let is_new = |copy: &LoadedCopy| Arc::as_ptr(&copy.registry) != finished.as_ptr();
             let waited = copies.wait_for(|copy| copy.as_ref().is_some_and(is_new)).await.map(|it| it.clone());
             let Ok(Some(copy)) = waited else { return };
-            let Some(append) = block_in_place(|| copy.registry.upkeep()) else {
+            let notes = self.parts.image.get().configs.broker_default().clone();
+            let Some(append) = block_in_place(|| copy.registry.upkeep(&notes)) else {
                 finished = Arc::downgrade(&copy.registry);
                 continue;
             };
@@ -119,6 +160,7 @@ impl Service {
             drop((turn, copy));
             match written {
                 Ok(()) => info!("Upkeep of the schema registry: {}", append.audit),
+                Err(WriteError::Conflict) => sleep(CONFLICT_PAUSE).await,
                 Err(_) => sleep(UPKEEP_PAUSE).await,
             }
         }

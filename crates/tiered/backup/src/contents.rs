@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
 use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
-use ottla_config::{BrokerConfig, kept, table};
+use ottla_config::{BrokerConfig, SchemaRegistryConfig, kept, table};
 use ottla_metadata::{Fact, Image, ResourceType, feature};
 use ottla_tiered_manager::guards;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
@@ -72,7 +72,10 @@ pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
 
 /// False for the values of single brokers, and for values that may be secret.
 fn is_lasting(config: &ConfigRecord) -> bool {
-    let is_public = || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive());
+    let is_public = || {
+        config.name.starts_with(SchemaRegistryConfig::ID_NOTES)
+            || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive())
+    };
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
 }
 

@@ -163,6 +163,6 @@ impl Call<'_> {
         let context = versions.first()?.context();
         let state = self.registry.state();
         let ids = state.versions.context(context)?;
-        versions.iter().any(|version| version.id >= ids.mark).then(|| state.mark(context, 1))
+        versions.iter().any(|version| version.id >= ids.mark).then(|| state.mark(context))
     }
 }

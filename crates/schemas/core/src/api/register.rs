@@ -10,20 +10,16 @@ use super::{
     respond,
 };
 use crate::{
-    Append, Decision, Response,
+    Append, Decision, Notes, Response,
     config::{Config, IMPORT},
     content::{Content, PROTOBUF},
     json::Object,
     key::{Key, Kind, TENANT},
+    note,
     response::{Answer, Code},
-    subject::{self, DEFAULT_CONTEXT},
+    subject::{self, DEFAULT_CONTEXT, MAX_CONTEXTS},
     version::Version,
 };
-
-/// Maximum number of contexts that have ever had an id. A schema in a further one is refused.
-///
-/// The marks of all contexts fit one batch.
-const MAX_CONTEXTS: usize = 1000;
 
 fn not_permitted(message: &str) -> Response {
     Code::NotPermitted.says(message)
@@ -36,7 +32,12 @@ fn next_number(versions: &[Arc<Version>]) -> Answer<i32> {
 }
 
 impl Call<'_> {
-    pub(super) fn register(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<Decision> {
+    pub(super) fn register(
+        &self,
+        subject: &str,
+        versions: &[Arc<Version>],
+        notes: &Notes,
+    ) -> Answer<Decision> {
         let config = self.config(subject);
         let mut draft = self.draft(subject, versions, &config)?;
         let imports = self.mode(subject) == IMPORT;
@@ -61,8 +62,8 @@ impl Call<'_> {
         subject::check_scope(subject)?;
         self.check_writable(subject)?;
         Ok(Decision::Append(match (imports, draft.id) {
-            (false, None) => self.add(subject, versions, &draft, &config)?,
-            (true, Some(id)) => self.import(subject, versions, &draft, id)?,
+            (false, None) => self.add(subject, versions, &draft, &config, notes)?,
+            (true, Some(id)) => self.import(subject, versions, &draft, id, notes)?,
             (false, Some(_)) => {
                 return Err(not_permitted(&format!(
                     "Subject '{subject}' takes an 'id' only in IMPORT mode."
@@ -82,6 +83,7 @@ impl Call<'_> {
         versions: &[Arc<Version>],
         draft: &Draft<'_>,
         config: &Config,
+        notes: &Notes,
     ) -> Answer<Append> {
         if let Some(check) = config.missing_check() {
             return Err(not_permitted(&format!(
@@ -107,26 +109,37 @@ impl Call<'_> {
         }
         let text = self.parse_draft(draft)?.print(draft.form);
         let content = Content::new(&sent.format, text, sent.references.to_vec(), draft.contract.clone());
-        let id = self.id_for(draft.context, &content)?;
-        let append = self.store(&Version::new(subject, number, id, Arc::new(content)), "register")?;
-        let warnings =
-            comparison.warnings.iter().map(|it| format!("Subject {subject:?}, version {number}. {it}"));
-        Ok(Append { warnings: warnings.collect(), ..append })
+        let id = self.id_for(draft.context, &content, notes)?;
+        let mut append =
+            self.store(&Version::new(subject, number, id, Arc::new(content)), "register", notes)?;
+        if append.response.is_some() {
+            let named = |warning| format!("Subject {subject:?}, version {number}. {warning}");
+            append.warnings = comparison.warnings.iter().map(named).collect();
+        }
+        Ok(append)
     }
 
     /// Returns the id that a schema has in its context, or else the next one.
-    fn id_for(&self, context: &str, content: &Content) -> Answer<i32> {
+    fn id_for(&self, context: &str, content: &Content, notes: &Notes) -> Answer<i32> {
         let state = self.registry.state();
         let mut ids =
             state.versions.places(content.guid).filter(|place| **place.0 == *context).map(|it| it.1);
         let known = ids
             .find(|id| state.versions.users(context, *id).next().is_some_and(|it| *it.content == *content));
+        let known = known.or_else(|| state.reserved_id(notes, context, content));
         known.or_else(|| state.versions.highest_id(context).checked_add(1)).ok_or_else(|| {
             not_permitted(&format!("The context '{context}' has no id left. Use another one."))
         })
     }
 
-    fn import(&self, subject: &str, versions: &[Arc<Version>], draft: &Draft<'_>, id: i32) -> Answer<Append> {
+    fn import(
+        &self,
+        subject: &str,
+        versions: &[Arc<Version>],
+        draft: &Draft<'_>,
+        id: i32,
+        notes: &Notes,
+    ) -> Answer<Append> {
         self.require_cluster()?;
         let number = draft.version.map_or_else(|| next_number(versions), Ok)?;
         if versions.iter().any(|version| version.number == number && version.id != id) {
@@ -138,16 +151,15 @@ impl Call<'_> {
         let content = match &holder {
             Some(holder) if self.find(draft, vec![holder])?.is_some() => holder.content.clone(),
             Some(_) => return Err(not_permitted(&format!("The id {id} belongs to another schema."))),
-            None if !self.query.force && self.registry.state().versions.may_be_retired(draft.context, id) => {
+            None if self.registry.state().versions.may_be_retired(draft.context, id) => {
                 return Err(not_permitted(&format!(
                     "A deleted or lost schema may have had the id {id}, and old records would get the wrong \
-                     schema. Import into another context. Set force=true only if no other schema has had \
-                     this id."
+                     schema. Import into another context."
                 )));
             }
             None => self.imported_content(draft)?,
         };
-        self.store(&Version::new(subject, number, id, content), "import")
+        self.store(&Version::new(subject, number, id, content), "import", notes)
     }
 
     /// Keeps the sent text if possible, because its GUID may be in records.
@@ -162,21 +174,23 @@ impl Call<'_> {
         Ok(Arc::new(Content::new(&sent.format, text, sent.references.to_vec(), sent.contract.clone())))
     }
 
-    fn store(&self, version: &Version, verb: &str) -> Answer<Append> {
+    /// Returns the records of a version, or first those that skip lost ids.
+    fn store(&self, version: &Version, verb: &str, notes: &Notes) -> Answer<Append> {
         let Version { subject, number, id, .. } = version;
         let context = version.context();
         let mut records = Vec::new();
         let state = self.registry.state();
-        match state.versions.context(context) {
-            None if context != DEFAULT_CONTEXT && state.versions.contexts().len() >= MAX_CONTEXTS => {
-                return Err(not_permitted(&format!(
-                    "The registry has {MAX_CONTEXTS} contexts. Use one of them."
-                )));
-            }
-            // Other registries refuse a log in which two schemas have one id.
-            Some(ids) if ids.mark == *id && *id > 0 => records.push(state.mark(context, 1)),
-            _ => {}
+        let is_new = context != DEFAULT_CONTEXT && state.versions.context(context).is_none();
+        let noted = note::contexts(notes).filter(|other| *other != context).count();
+        if is_new && state.versions.contexts().len().max(noted) >= MAX_CONTEXTS {
+            return Err(not_permitted(&format!(
+                "The registry has {MAX_CONTEXTS} contexts. Use one of them."
+            )));
         }
+        let note = match state.reserve(notes, context, *id, &version.content) {
+            Ok(note) => note,
+            Err(skip) => return Ok(*skip),
+        };
         if context != DEFAULT_CONTEXT && state.value(Kind::Context, context).is_none() {
             let value = Object::new().text("tenant", TENANT).text("context", context);
             records.push(Key::new(Kind::Context, context).record(value.end()));
@@ -185,6 +199,7 @@ impl Call<'_> {
         records.push(version.record(false));
         self.check_room(&records)?;
         let audit = format!("{verb} version {number} of subject {subject:?} with id {id}");
-        self.append(records, Some(Response::ok(version.registered())), audit)
+        let append = self.append(records, Some(Response::ok(version.registered())), audit)?;
+        Ok(Append { notes: Vec::from_iter(note), ..append })
     }
 }

@@ -38,6 +38,13 @@ impl Context {
         from.map(|(_, version)| version).take_while(move |version| version.id == id)
     }
 
+    /// Returns the number of ids above `floor` that a version has.
+    pub(crate) fn count_above(&self, floor: i32) -> usize {
+        let mut last = floor;
+        let ids = self.users.range((floor, Arc::default(), i32::MIN)..).map(|(key, _)| key.0);
+        ids.filter(|id| std::mem::replace(&mut last, *id) != *id).count()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.users.is_empty()
     }

@@ -6,7 +6,7 @@ use ottla_schemas_core::{MAX_BODY_BYTES, Operation, Resource, Response, Settings
 use serde_json::{Value, json};
 
 use crate::{
-    log::{Node, json, request, settings},
+    log::{Node, SKIPPED, json, request, settings},
     size::sized,
 };
 
@@ -136,6 +136,7 @@ fn asks_for_each_right_once_when_references_repeat() {
         store(node, &format!("hidden{subject}"), 1, "\"Base\"", &[reference("Base")]);
     }
     store(node, "a-key", 1, "\"Base\"", &[reference("Base")]);
+    node.keep_up();
     let questions = Cell::new(0);
     let rights = |_: Operation, resource: Resource<'_>| {
         questions.set(questions.get() + 1);
@@ -181,7 +182,9 @@ fn moves_ids_in_one_batch_when_contexts_are_at_their_limit() {
     }
     assert_error(&register(node, ":.more:a", "\"int\"", &[]), 42205, "1000 contexts");
     assert_eq!(register(node, "a", "\"int\"", &[]).status, 200, "the default context is always there");
-    node.commit(node.registry.move_ids_ahead(1_000_000));
+    node.notes.insert(SKIPPED.into(), "1000000".into());
+    node.keep_up();
+    assert_eq!(node.appends.last().unwrap().records.len(), 1002);
 }
 
 #[test]

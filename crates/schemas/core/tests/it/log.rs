@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_schemas_core::{
-    AllRights, Append, Decision, MAX_APPEND_BYTES, Record, Registry, Request, Response, Rights, Settings,
-    State,
+    AllRights, Append, Decision, MAX_APPEND_BYTES, Notes, Record, Registry, Request, Response, Rights,
+    Settings, State,
 };
 use serde_json::Value;
 
@@ -29,10 +29,24 @@ pub(crate) fn json(text: impl AsRef<[u8]>) -> Value {
 
 /// Returns the response to a request that writes nothing.
 pub(crate) fn read(registry: &Registry, target: &str) -> Response {
-    match request("GET", target, "").map(|request| registry.decide(&request, &AllRights)) {
+    match request("GET", target, "").map(|request| registry.decide(&request, &AllRights, &Notes::new())) {
         Ok(Decision::Respond(response)) | Err(response) => response,
         Ok(Decision::Append(append)) => panic!("a read writes: {append:?}"),
     }
+}
+
+/// The key that a restore sets.
+pub(crate) const SKIPPED: &str = "ottla.schema.ids.skipped";
+
+/// Stores the notes of an append as the controller does. False after a conflict.
+pub(crate) fn store_notes(notes: &mut Notes, append: &Append) -> bool {
+    let number = |value: &str| value.split(',').next().unwrap().parse::<i64>().unwrap();
+    let grows = |(key, new): &(String, String)| notes.get(&**key).is_none_or(|old| number(new) > number(old));
+    let is_accepted = append.notes.iter().all(grows);
+    if is_accepted {
+        notes.extend(append.notes.iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())));
+    }
+    is_accepted
 }
 
 /// The records by offset. A record's timestamp is 1000 plus its offset.
@@ -82,11 +96,9 @@ impl Log {
             targets.extend([format!("/config/{subject}"), format!("/mode/{subject}")]);
         }
         let mut view: Vec<_> = targets.iter().map(|it| format!("{it} {}", read(registry, it).body)).collect();
-        // The marks show the highest id of each context.
-        let marks = registry.move_ids_ahead(1).records.into_iter().filter_map(|mark| mark.value).map(json);
-        view.extend(
-            marks.filter(|mark| mark["id"] != 1).map(|mark| format!("{} {}", mark["subject"], mark["id"])),
-        );
+        // The first notes have the highest id of each context.
+        let notes = registry.upkeep(&Notes::new()).unwrap_or_default().notes;
+        view.extend(notes.into_iter().map(|(key, value)| format!("{key} {value}")));
         view
     }
 }
@@ -99,13 +111,15 @@ fn encode(subject: &str) -> String {
 pub(crate) struct Node {
     pub(crate) log: Log,
     pub(crate) registry: Registry,
-    /// The appends so far.
+    pub(crate) notes: Notes,
+    /// The appends with records so far.
     pub(crate) appends: Vec<Append>,
 }
 
 impl Node {
     pub(crate) fn new(settings: Settings) -> Self {
-        Self { log: Log::default(), registry: Registry::new(settings, State::default()), appends: Vec::new() }
+        let registry = Registry::new(settings, State::default());
+        Self { log: Log::default(), registry, notes: Notes::new(), appends: Vec::new() }
     }
 
     /// Appends a record of another registry.
@@ -116,7 +130,10 @@ impl Node {
 
     pub(crate) fn commit(&mut self, append: Append) {
         assert_eq!(append.expected_offset, self.log.end);
-        assert!(!append.records.is_empty() && !append.audit.contains('\n'));
+        assert!(!append.audit.contains('\n') && store_notes(&mut self.notes, &append));
+        if append.records.is_empty() {
+            return assert!(!append.notes.is_empty());
+        }
         let bytes = append.records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, Vec::len));
         assert!(bytes.sum::<usize>() <= MAX_APPEND_BYTES);
         append.records.iter().for_each(|record| self.log.push(record.clone()));
@@ -125,7 +142,7 @@ impl Node {
     }
 
     pub(crate) fn keep_up(&mut self) {
-        while let Some(append) = self.registry.upkeep() {
+        while let Some(append) = self.registry.upkeep(&self.notes) {
             self.commit(append);
         }
     }
@@ -134,7 +151,7 @@ impl Node {
     pub(crate) fn serve(&mut self, request: &Request, rights: &dyn Rights) -> Response {
         let quick = self.registry.answer_quickly(request, rights);
         let response = loop {
-            match self.registry.decide(request, rights) {
+            match self.registry.decide(request, rights, &self.notes) {
                 Decision::Respond(response) => break response,
                 Decision::Append(append) => {
                     assert!(request.may_write());

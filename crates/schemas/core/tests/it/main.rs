@@ -3,6 +3,7 @@
 mod hostile;
 mod limits;
 mod log;
+mod losses;
 mod oracle;
 mod scripts;
 mod simulation;

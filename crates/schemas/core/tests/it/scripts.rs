@@ -4,7 +4,9 @@
 //! - `RECORD KEY [=> VALUE]` appends a record of another registry.
 //! - `USER [OPERATION:TOPIC ...]` sets the rights. `USER all` has all, and the topic `!` is the cluster.
 //! - `COMPACT` compacts the whole log, drops its tombstones, and loads it anew.
-//! - `UPKEEP` and `MOVE DISTANCE` append the registry's own records.
+//! - `UPKEEP` appends the registry's own records.
+//! - `LOSE OFFSET...` removes records, and loads the log anew. `NOTES` prints the notes.
+//! - `RESTORE NUMBER` notes how many ids all restores have skipped.
 //! - `SKIPPED` prints the number of skipped records.
 //!
 //! The tag `quiet` prints nothing, and requires success. `how` prints the needs of a request.
@@ -13,11 +15,11 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Block, Command, Context, Runner};
-use ottla_schemas_core::{Operation, Resource};
+use ottla_schemas_core::{Notes, Operation, Registry, Resource};
 use serde_json::Value;
 use test_each_file::test_each_path;
 
-use crate::log::{Node, request, settings};
+use crate::log::{Node, SKIPPED, request, settings};
 
 test_each_path! { in "crates/schemas/core/tests/golden" => run }
 
@@ -89,10 +91,17 @@ impl Runner for Script {
             },
             "COMPACT" => {
                 node.log.compact(node.log.end, node.log.end);
-                node.registry.replace(node.log.load());
+                node.registry = Registry::new(settings(), node.log.load());
             }
             "UPKEEP" => node.keep_up(),
-            "MOVE" => node.commit(node.registry.move_ids_ahead(rest.parse()?)),
+            "LOSE" => {
+                for offset in rest.split(' ') {
+                    node.log.records.remove(&offset.parse()?).ok_or("no such record")?;
+                }
+                node.registry = Registry::new(settings(), node.log.load());
+            }
+            "NOTES" => response = format!("{:?}", node.notes),
+            "RESTORE" => drop(node.notes.insert(SKIPPED.into(), rest.into())),
             "SKIPPED" => response = node.registry.stats().skipped_records.to_string(),
             method => response = self.send(method, rest, context)?,
         }
@@ -109,7 +118,7 @@ impl Runner for Script {
     }
 
     fn end_block(&mut self, _: &Block) -> Outcome<String> {
-        if self.node.registry.upkeep().is_none() {
+        if self.node.registry.upkeep(&Notes::new()).is_none_or(|append| append.records.is_empty()) {
             self.node.check_compaction(self.node.log.end, self.node.log.end);
         }
         Ok(String::new())

@@ -2,11 +2,11 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use ottla_schemas_core::{Append, Decision, Operation, Registry, Resource, Response, State};
+use ottla_schemas_core::{Append, Decision, Notes, Operation, Registry, Resource, Response, State};
 use serde_json::{Value, json};
 
 use crate::{
-    log::{Log, json, read, request, settings},
+    log::{Log, json, read, request, settings, store_notes},
     oracle::Oracle,
     size::sized,
 };
@@ -44,6 +44,9 @@ struct World<'a> {
     seed: u64,
     draws: u64,
     log: Log,
+    notes: Notes,
+    /// The notes that a node with old metadata has.
+    old_notes: Notes,
     copies: [Registry; 3],
     /// The appends on their way to the leader.
     in_flight: Vec<(Call, Append)>,
@@ -89,14 +92,14 @@ impl World<'_> {
     }
 
     /// Lets a copy follow the log up to `end`, by the driver's rule for gaps.
-    fn follow(&mut self, copy: usize, end: i64) {
-        let copy = &self.copies[copy];
+    fn follow(&mut self, at: usize, end: i64) {
+        let copy = &self.copies[at];
         let start = copy.end_offset();
         let end = end.max(start);
         let has_gap = self.log.records.range(start..end).count() as i64 != end - start;
         if has_gap && self.fault != Fault::AppliesAcrossGaps {
             self.counts.reloads += 1;
-            copy.replace(self.log.load());
+            self.copies[at] = Registry::new(settings(), self.log.load());
         } else {
             self.log.feed(copy, end);
         }
@@ -107,15 +110,22 @@ impl World<'_> {
         let at = self.below(3);
         if self.below(3) > 0 {
             self.follow(at, self.log.end);
+            self.old_notes = self.notes.clone();
         }
         let copy = &self.copies[at];
+        if self.fault != Fault::None {
+            // Real notes would hide the planted faults. These only repeat the copy.
+            self.old_notes.clear();
+            store_notes(&mut self.old_notes, &copy.upkeep(&Notes::new()).unwrap_or_default());
+        }
         let rights = |_: Operation, _: Resource<'_>| {
             if self.log.records.contains_key(&copy.end_offset()) {
                 self.log.feed(copy, copy.end_offset() + 1);
             }
             true
         };
-        match copy.decide(&request(call.method, &call.target, &call.body.to_string()).unwrap(), &rights) {
+        let request = request(call.method, &call.target, &call.body.to_string()).unwrap();
+        match copy.decide(&request, &rights, &self.old_notes) {
             Decision::Respond(response) => self.answered(&call, &response),
             Decision::Append(append) => {
                 self.in_flight.push((call, append));
@@ -135,7 +145,10 @@ impl World<'_> {
     fn deliver(&mut self) -> Result<(), String> {
         let at = self.below(self.in_flight.len());
         let (call, append) = self.in_flight.swap_remove(at);
-        if append.expected_offset != self.log.end && self.fault != Fault::AppendsWithoutComparison {
+        let is_noted = self.fault != Fault::None || store_notes(&mut self.notes, &append);
+        if !is_noted
+            || (append.expected_offset != self.log.end && self.fault != Fault::AppendsWithoutComparison)
+        {
             self.counts.conflicts += 1;
             return self.decide(call);
         }
@@ -205,6 +218,8 @@ fn run(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
         seed,
         draws: 0,
         log: Log::default(),
+        notes: Notes::new(),
+        old_notes: Notes::new(),
         copies: std::array::from_fn(|_| Registry::new(settings(), State::default())),
         in_flight: Vec::new(),
         oracle: Oracle::default(),

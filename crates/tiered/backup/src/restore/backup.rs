@@ -9,7 +9,7 @@ use ottla_metadata::Image;
 use ottla_tiered_core::{
     backup::object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
     description::Description,
-    owner::History,
+    owner::{Generation, History},
 };
 use ottla_tiered_manager::owner::read_claims;
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
@@ -36,6 +36,8 @@ pub(super) struct Backup {
     pub(super) valid_until: Millis,
     /// The owners of the bucket whose segments are restored.
     pub(super) history: History,
+    /// The generation of the bucket's newest claim, or 0. Each restore adds a claim.
+    pub(super) generation: Generation,
     /// The incarnations whose topics are restored, newest first.
     pub(super) lives: Vec<TopicId>,
     /// A sentence for each damaged object whose contents are lost.
@@ -84,7 +86,8 @@ impl Backup {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
         lives.push(id);
-        let mut backup = Self { history, lives, damage, ..found };
+        let generation = claims.newest().unwrap_or(0);
+        let mut backup = Self { history, generation, lives, damage, ..found };
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)

@@ -4,7 +4,7 @@ use ottla_codec::{
     StrBytes,
     persisted::metadata::{ConfigRecord, MetadataRecord},
 };
-use ottla_config::kept::Values;
+use ottla_config::{SchemaRegistryConfig, kept::Values};
 use ottla_metadata::{Image, ResourceType, restored};
 use ottla_tiered_manager::guards;
 use ottla_types::Millis;
@@ -13,6 +13,8 @@ use super::{Plan, UnknownGroups};
 
 /// Maximum number of characters in a note. Further ones go to the next, because a record's text has 32 kB.
 const PIECE_CHARS: usize = 8000;
+/// Number of schema ids that a restore skips. The old cluster may have given them after its last backup.
+const SKIPPED_SCHEMA_IDS: i64 = 1_000_000;
 
 impl Plan {
     /// Returns the notes. The time is the last one, so an image with the time has all of them.
@@ -21,8 +23,23 @@ impl Plan {
         if self.unknown_groups == UnknownGroups::Earliest {
             notes.push(note(restored::EARLIEST_UNTIL.into(), self.positions_expire(now).0.to_string()));
         }
+        if let Some(skipped) = self.skipped_schema_ids() {
+            notes.push(note(SchemaRegistryConfig::SKIPPED_IDS.into(), skipped.to_string()));
+        }
         notes.push(note(restored::AT.into(), now.0.to_string()));
         notes
+    }
+
+    /// Returns the number of schema ids that all restores so far skip. `None` without a sign of a registry.
+    fn skipped_schema_ids(&self) -> Option<i64> {
+        let notes = self.image().configs.broker_default();
+        let has_registry = self.config.schema_registry.is_on()
+            || self.image().topic(SchemaRegistryConfig::TOPIC).is_some()
+            || notes.keys().any(|key| key.starts_with(SchemaRegistryConfig::ID_NOTES));
+        let noted = notes.get(SchemaRegistryConfig::SKIPPED_IDS).and_then(|it| it.parse::<i64>().ok());
+        // An earlier restore may have begun with the same backup. Only its claim tells of it.
+        let by_claims = i64::from(self.backup.generation) * SKIPPED_SCHEMA_IDS;
+        has_registry.then(|| noted.unwrap_or(0).saturating_add(SKIPPED_SCHEMA_IDS).max(by_claims))
     }
 
     /// Returns the wall clock at which the restored positions of absent groups expire.

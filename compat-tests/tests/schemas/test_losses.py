@@ -1,0 +1,179 @@
+"""No id names a second schema, also after `_schemas` has lost records."""
+
+import shutil
+
+import pytest
+
+from harness import restores, settings, tiering
+from harness.clients import rdkafka
+from harness.clients.registry import TOPIC, Api, address, enable, record, switch_off, switch_on
+from harness.disks.machines import QUICK
+from harness.nodes import view
+from harness.waiting import until
+from harness.wire import requests
+from harness.wire.connection import Connection
+from harness.wire.raw import build_batch
+
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no registry")
+
+BROKER_RESOURCE, UNCLEAN, INVALID_TOPIC = 4, 1, 17
+COMPACT = {"cleanup.policy": "compact"}
+CONTEXTS = ("", ":.team:")
+LOSS = "the topic has lost ids"
+
+
+class Ids:
+    """Registers different schemas, and fails if one gets the id of another."""
+
+    def __init__(self):
+        self.given: set[tuple[str, int]] = set()
+
+    def add(self, node, *contexts: str) -> list[int]:
+        """Registers a new schema in each context, and returns the ids."""
+        api, ids = Api(node), []
+        for context in contexts:
+            name = f"R{len(self.given)}"
+            ids.append(api.register(context + name, record(name)))
+            assert (context, ids[-1]) not in self.given, "an id was given twice"
+            self.given.add((context, ids[-1]))
+        return ids
+
+
+def import_error(node, schema_id: int) -> tuple[int, int]:
+    """Tries to import a new schema with this id, by force."""
+    api, body = Api(node), record("Imported") | {"id": schema_id}
+    api.ok("PUT", "/mode/imported", {"mode": "IMPORT"})
+    return api.answered("POST", "/subjects/imported/versions?force=true", body).error
+
+
+def create_topic(node, replicas: list[int], config: dict[str, str]) -> None:
+    with Connection(node) as client:
+        created = client.ask(*requests.create_topic(5, TOPIC, [replicas], COMPACT | config))
+    assert created["Topics"][0]["ErrorCode"] == 0
+
+
+def test_continues_the_ids_when_the_topic_is_deleted(new_broker):
+    broker, ids = new_broker(address()).start(), Ids()
+    assert ids.add(broker, *CONTEXTS, *CONTEXTS) == [1, 1, 2, 2]
+    broker.kill()
+    assert ids.add(broker.start(), *CONTEXTS) == [3, 3] and LOSS not in broker.log
+
+    admin = rdkafka.admin(broker.bootstrap)
+    admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
+    until("the error line", lambda: f"ERROR {TOPIC} was deleted" in broker.log)
+    assert Api(broker).get("/subjects") == []
+    ids.add(broker, *CONTEXTS)
+    assert LOSS in broker.log
+    assert Api(broker).call("GET", "/schemas/ids/1").error == (404, 40403)
+    assert import_error(broker, 1) == (422, 42205)
+
+    # These are the manual's steps for a new beginning.
+    switch_off(broker)
+    admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
+    view.configure(broker, BROKER_RESOURCE, "", dict.fromkeys(["ottla.schema.ids.in.", "ottla.schema.ids.in.team"]))
+    switch_on(broker)
+    assert Ids().add(broker, *CONTEXTS) == [1, 1]
+
+
+def test_refuses_an_import_when_its_id_was_deleted(registry, broker):
+    (gone,) = Ids().add(broker, "")
+    registry.ok("DELETE", "/subjects/R0")
+    registry.ok("DELETE", "/subjects/R0?permanent=true")
+    assert import_error(broker, gone) == (422, 42205)
+
+
+@pytest.mark.long
+def test_gives_no_id_twice_when_the_leader_has_lost_segments(new_broker):
+    broker, ids = new_broker().start(), Ids()
+    create_topic(broker, [1], {"segment.ms": "1", "min.compaction.lag.ms": "3600000"})
+    switch_on(broker)
+    ids.add(broker, "", "", *CONTEXTS, *CONTEXTS, "", "")
+    assert broker.terminate() == 0
+    segments = broker.segments(TOPIC)
+    lost = [path for path in segments if b":.team:R" in path.read_bytes() or b'"R1"' in path.read_bytes()]
+    assert lost and segments[0] not in lost and segments[-1] not in lost, "the hole is in the middle"
+    for path in lost:
+        path.unlink()
+
+    assert "R1" not in Api(broker.start()).get("/subjects")
+    ids.add(broker, *CONTEXTS)
+    assert import_error(broker, 2) == (422, 42205) and LOSS in broker.log
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lost", [1, 3])
+def test_gives_no_id_twice_when_an_election_was_unclean(new_cluster, lost):
+    cluster, ids = new_cluster("1+2", overrides=QUICK).start(), Ids()
+    ahead, behind = cluster.brokers
+    create_topic(ahead, [ahead.number, behind.number], {"min.insync.replicas": "1"})
+    for node in (ahead, behind):
+        assert node.terminate() == 0
+        enable(node)
+        node.start()
+    ids.add(ahead, "")
+    view.until_whole(cluster, TOPIC, 1)
+    assert behind.terminate() == 0
+    ids.add(ahead, *[""] * lost)
+    assert ahead.terminate() == 0
+    behind.start()
+
+    def is_elected() -> bool:
+        election = {"ElectionType": UNCLEAN, "TopicPartitions": [{"Topic": TOPIC, "Partitions": [0]}]}
+        with Connection(behind) as client:
+            client.ask("ElectLeaders", 1, election)
+        return view.partitions_by(behind, TOPIC)[0].leader == behind.number
+
+    until("the unclean election", is_elected)
+    assert Api(behind).get("/subjects") == ["R0"]
+    ids.add(behind, "", "")
+    assert LOSS in behind.log
+
+
+@pytest.mark.long
+def test_gives_no_id_twice_when_one_backup_is_restored_twice(new_broker, tmp_path):
+    store = tiering.properties(tmp_path / "store")
+    broker, ids = new_broker(store | restores.BACKUPS | restores.with_metrics() | address()).start(), Ids()
+    ids.add(broker, *CONTEXTS)
+    # A taken-over registry may be far beyond the distance of a restore.
+    api = Api(broker)
+    api.ok("PUT", "/mode/:.team:high", {"mode": "IMPORT"})
+    api.register(":.team:high", record("High") | {"id": 5_000_000})
+    restores.until_compacted_backed_up(broker)
+    restores.until_backed_up(broker)
+    broker.kill()
+    broker.properties |= {"ottla.remote.backup.interval.ms": "-1"}
+    broker.write_config()
+    ids.add(broker.start(), *CONTEXTS, ":.late:")
+
+    for _ in range(2):
+        broker.kill()
+        shutil.rmtree(broker.data)
+        restores.restore(broker, "--offsets", "newest")
+        assert Api(broker.start()).get("/subjects") == [":.team:R1", ":.team:high", "R0"]
+        first, second = (ids.add(broker, *CONTEXTS, ":.late:") for _ in range(2))
+        assert second == [number + 1 for number in first]
+        assert import_error(broker, 2) == (422, 42205)
+    assert "the cluster was restored" in broker.log
+    broker.kill()
+    assert ids.add(broker.start(), "") == [second[0] + 1], "the ids move only once"
+
+
+@pytest.mark.long
+def test_refuses_producers_while_any_broker_has_a_registry(new_cluster):
+    cluster = new_cluster("1+2", overrides=QUICK).start()
+    leader, other = cluster.brokers
+    create_topic(leader, [leader.number], {"min.insync.replicas": "1"})
+
+    def error() -> int:
+        with Connection(leader) as client:
+            answer = client.ask(*requests.produce(8, TOPIC, build_batch([None], key=b'{"keytype":"NOOP","magic":0}')))
+        return answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"]
+
+    until("a write", lambda: error() == 0)
+    assert other.terminate() == 0
+    enable(other)
+    other.start()
+    until("the refusal", lambda: error() == INVALID_TOPIC)
+    assert Ids().add(other, "") == [1]
+    assert other.terminate() == 0
+    until("the end of the claim", lambda: error() == 0)

@@ -1,0 +1,138 @@
+//! Compares the topic with the [notes](crate::note), and skips the ids that the topic has lost.
+
+use std::collections::BTreeSet;
+
+use super::{State, upkeep::mark_at};
+use crate::{
+    Append, Notes,
+    content::Content,
+    note::{self, Note},
+    subject::{DEFAULT_CONTEXT, FLOOR_CONTEXT, MAX_CONTEXTS},
+};
+
+/// The result of comparing a context with its note.
+enum Finding {
+    /// No noted id can be given again. The note describes the topic as it is.
+    Whole(Note),
+    /// Only the last noted id is missing. Its record may be on the way, or its write may have failed.
+    LacksLast,
+    /// The topic has lost records.
+    Lost,
+}
+
+impl State {
+    fn compare(&self, context: &str, noted: &Note) -> Finding {
+        let now = self.versions.context(context).map_or_else(Note::default, |ids| Note {
+            highest: ids.highest,
+            mark: ids.mark.max(0),
+            count: ids.count_above(ids.mark.max(0)),
+            ..Note::default()
+        });
+        if now.mark >= noted.highest {
+            return Finding::Whole(now);
+        }
+        // A later mark would lie above all noted ids, and each permanent deletion above a mark writes one.
+        let last = noted.last.as_ref().map(|(id, _)| *id);
+        let absent = last.filter(|id| self.versions.users(context, *id).next().is_none());
+        let has_others = now.mark == noted.mark
+            && now.count + usize::from(absent.is_some()) >= noted.count
+            && now.highest.max(absent.unwrap_or(0)) >= noted.highest;
+        match (has_others, absent) {
+            (true, None) => Finding::Whole(now),
+            (true, Some(_)) => Finding::LacksLast,
+            (false, _) => Finding::Lost,
+        }
+    }
+
+    /// Returns the id that is noted for this schema, if the topic still lacks it.
+    pub(crate) fn reserved_id(&self, notes: &Notes, context: &str, content: &Content) -> Option<i32> {
+        let noted = Note::of(notes, context);
+        let (id, _) = noted.last.as_ref().filter(|(_, schema)| *schema == note::fingerprint(content))?;
+        matches!(self.compare(context, &noted), Finding::LacksLast).then_some(*id)
+    }
+
+    /// Returns the note that must be stored before a schema gets this id, if any.
+    ///
+    /// # Errors
+    /// The topic lacks noted ids. The records that skip them come first.
+    pub(crate) fn reserve(
+        &self,
+        notes: &Notes,
+        context: &str,
+        id: i32,
+        content: &Content,
+    ) -> Result<Option<(String, String)>, Box<Append>> {
+        let is_stored = self.versions.users(context, id).next().is_some();
+        if is_stored || self.reserved_id(notes, context, content) == Some(id) {
+            return Ok(None);
+        }
+        let noted = Note::of(notes, context);
+        let Finding::Whole(now) = self.compare(context, &noted) else {
+            return Err(Append { may_overtake: true, ..self.skip(context, &noted) }.into());
+        };
+        let last = Some((id, note::fingerprint(content)));
+        let new =
+            Note { highest: now.highest.max(id), count: now.count + usize::from(id > now.mark), last, ..now };
+        Ok(Some(new.after(&noted, context)))
+    }
+
+    /// Returns the mark that lies above all noted ids of a context.
+    fn skip(&self, context: &str, noted: &Note) -> Append {
+        let id = self.versions.highest_id(context).max(noted.highest).saturating_add(1);
+        let warning = format!(
+            "the topic has lost ids, or a write has failed. The cluster has noted ids up to {}. Register the \
+             missing schemas again",
+            noted.highest
+        );
+        let audit = format!("skip the ids of context {context:?} up to {id}");
+        Append { warnings: vec![warning], ..self.own_append(vec![mark_at(context, id)], audit) }
+    }
+
+    /// Returns marks that move all contexts ahead, if the topic has not followed a restore yet.
+    /// The mark of the floor's context counts for those that the backup does not know.
+    pub(super) fn skip_after_restore(&self, notes: &Notes) -> Option<Append> {
+        let skipped = note::skipped(notes);
+        if skipped <= self.floor() {
+            return None;
+        }
+        let known = self.versions.contexts().keys().map(|name| &**name).filter(|name| *name != FLOOR_CONTEXT);
+        let contexts: BTreeSet<_> = known.chain(note::contexts(notes)).chain([DEFAULT_CONTEXT]).collect();
+        let marks = contexts.into_iter().map(|context| {
+            let highest = self.versions.highest_id(context).max(Note::of(notes, context).highest);
+            mark_at(context, highest.max(skipped).saturating_add(1))
+        });
+        let records = marks.chain([mark_at(FLOOR_CONTEXT, skipped)]).collect();
+        let warning = "the cluster was restored, and its backup may lack the newest schemas".into();
+        Some(Append {
+            warnings: vec![warning],
+            ..self.own_append(records, format!("skip all ids up to {skipped} at least"))
+        })
+    }
+
+    /// Returns the mark for the first context that has lost records.
+    pub(super) fn skip_after_loss(&self, notes: &Notes) -> Option<Append> {
+        note::contexts(notes).find_map(|context| {
+            let noted = Note::of(notes, context);
+            matches!(self.compare(context, &noted), Finding::Lost).then(|| self.skip(context, &noted))
+        })
+    }
+
+    /// Returns the notes that lag behind the topic, as after a takeover.
+    pub(super) fn renew_notes(&self, notes: &Notes) -> Option<Append> {
+        let contexts = self.versions.contexts().keys().filter(|context| note::is_noted(context));
+        let renewed = contexts.take(MAX_CONTEXTS + 1).filter_map(|context| {
+            let noted = Note::of(notes, context);
+            let Finding::Whole(now) = self.compare(context, &noted) else { return None };
+            let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
+            differs.then(|| now.after(&noted, context))
+        });
+        let floor = Some(self.floor()).filter(|floor| *floor > note::skipped(notes));
+        let notes: Vec<_> = renewed.chain(floor.map(|it| (note::SKIPPED.into(), it.to_string()))).collect();
+        (!notes.is_empty()).then(|| Append { notes, ..self.own_append(Vec::new(), "note the ids".into()) })
+    }
+
+    /// Returns the number of ids that the topic has skipped for restores.
+    fn floor(&self) -> i32 {
+        self.versions.context(FLOOR_CONTEXT).map_or(0, |ids| ids.mark.max(0))
+    }
+}
