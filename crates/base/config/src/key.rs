@@ -181,9 +181,11 @@ impl Key {
         }
     }
 
-    /// True if Kafka 4.4 lacks the key: Ottla's own keys, and those of KIP-1395.
+    /// True if Kafka 4.4 lacks the key: Ottla's own keys, Confluent's, and those of KIP-1395.
     pub fn is_own(&self) -> bool {
-        self.name.starts_with("ottla.") || self.name.contains(".release.backoff.")
+        self.name.starts_with("ottla.")
+            || self.name.starts_with("confluent.")
+            || self.name.contains(".release.backoff.")
     }
 
     /// True if the value may change while the broker runs.

@@ -9,6 +9,7 @@ use crate::{
     fields::{FromValue, fields},
     key::{Key, Scope},
     remote,
+    schema_validation::SchemaValidation,
     settings::{Layers, Overrides, default_of},
     stored, synonyms, table,
     value::Value,
@@ -126,6 +127,8 @@ fields! {
         retention_bytes: i64 = "retention.bytes";
         /// -1 for no limit.
         retention_ms: i64 = "retention.ms";
+        /// `None` if the topic checks neither keys nor values against schemas.
+        schema_validation: Option<Arc<SchemaValidation>> = { SchemaValidation::read(from) };
         /// `segment.bytes`, or `internal.segment.bytes` if that is set.
         segment_bytes: u32 = { from.segment_bytes() };
         segment_index_bytes: u32 = "segment.index.bytes";

@@ -4,6 +4,7 @@
 //! description follows.
 
 use super::keys;
+use crate::schema_validation::STRATEGIES;
 
 keys! { TOPIC: Topic;
     done "cleanup.policy" ("log.cleanup.policy"): List = "delete", ListOf(&["compact", "delete"]), Medium, Dynamic;
@@ -16,6 +17,16 @@ keys! { TOPIC: Topic;
         "Codec of stored batches; producer keeps the codec of the producer."
     done "compression.zstd.level" ("compression.zstd.level"): Int = "3", Between(-131_072, 22), Medium, Dynamic;
         "Level used when batches are compressed with zstd."
+    done "confluent.key.schema.validation": Boolean = "false", Any, Medium, Dynamic, internal;
+        "Checks that each key names a schema that is registered under its subject."
+    done "confluent.key.subject.name.strategy": String = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, Dynamic, internal;
+        "Rule for the subject that must have the schema of a key."
+    done "confluent.schema.validation.context.name": String = "default", NonEmpty, Low, Dynamic, internal;
+        "Context of the schema registry in which the schemas of keys and values must be."
+    done "confluent.value.schema.validation": Boolean = "false", Any, Medium, Dynamic, internal;
+        "Checks that each value names a schema that is registered under its subject."
+    done "confluent.value.subject.name.strategy": String = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, Dynamic, internal;
+        "Rule for the subject that must have the schema of a value."
     done "delete.retention.ms" ("log.cleaner.delete.retention.ms"): Long = "86400000", AtLeast(0), Medium, Dynamic;
         "Time that delete markers stay in a compacted topic."
     done "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, Dynamic;
@@ -56,6 +67,12 @@ keys! { TOPIC: Topic;
         "Shortest time a record stays uncompacted."
     done "min.insync.replicas" ("min.insync.replicas"): Int = "1", AtLeast(1), Medium, Dynamic;
         "Minimum number of in-sync replicas for writes with acks=all."
+    done "ottla.key.payload.validation": Boolean = "false", Any, Medium, Dynamic, internal;
+        "Checks that each key fits its schema. Includes the check of confluent.key.schema.validation."
+    done "ottla.schema.validation.mode": String = "refuse", OneOf(&["refuse", "count"]), Medium, Dynamic, internal;
+        "Effect of a record that fails a check of its schema: its batch is refused, or the record is only counted."
+    done "ottla.value.payload.validation": Boolean = "false", Any, Medium, Dynamic, internal;
+        "Checks that each value fits its schema. Includes the check of confluent.value.schema.validation."
     done "preallocate" ("log.preallocate"): Boolean = "false", Any, Medium, Dynamic;
         "Reserves a segment's space when it is created."
     done "remote.copy.lag.bytes" ("log.remote.copy.lag.bytes"): Long = "-1", AtLeast(-1), Medium, Dynamic;
