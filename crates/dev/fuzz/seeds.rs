@@ -35,6 +35,9 @@ RECORD {"keytype":"SCHEMA","subject":"b","version":1} {"id":5,"schema":"\"long\"
 PUT /mode/:.c: {"mode":"IMPORT"}
 POST /subjects/:.c:a/versions {"schema":"[]","id":7,"references":[{"name":"A","subject":":.:a","version":1}]}
 GET /schemas/ids/7?subject=a&format=resolved
+POST /subjects/a-value/versions {"schemaType":"PROTOBUF","schema":"message M { message N {} }"}
+PRODUCE  00000000060400000801
+PRODUCE 0000000006040000 0801
 DELETE /subjects/b
 DELETE /subjects/b?permanent=true"#;
 

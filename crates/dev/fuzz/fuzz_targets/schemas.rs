@@ -2,15 +2,20 @@
 //!
 //! A format gets three parts with zero bytes between them: a schema, its reference, and a payload.
 //! The API gets lines: `METHOD PATH BODY` is a request, and `RECORD KEY VALUE` a record of another registry.
+//! `PRODUCE HEADER VALUE` checks a record against the schemas so far. Both parts are hexadecimal.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use ottla_avro::Avro;
+use ottla_config::{FieldValidation, SchemaValidation, SubjectStrategy};
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
-use ottla_schema_format::{Form, Policy, Referenced, Schema};
-use ottla_schemas_core::{AllRights, Decision, Notes, Registry, Request, Settings, State};
+use ottla_records::{Batch, BatchBuilder, Header, validate::Inspector as _};
+use ottla_schema_format::{Form, Policy, Referenced, Schema, envelope::VALUE_HEADER};
+use ottla_schemas_core::{
+    AllRights, Decision, Freshness, Notes, Registry, Request, Settings, State, Validation,
+};
 
 /// Maximum appends of one request. More mean that the request never ends.
 const MAX_APPENDS: usize = 100;
@@ -68,12 +73,44 @@ fn api(lines: &str) {
         if method == "RECORD" {
             let value = (!body.is_empty()).then_some(body.as_bytes());
             registry.apply(registry.end_offset(), 0, Some(target.as_bytes()), value);
+        } else if method == "PRODUCE" {
+            produce(&registry, &bytes(target), &bytes(body));
         } else if let Ok(request) = Request::new(method, path, query, body.into()) {
             registry.answer_quickly(&request, &AllRights);
             assert!(
                 (0..MAX_APPENDS).any(|_| step(&registry, &request, &mut notes)),
                 "the request never ends"
             );
+        }
+    }
+}
+
+/// Returns the bytes of a hexadecimal text. Other characters count, too.
+fn bytes(text: &str) -> Vec<u8> {
+    let digit = |byte: &u8| (byte & 15) + if *byte > b'9' { 9 } else { 0 };
+    text.as_bytes().chunks(2).map(|pair| pair.iter().fold(0, |sum: u8, it| sum << 4 | digit(it))).collect()
+}
+
+/// Checks a record of the topic `a` twice in one batch. The remembered verdict must equal the first one.
+fn produce(registry: &Registry, header: &[u8], value: &[u8]) {
+    let headers =
+        Vec::from_iter((!header.is_empty()).then_some(Header { key: VALUE_HEADER, value: Some(header) }));
+    let mut builder = BatchBuilder::new(0);
+    builder.append(0, None, Some(value), &headers);
+    let batch = Batch::parse(&builder.build(), 0).expect("a valid batch");
+    let mut records = batch.records().expect("not compressed");
+    let record = records.try_next().expect("a valid record");
+    for strategy in [SubjectStrategy::Topic, SubjectStrategy::Record, SubjectStrategy::TopicRecord] {
+        for checks_payload in [false, true] {
+            let value = Some(FieldValidation { strategy, checks_payload });
+            let rules = SchemaValidation { key: None, value, context: ".".into(), refuses: false };
+            let mut validation = Validation::new(Some(registry), Freshness::Current, "a", &rules, 0);
+            validation.begin(true);
+            validation.record(record.as_ref());
+            validation.record(record.as_ref());
+            assert_eq!(validation.end(), Ok(()), "a topic that only counts refuses a batch");
+            let findings = validation.findings().expect("the pass has ended");
+            assert!(findings.unchecked > 0 || findings.valid == 2 || findings.invalid.contains(&2));
         }
     }
 }

@@ -21,6 +21,7 @@ mod request;
 mod response;
 mod state;
 mod subject;
+mod validation;
 mod version;
 
 pub use access::{AllRights, Denied, Operation, Resource, Rights};
@@ -30,6 +31,7 @@ pub use registry::{Registry, Settings};
 pub use request::{CatchUp, MAX_BODY_BYTES, Request};
 pub use response::{CONTENT_TYPE, Response};
 pub use state::{State, Stats};
+pub use validation::{Findings, Freshness, Reason, Validation};
 
 /// The registry's topic. It has one partition, and `cleanup.policy=compact`.
 pub const TOPIC: &str = "_schemas";

@@ -84,7 +84,24 @@ impl Parsed {
         }
     }
 
-    fn bytes(&self) -> usize {
+    pub(crate) fn record_name(&self, message: &[usize]) -> Option<String> {
+        match &self.schema {
+            Any::Avro(schema) => schema.record_name(message),
+            Any::Json(schema) => schema.record_name(message),
+            Any::Protobuf(schema) => schema.record_name(message),
+        }
+    }
+
+    pub(crate) fn check(&self, message: &[usize], payload: &[u8]) -> Result<(), Invalid> {
+        match &self.schema {
+            Any::Avro(schema) => schema.check(message, payload),
+            Any::Json(schema) => schema.check(message, payload),
+            Any::Protobuf(schema) => schema.check(message, payload),
+        }
+    }
+
+    /// Returns the estimated memory.
+    pub(crate) fn bytes(&self) -> usize {
         BASE_BYTES + BYTES_PER_BYTE * self.source_bytes
     }
 }
@@ -111,10 +128,15 @@ impl Cache {
         self.entries().bytes
     }
 
+    /// Returns the parsed schema, if the cache has it.
+    pub(crate) fn get(&self, source: &Source) -> Option<Arc<Parsed>> {
+        self.entries().parsed.get(source).cloned()
+    }
+
     /// Returns the parsed schema. It parses without the lock.
     pub(crate) fn parse(&self, source: Source) -> Result<Arc<Parsed>, Invalid> {
-        if let Some(parsed) = self.entries().parsed.get(&source) {
-            return Ok(parsed.clone());
+        if let Some(parsed) = self.get(&source) {
+            return Ok(parsed);
         }
         let parsed = Arc::new(source.parse()?);
         let source = Arc::new(source);

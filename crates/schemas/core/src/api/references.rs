@@ -6,6 +6,7 @@ use ottla_schema_format::{Invalid, limits::count_steps};
 
 use super::Call;
 use crate::{
+    Registry,
     content::{Content, Reference},
     parsed::{Parsed, Source},
     subject,
@@ -44,24 +45,13 @@ fn missing(reference: &Reference) -> Invalid {
 }
 
 impl Call<'_> {
-    /// Returns the version that a reference names, even if it is soft-deleted.
-    fn target(&self, context: &str, reference: &Reference) -> Result<Arc<Version>, Invalid> {
-        let subject = subject::qualify(context, &reference.subject);
-        let state = self.registry.state();
-        let target = match reference.version {
-            LATEST => state.versions.of(&subject).iter().rfind(|version| !version.is_deleted),
-            number => state.versions.get(&subject, number),
-        };
-        target.cloned().ok_or_else(|| missing(reference))
-    }
-
     /// Checks that the user may read the references of a request, and gives each one a fixed version.
     pub(super) fn pin(&self, context: &str, references: &mut [Reference]) -> Result<(), Invalid> {
         if references.len() > MAX_DIRECT_REFERENCES {
             return Err(Invalid(format!("A schema has at most {MAX_DIRECT_REFERENCES} direct references.")));
         }
         for reference in references {
-            let target = self.target(context, reference)?;
+            let target = self.registry.target(context, reference)?;
             if !self.may_read_version(&target) {
                 return Err(missing(reference));
             }
@@ -73,7 +63,7 @@ impl Call<'_> {
     /// Checks that no direct reference is soft-deleted.
     pub(super) fn check_live(&self, context: &str, references: &[Reference]) -> Result<(), Invalid> {
         for reference in references {
-            if self.target(context, reference)?.is_deleted {
+            if self.registry.target(context, reference)?.is_deleted {
                 let Reference { subject, version, .. } = reference;
                 return Err(Invalid(format!(
                     "The referenced version {version} of subject '{subject:.300}' is soft-deleted."
@@ -95,12 +85,34 @@ impl Call<'_> {
 
     /// Returns a schema with all that it references, and counts their bytes as work.
     pub(super) fn source(&self, context: &str, content: &Arc<Content>) -> Result<Source, Invalid> {
-        let mut walk = Walk::default();
-        let walked = self.walk(context, content, &mut walk);
-        if !self.work.may_begin(content.bytes() + walk.bytes) {
+        let (source, bytes) = self.registry.source(context, content);
+        if !self.work.may_begin(bytes) {
             return Err(Invalid("The request needs too much work.".into()));
         }
-        walked.map(|()| Source { content: content.clone(), references: walk.found })
+        source
+    }
+}
+
+impl Registry {
+    /// Returns a schema with all that it references. Also returns their bytes, even after an error.
+    pub(crate) fn source(&self, context: &str, content: &Arc<Content>) -> (Result<Source, Invalid>, usize) {
+        let mut walk = Walk::default();
+        let walked = self.walk(context, content, &mut walk);
+        (
+            walked.map(|()| Source { content: content.clone(), references: walk.found }),
+            content.bytes() + walk.bytes,
+        )
+    }
+
+    /// Returns the version that a reference names, even if it is soft-deleted.
+    fn target(&self, context: &str, reference: &Reference) -> Result<Arc<Version>, Invalid> {
+        let subject = subject::qualify(context, &reference.subject);
+        let state = self.state();
+        let target = match reference.version {
+            LATEST => state.versions.of(&subject).iter().rfind(|version| !version.is_deleted),
+            number => state.versions.get(&subject, number),
+        };
+        target.cloned().ok_or_else(|| missing(reference))
     }
 
     fn walk(&self, context: &str, content: &Content, walk: &mut Walk) -> Result<(), Invalid> {

@@ -122,6 +122,12 @@ impl Versions {
         from.take_while(move |(key, _)| key.0 == guid).map(|(key, _)| (&key.1, key.2))
     }
 
+    /// Returns the ids that have a GUID in a context.
+    pub(crate) fn ids(&self, guid: Guid, context: &str) -> impl Iterator<Item = i32> + use<'_> {
+        let context = Arc::<str>::from(context);
+        self.guids.range((guid, context.clone(), i32::MIN)..=(guid, context, i32::MAX)).map(|(key, _)| key.2)
+    }
+
     /// Returns the versions that reference a version, with the soft-deleted ones.
     pub(crate) fn referrers<'a>(&'a self, of: &'a Version) -> impl Iterator<Item = &'a Arc<Version>> {
         let from = self.referrers.range((of.subject.to_string(), of.number, Arc::default(), i32::MIN)..);

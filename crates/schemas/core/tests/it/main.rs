@@ -9,3 +9,4 @@ mod scripts;
 mod simulation;
 #[path = "../../../../dev/xtask/tests/size/mod.rs"]
 mod size;
+mod validation;

@@ -1,0 +1,219 @@
+//! Checks the records of a producer's batch against the schemas that they name (ADR 0077).
+//!
+//! A batch looks each schema up once. Further records with that schema take no lock, and allocate nothing.
+
+mod budget;
+mod findings;
+mod lookup;
+
+use ottla_config::{FieldValidation, SchemaValidation};
+use ottla_records::{BatchHeader, Codec, RecordView, Refusal, validate::Inspector};
+use ottla_schema_format::{
+    envelope::{Envelope, Indexes, KEY_HEADER, SchemaId, VALUE_HEADER},
+    limits::{MAX_DEPTH, count_steps},
+};
+use ottla_types::ErrorCode;
+
+pub use self::findings::{Findings, Reason};
+use self::{
+    budget::{Budget, QUICK_STEPS, RECORD_STEPS, Stop},
+    lookup::{Known, Lookup},
+};
+use crate::Registry;
+
+/// Maximum schemas that a batch remembers for its keys, and for its values. Then it forgets them all.
+const MAX_KNOWN: usize = 64;
+/// The compression ratio that an estimate of the work assumes.
+const ASSUMED_RATIO: usize = 4;
+
+const NO_ID: &str = "names no schema: it lacks the magic byte 0 with an id, and has no valid id in a header. \
+    Use a serializer for the schema registry, such as KafkaAvroSerializer, KafkaProtobufSerializer or \
+    KafkaJsonSchemaSerializer.";
+
+/// The state of a node's copy. It decides the meaning of a schema that the copy lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// The schema may be new. The batch gets OPERATION_NOT_ATTEMPTED, and the caller catches up.
+    MayLag,
+    /// The copy has caught up since the batch arrived. The record is invalid.
+    Current,
+    /// The copy cannot catch up. The batch gets NOT_ENOUGH_REPLICAS, or the record counts as unchecked.
+    Unknown,
+}
+
+/// The check of one batch.
+pub struct Validation<'a> {
+    lookup: Lookup<'a>,
+    fields: [Option<Field>; 2],
+    budget: Budget,
+    stop: Option<Stop>,
+    findings: Findings,
+    room: Indexes,
+}
+
+/// The keys or the values of a batch.
+struct Field {
+    is_key: bool,
+    rules: FieldValidation,
+    /// The last schema whose id alone makes a record valid.
+    last_good: Option<SchemaId>,
+    known: Vec<Known>,
+}
+
+impl<'a> Validation<'a> {
+    /// Returns the check of a batch that has `batch_bytes`. `registry` is `None` until the copy is loaded.
+    pub fn new(
+        registry: Option<&'a Registry>,
+        freshness: Freshness,
+        topic: &'a str,
+        rules: &'a SchemaValidation,
+        batch_bytes: usize,
+    ) -> Self {
+        let field = |is_key, rules| Some(Field { is_key, rules: rules?, last_good: None, known: Vec::new() });
+        Self {
+            lookup: Lookup { registry, freshness, topic, rules },
+            fields: [field(true, rules.key), field(false, rules.value)],
+            budget: Budget::new(false),
+            stop: None,
+            findings: Findings::new(if rules.refuses { batch_bytes } else { 0 }),
+            room: [0; MAX_DEPTH],
+        }
+    }
+
+    /// Returns the results of the last pass. `None` unless that pass has judged the batch.
+    pub fn findings(&self) -> Option<&Findings> {
+        self.findings.are_final.then_some(&self.findings)
+    }
+
+    /// Checks a record, and counts it. An error means that the record was not counted.
+    #[inline]
+    fn check(&mut self, record: &RecordView<'_>) -> Result<(), Stop> {
+        for field in self.fields.iter_mut().flatten() {
+            let Some(data) = (if field.is_key { record.key } else { record.value }) else { continue };
+            let name = if field.is_key { KEY_HEADER } else { VALUE_HEADER };
+            let header = record.headers.filter(|header| header.key == name).last().and_then(|it| it.value);
+            let Some(envelope) = Envelope::split(header, data) else {
+                self.findings.invalid(field.noun(), Reason::NoId, &NO_ID);
+                return Ok(());
+            };
+            if field.last_good == Some(envelope.id) {
+                continue;
+            }
+            let noun = field.noun();
+            let known = field.find(&envelope, &self.lookup, &mut self.room, &mut self.budget)?;
+            let schema = match &known.verdict {
+                Ok(None) => continue,
+                Ok(Some(schema)) => schema,
+                Err(None) => {
+                    self.findings.unchecked += 1;
+                    return Ok(());
+                }
+                Err(Some((reason, text))) => {
+                    self.findings.invalid(noun, *reason, text);
+                    return Ok(());
+                }
+            };
+            let message = if known.has_indexes { envelope.message(&mut self.room) } else { None };
+            let (message, payload) = message.unwrap_or((&[], envelope.payload));
+            self.budget.take(RECORD_STEPS + payload.len())?;
+            let (checked, steps) = count_steps(|| schema.check(message, payload));
+            self.budget.take(steps)?;
+            if let Err(error) = checked {
+                let text = format_args!("does not fit the schema {}. {:.300}", known.name(), error.0);
+                self.findings.invalid(noun, Reason::Payload, &text);
+                return Ok(());
+            }
+        }
+        self.findings.valid += 1;
+        Ok(())
+    }
+}
+
+impl Field {
+    fn noun(&self) -> &'static str {
+        if self.is_key { "key" } else { "value" }
+    }
+
+    /// Returns the facts about an envelope's schema.
+    fn find(
+        &mut self,
+        envelope: &Envelope<'_>,
+        lookup: &Lookup<'_>,
+        room: &mut Indexes,
+        budget: &mut Budget,
+    ) -> Result<&Known, Stop> {
+        let has_indexes =
+            self.known.iter().find(|known| known.id == envelope.id).is_some_and(|it| it.has_indexes);
+        let indexes = if has_indexes { envelope.message(room).map(|(indexes, _)| indexes) } else { None };
+        let found = self.known.iter().position(|it| it.id == envelope.id && it.indexes.as_deref() == indexes);
+        budget.take(found.unwrap_or(self.known.len()))?;
+        let known = match found {
+            Some(at) => &self.known[at],
+            None => {
+                let known = lookup.find(self.noun(), self.rules, envelope, room, budget)?;
+                // Parsed schemas may have left the cache, and then no other limit counts them.
+                let held: usize = self.known.iter().map(Known::bytes).sum();
+                if self.known.len() == MAX_KNOWN || held > lookup.max_held_bytes() {
+                    self.known.clear();
+                }
+                self.known.push(known);
+                &self.known[self.known.len() - 1]
+            }
+        };
+        if !known.has_indexes && matches!(known.verdict, Ok(None)) {
+            self.last_good = Some(envelope.id);
+        }
+        Ok(known)
+    }
+}
+
+impl Inspector for Validation<'_> {
+    fn expects_long_work(&self, header: &BatchHeader) -> bool {
+        let ratio = if header.compression() == Ok(Codec::None) { 1 } else { ASSUMED_RATIO };
+        let records = usize::try_from(header.records_count).unwrap_or(0);
+        self.fields.iter().flatten().any(|field| field.rules.checks_payload)
+            && header
+                .size_in_bytes()
+                .saturating_mul(ratio)
+                .saturating_add(records.saturating_mul(RECORD_STEPS))
+                > QUICK_STEPS
+    }
+
+    fn begin(&mut self, may_take_long: bool) {
+        self.budget = Budget::new(may_take_long);
+        self.stop = None;
+        self.findings.clear();
+        // A quick pass must not find a schema whose payloads only a long pass may check.
+        self.fields.iter_mut().flatten().for_each(|field| field.known.clear());
+    }
+
+    fn record(&mut self, record: Option<&RecordView<'_>>) {
+        match record {
+            _ if self.stop.is_some() => {}
+            Some(record) => match self.check(record) {
+                Ok(()) => return,
+                Err(stop) => self.stop = Some(stop),
+            },
+            None if self.lookup.rules.refuses => self.stop = Some(Stop::TooMuchWork),
+            None => {}
+        }
+        self.findings.unchecked += 1;
+    }
+
+    fn end(&mut self) -> Result<(), Refusal> {
+        let refuses = self.lookup.rules.refuses;
+        let (code, message) = match self.stop {
+            Some(Stop::CatchUp) => (ErrorCode::OPERATION_NOT_ATTEMPTED, "the batch waits for the registry"),
+            Some(Stop::NoCopy) => (ErrorCode::NOT_ENOUGH_REPLICAS, "the schemas cannot be read"),
+            Some(Stop::TooMuchWork) if refuses || !self.budget.may_take_long => (
+                ErrorCode::MESSAGE_TOO_LARGE,
+                "the check of schemas needs too much work: send smaller batches",
+            ),
+            Some(Stop::TooMuchWork) | None => {
+                self.findings.are_final = true;
+                return if refuses { self.findings.verdict() } else { Ok(()) };
+            }
+        };
+        Err(Refusal { code, message: message.into(), record_errors: Vec::new(), defect: None })
+    }
+}

@@ -1,0 +1,42 @@
+//! The limits for the work on one batch. A step is about the work for one byte of a payload.
+
+/// Maximum steps on a thread that serves connections. Beyond them, the check begins anew on another thread.
+pub(super) const QUICK_STEPS: usize = 128 << 10;
+/// Maximum steps of a batch. Beyond them, the batch is refused, or its other records count as unchecked.
+const BATCH_STEPS: usize = 64 << 20;
+/// The steps of each payload besides its bytes. Even an empty one can have a thousand values in Avro.
+pub(super) const RECORD_STEPS: usize = 64;
+
+/// The reason why a pass ends before the last record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// The copy lacks a schema, and must catch up.
+    CatchUp,
+    /// The copy lacks a schema, and cannot catch up.
+    NoCopy,
+    /// The work exceeds the limits of this pass.
+    TooMuchWork,
+}
+
+/// The work that a pass may still do.
+pub(super) struct Budget {
+    pub(super) may_take_long: bool,
+    left: usize,
+}
+
+impl Budget {
+    pub(super) fn new(may_take_long: bool) -> Self {
+        Self { may_take_long, left: if may_take_long { BATCH_STEPS } else { QUICK_STEPS } }
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self, steps: usize) -> Result<(), Stop> {
+        self.left = self.left.checked_sub(steps).ok_or(Stop::TooMuchWork)?;
+        Ok(())
+    }
+
+    /// Asks for work that may take milliseconds even for a small input.
+    pub(super) fn begin_long_work(&self) -> Result<(), Stop> {
+        if self.may_take_long { Ok(()) } else { Err(Stop::TooMuchWork) }
+    }
+}

@@ -1,0 +1,80 @@
+//! The results of checking a batch.
+
+use std::fmt::Display;
+
+use ottla_records::Refusal;
+use ottla_types::ErrorCode;
+
+/// Maximum invalid records that a refusal lists. Further ones are only counted.
+const MAX_LISTED: usize = 1000;
+/// Bytes of a batch for each listed record after the first. So small requests get small responses.
+const BYTES_PER_LISTED: usize = 16;
+
+/// The reason why a record is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The record names no schema.
+    NoId,
+    /// The topic's context has no schema with that id.
+    UnknownSchema,
+    /// The schema is not registered under the right subject.
+    WrongSubject,
+    /// The stored schema cannot be parsed.
+    UnusableSchema,
+    /// The payload does not fit the schema.
+    Payload,
+}
+
+impl Reason {
+    /// The names of all reasons in metrics, in the order of their declaration.
+    pub const NAMES: [&str; 5] = ["no_id", "unknown_schema", "wrong_subject", "unusable_schema", "payload"];
+}
+
+/// The numbers of a batch's records by result. A record counts once, with its first fault.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// Valid records.
+    pub valid: usize,
+    /// Invalid records, by [`Reason`].
+    pub invalid: [usize; Reason::NAMES.len()],
+    /// Records without a verdict. Only a topic that counts accepts them.
+    pub unchecked: usize,
+    /// Index and message of the first invalid records.
+    pub listed: Vec<(i32, String)>,
+    max_listed: usize,
+    pub(super) are_final: bool,
+}
+
+impl Findings {
+    pub(super) fn new(batch_bytes: usize) -> Self {
+        Self { max_listed: MAX_LISTED.min(1 + batch_bytes / BYTES_PER_LISTED), ..Self::default() }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { max_listed: self.max_listed, ..Self::default() };
+    }
+
+    /// Counts the next record as invalid. `text` continues the sentence "The key" or "The value".
+    #[cold]
+    pub(super) fn invalid(&mut self, field: &str, reason: Reason, text: &dyn Display) {
+        if self.listed.len() < self.max_listed {
+            let index = self.valid + self.unchecked + self.invalid.iter().sum::<usize>();
+            self.listed.push((index as i32, format!("The {field} {text}")));
+        }
+        self.invalid[reason as usize] += 1;
+    }
+
+    /// Refuses the batch if it has invalid records.
+    pub(super) fn verdict(&self) -> Result<(), Refusal> {
+        let Some((index, first)) = self.listed.first() else { return Ok(()) };
+        let count: usize = self.invalid.iter().sum();
+        Err(Refusal {
+            code: ErrorCode::INVALID_RECORD,
+            message: format!(
+                "Invalid records in the batch: {count}. The first one has the index {index}. {first}"
+            ),
+            record_errors: self.listed.iter().map(|(index, text)| (*index, Some(text.clone()))).collect(),
+            defect: None,
+        })
+    }
+}

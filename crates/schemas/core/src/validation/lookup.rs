@@ -1,0 +1,235 @@
+//! Finds the schema that a record names, and checks its subject. Soft-deleted versions count.
+
+use std::sync::Arc;
+
+use ottla_config::{FieldValidation, SchemaValidation, SubjectStrategy};
+use ottla_schema_format::{
+    envelope::{Envelope, Indexes, SchemaId},
+    limits::count_steps,
+};
+
+use super::{
+    Freshness, Reason,
+    budget::{Budget, Stop},
+};
+use crate::{
+    Registry,
+    content::{Guid, JSON, PROTOBUF},
+    parsed::Parsed,
+    state::State,
+    subject,
+    version::Version,
+};
+
+/// The steps of a lookup, and of each reference that it follows.
+const LOOKUP_STEPS: usize = 512;
+/// The steps of parsing, for each byte of the schemas.
+const PARSE_STEPS: usize = 8;
+/// Bytes that the search in the cache compares in one step.
+const BYTES_PER_STEP: usize = 32;
+/// The references that a failed walk counts as. It does not tell their number.
+const FAILED_REFERENCES: usize = 1000;
+/// Maximum ids that are tried for a GUID. Further ones count as unknown.
+const MAX_IDS: usize = 16;
+
+/// The facts about a schema, or about one message of a Protobuf schema.
+pub(super) struct Known {
+    pub(super) id: SchemaId,
+    /// True if the check reads Protobuf's indexes after the id.
+    pub(super) has_indexes: bool,
+    /// `None` if they are not read, or malformed.
+    pub(super) indexes: Option<Vec<usize>>,
+    /// The schema, if payloads must fit it. The error is `None` if the copy cannot tell.
+    pub(super) verdict: Result<Option<Arc<Parsed>>, Option<(Reason, String)>>,
+}
+
+impl Known {
+    /// Returns the id or the GUID as text.
+    pub(super) fn name(&self) -> Name {
+        Name(self.id)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.verdict.iter().flatten().map(|schema| schema.bytes()).sum()
+    }
+}
+
+pub(super) struct Name(SchemaId);
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0 {
+            SchemaId::Id(id) => id.fmt(f),
+            SchemaId::Guid(guid) => Guid::from(guid).fmt(f),
+        }
+    }
+}
+
+/// The reason why a lookup ends without a schema. Texts continue the sentence "The value names the schema 7".
+enum Failure {
+    Stop(Stop),
+    /// A later record of `_schemas` could change the result.
+    Missing(Reason, String),
+    Invalid(Reason, String),
+}
+
+impl From<Stop> for Failure {
+    fn from(stop: Stop) -> Self {
+        Self::Stop(stop)
+    }
+}
+
+/// The view of a topic on the registry.
+pub(super) struct Lookup<'a> {
+    pub(super) registry: Option<&'a Registry>,
+    pub(super) freshness: Freshness,
+    pub(super) topic: &'a str,
+    pub(super) rules: &'a SchemaValidation,
+}
+
+impl Lookup<'_> {
+    /// Returns the bytes of parsed schemas from which a batch forgets them.
+    pub(super) fn max_held_bytes(&self) -> usize {
+        self.registry.map_or(0, |registry| registry.settings.max_cache_bytes)
+    }
+
+    /// Looks up the schema of a key or value. `field` is that noun.
+    pub(super) fn find(
+        &self,
+        field: &str,
+        rules: FieldValidation,
+        envelope: &Envelope<'_>,
+        room: &mut Indexes,
+        budget: &mut Budget,
+    ) -> Result<Known, Stop> {
+        budget.take(LOOKUP_STEPS)?;
+        let mut known = Known { id: envelope.id, has_indexes: false, indexes: None, verdict: Err(None) };
+        let Some(registry) = self.registry else { return self.doubt().map(|()| known) };
+        let mut search = Search { registry, context: &self.rules.context, id: envelope.id, budget };
+        let subject = (rules.strategy == SubjectStrategy::Topic).then(|| format!("{}-{field}", self.topic));
+        let found = search.version(subject.as_deref()).and_then(|version| {
+            if subject.is_some() && !rules.checks_payload {
+                return Ok(None);
+            }
+            known.has_indexes = version.content.format == PROTOBUF;
+            let message = if known.has_indexes { envelope.message(room) } else { None };
+            known.indexes = message.map(|(indexes, _)| indexes.to_vec());
+            self.schema(&mut search, rules, &version, &known)
+        });
+        let (reason, text) = match found {
+            Ok(schema) => return Ok(Known { verdict: Ok(schema), ..known }),
+            Err(Failure::Stop(stop)) => return Err(stop),
+            Err(Failure::Missing(..)) if self.freshness != Freshness::Current => {
+                return self.doubt().map(|()| known);
+            }
+            Err(Failure::Missing(reason, text) | Failure::Invalid(reason, text)) => (reason, text),
+        };
+        let text = format!("names the schema {}, {text}", known.name());
+        Ok(Known { verdict: Err(Some((reason, text))), ..known })
+    }
+
+    /// Decides about a schema that this copy cannot judge. Without an error, its records stay unchecked.
+    fn doubt(&self) -> Result<(), Stop> {
+        match self.freshness {
+            Freshness::MayLag => Err(Stop::CatchUp),
+            _ if self.rules.refuses => Err(Stop::NoCopy),
+            _ => Ok(()),
+        }
+    }
+
+    /// Parses a schema, and checks a subject that depends on it. Returns the schema if payloads must fit it.
+    fn schema(
+        &self,
+        search: &mut Search<'_>,
+        rules: FieldValidation,
+        version: &Version,
+        known: &Known,
+    ) -> Result<Option<Arc<Parsed>>, Failure> {
+        if known.has_indexes && known.indexes.is_none() {
+            let text = "but has no valid message indexes after the id. Use KafkaProtobufSerializer.";
+            return Err(Failure::Invalid(Reason::Payload, text.into()));
+        }
+        if rules.checks_payload && version.content.format == JSON {
+            search.budget.begin_long_work()?;
+        }
+        let schema = search.parse(version)?;
+        if rules.strategy != SubjectStrategy::Topic {
+            let Some(name) = schema.record_name(known.indexes.as_deref().unwrap_or_default()) else {
+                let text = "which has no name for this record. The topic's subject name strategy needs one.";
+                return Err(Failure::Invalid(Reason::WrongSubject, text.into()));
+            };
+            search.budget.take(name.len())?;
+            let has_topic = rules.strategy == SubjectStrategy::TopicRecord;
+            search.version(Some(&if has_topic { format!("{}-{name}", self.topic) } else { name }))?;
+        }
+        Ok(rules.checks_payload.then_some(schema))
+    }
+}
+
+/// The search for one id or GUID.
+struct Search<'a> {
+    registry: &'a Registry,
+    context: &'a str,
+    id: SchemaId,
+    budget: &'a mut Budget,
+}
+
+impl Search<'_> {
+    /// Returns a version with the schema. If there is a subject's name, the version must be of that subject.
+    fn version(&self, name: Option<&str>) -> Result<Arc<Version>, Failure> {
+        let subject = name.map(|name| subject::join(self.context, name));
+        let state = self.registry.state();
+        if let Some(version) = self.user(&state, subject.as_deref()) {
+            return Ok(version.clone());
+        }
+        let reason =
+            if self.user(&state, None).is_some() { Reason::WrongSubject } else { Reason::UnknownSchema };
+        drop(state);
+        let place = match subject {
+            Some(subject) => format!("under the subject '{subject:.300}'"),
+            None => format!("in the context '{:.300}'", self.context),
+        };
+        Err(Failure::Missing(
+            reason,
+            format!(
+                "which is not registered {place}. Register it there, or check the serializer's settings."
+            ),
+        ))
+    }
+
+    fn user<'s>(&self, state: &'s State, subject: Option<&str>) -> Option<&'s Arc<Version>> {
+        let context = state.versions.context(self.context)?;
+        let user = |id| {
+            let first = context.users(id, subject.unwrap_or_default()).next();
+            first.filter(|user| subject.is_none_or(|subject| *user.subject == *subject))
+        };
+        match self.id {
+            SchemaId::Id(id) => user(id),
+            SchemaId::Guid(guid) => {
+                let guid = Guid::from(guid);
+                let ids = state.versions.ids(guid, self.context).take(MAX_IDS);
+                ids.filter_map(user).find(|user| user.content.guid == guid)
+            }
+        }
+    }
+
+    /// Returns a parsed schema. Only a pass that may take long parses one that the cache lacks.
+    fn parse(&mut self, version: &Version) -> Result<Arc<Parsed>, Failure> {
+        let unusable = |error: ottla_schema_format::Invalid| {
+            let text = format!("which this broker cannot parse. Register a corrected one. {:.300}", error.0);
+            Failure::Invalid(Reason::UnusableSchema, text)
+        };
+        let (source, bytes) = self.registry.source(version.context(), &version.content);
+        let references = source.as_ref().map_or(FAILED_REFERENCES, |source| source.references.len());
+        self.budget.take(bytes / BYTES_PER_STEP + references * LOOKUP_STEPS)?;
+        let source = source.map_err(unusable)?;
+        if let Some(schema) = self.registry.cache.get(&source) {
+            return Ok(schema);
+        }
+        self.budget.begin_long_work()?;
+        self.budget.take(bytes * PARSE_STEPS)?;
+        let (schema, steps) = count_steps(|| self.registry.cache.parse(source));
+        self.budget.take(steps)?;
+        schema.map_err(unusable)
+    }
+}
