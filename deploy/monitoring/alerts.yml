@@ -223,3 +223,7 @@ groups:
         expr: increase(ottla_schema_registry_refused_changes_total[10m]) > 0
         annotations:
           summary: "The schema registry of {{ $labels.instance }} refuses new schemas because of the cluster's state. Its log has the remedy"
+      - alert: SchemaValidationUnavailable
+        expr: increase(ottla_schema_validation_failed_waits_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} could not read new schemas to check records, so producers may have to wait. Its log has the cause"

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from harness.clients.rdkafka import produce
+from harness.clients.rdkafka import create_topic, produce
 from harness.nodes.view import TOPIC_CONFIGS, configure
 from harness.waiting import until
 from harness.wire import requests, share
@@ -71,12 +71,14 @@ def test_finishes_record_when_topic_is_missing(shares, jobs, session):
 
 
 @pytest.mark.only("ottla", reason="Kafka finishes the record without a dead letter")
-@pytest.mark.parametrize("fault", ["missing", "not-enabled"])
+@pytest.mark.parametrize("fault", ["missing", "not-enabled", "checks-schemas"])
 def test_keeps_record_until_dead_letter_is_written(broker, shares, jobs, session, unique, fault):
     dead = unique("dlq.late")
     shares.configure({TOPIC: dead})
     if fault == "not-enabled":
         shares.client.create(dead, 1)
+    if fault == "checks-schemas":
+        create_topic(broker.bootstrap, dead, config=SUITABLE | {"confluent.value.schema.validation": "true"})
     shares.write(jobs, 2)
     session.take(2)
     assert session.acknowledge(ack(0, 1, REJECT, share.ACCEPT)) == 0
@@ -85,6 +87,8 @@ def test_keeps_record_until_dead_letter_is_written(broker, shares, jobs, session
     assert session.poll() == {}
     if fault == "missing":
         create(shares, dead)
+    elif fault == "checks-schemas":
+        configure(broker, TOPIC_CONFIGS, dead, {"ottla.schema.validation.mode": "count"})
     else:
         configure(broker, TOPIC_CONFIGS, dead, SUITABLE)
     assert [letter.headers() for letter in letters(broker, dead, 1)] == [headers(shares, jobs, 0)]

@@ -37,6 +37,9 @@ pub enum Reply<R> {
     },
     /// No response (acks=0).
     None,
+    /// No response, but the effects come later. The connection's next request waits for them. If the future
+    /// returns false, the connection is closed.
+    NoneLater(BoxFuture<'static, bool>),
     /// No response. The connection is closed.
     Close,
 }
@@ -80,6 +83,7 @@ impl<R: 'static> Reply<R> {
                 Reply::Later { answer: answer.map(then).boxed(), holds, next }
             }
             Self::None => Reply::None,
+            Self::NoneLater(done) => Reply::NoneLater(done),
             Self::Close => Reply::Close,
         }
     }
@@ -142,6 +146,7 @@ pub(crate) fn serve<H: Handler>(
         Authorization::Part(add) => match handler.handle(ctx, request) {
             // There is no other way to report an error to a client that expects no response (acks=0).
             Reply::None => Reply::Close,
+            Reply::NoneLater(done) => Reply::NoneLater(done.map(|_| false).boxed()),
             reply => reply.map(add),
         },
     }

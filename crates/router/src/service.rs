@@ -10,7 +10,7 @@ use futures::FutureExt;
 use ottla_codec::{api, header};
 use ottla_config::Endpoint;
 use ottla_metrics::{Metrics, SoftwareCounts};
-use ottla_net::{ConnectionInfo, Frame, FrameService, Outcome, SendMeter, Work};
+use ottla_net::{ConnectionInfo, Frame, FrameService, Next, Outcome, SendMeter, Work};
 use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::{
     Principal,
@@ -210,6 +210,11 @@ impl Router {
                 Outcome::Later { answer: answer.boxed(), holds, next }
             }
             Reply::None => Outcome::Silent,
+            Reply::NoneLater(done) => {
+                // An empty frame sends nothing.
+                let answer = done.map(|stays_open| stays_open.then(Frame::default)).boxed();
+                Outcome::Later { answer, holds: None, next: Next::WhenAnswered }
+            }
             Reply::Close => Outcome::Close,
         })
     }

@@ -61,6 +61,8 @@ pub struct Services {
     pub image: Arc<ImageCell>,
     /// This broker's replicas.
     pub replicas: Arc<ReplicaManager>,
+    /// Checks records against their schemas.
+    pub schemas: Arc<dyn crate::SchemaChecks>,
     /// This broker's group coordinators.
     pub coordinators: Arc<Coordinators>,
     /// This broker's transaction coordinators.
@@ -352,7 +354,7 @@ fn own_config(s: &Services) -> OwnConfig {
 /// One line per API. Each line creates a handler, which declares request type and versions.
 fn lines() -> Vec<Line<Services>> {
     vec![
-        line(|s| produce::Produce::new(s.replicas.clone(), s.transactions.clone())),
+        line(|s| produce::Produce::new(s.replicas.clone(), s.transactions.clone(), s.schemas.clone())),
         line(|s| fetch::Fetch::new(s.replicas.clone(), &fetch_options(s))),
         line(list_offsets::ListOffsets::new),
         line(|s| metadata::Metadata {
@@ -490,7 +492,8 @@ fn lines() -> Vec<Line<Services>> {
             image: s.image.clone(),
         }),
         line(|s| {
-            let (image, clock) = (s.image.clone(), s.clock.clone());
+            let image = s.image.clone();
+            let clock = s.clock.clone();
             forwarded(s, |quorum| describe_quorum::DescribeQuorum { quorum, image, clock })
         }),
         line(|s| {

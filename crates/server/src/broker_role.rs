@@ -94,7 +94,7 @@ pub(crate) struct Serving {
     /// Runs during the controlled shutdown, because clients are still served.
     neighbours: Task,
     /// Runs during the controlled shutdown, too.
-    registry: Option<SchemaRegistry>,
+    registry: SchemaRegistry,
     _connections: Connections,
 }
 
@@ -161,6 +161,7 @@ impl BrokerRole {
         let controllers = Controllers::new(controller.clone(), &config, settings::internal_topics(&config));
         let controllers = Arc::new(controllers);
         controllers.create_topic_for(&coordinators.all.state_store);
+        let registry = schema_registry::start(node, &self.parts, controller, registry_port);
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -171,6 +172,7 @@ impl BrokerRole {
             seed: random()(),
             image: image.clone(),
             replicas: replicas.clone(),
+            schemas: schema_registry::checks(&registry),
             coordinators: coordinators.all.groups.clone(),
             transactions: coordinators.all.transactions.clone(),
             share_states: coordinators.all.share_states.clone(),
@@ -237,7 +239,6 @@ impl BrokerRole {
         let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
-        let registry = registry_port.map(|port| schema_registry::start(node, &self.parts, controller, port));
         Serving { role: self, listeners, services, neighbours, registry, _connections: connections }
     }
 

@@ -100,12 +100,18 @@ impl Source for BudgetMetrics {
         let budget = self.configs.borrow().memory.clone();
         let label = |part: MemoryPart| Labels::new(&[("part", &part.name())]);
         text.gauge("ottla_memory_budget_bytes", "Memory budget of the process").value(budget.total.bytes);
+        let mut parts: Vec<_> = budget.parts().collect();
+        // A broker without a registry has a copy of the schemas while it checks records.
+        let schemas = (MemoryPart::Schemas, budget.of(MemoryPart::Schemas));
+        if !parts.contains(&schemas) && self.metrics.memory.of(schemas.0.name()).is_some_and(|it| it > 0) {
+            parts.push(schemas);
+        }
         let mut limits = text.gauge("ottla_memory_limit_bytes", "Limit of a part of the memory budget");
-        for (part, bytes) in budget.parts() {
+        for &(part, bytes) in &parts {
             limits.sample(&label(part), bytes);
         }
         let mut used = text.gauge("ottla_memory_used_bytes", "Use of a part of the memory budget");
-        for (part, _) in budget.parts() {
+        for (part, _) in parts {
             if let Some(bytes) = self.metrics.memory.of(part.name()) {
                 used.sample(&label(part), bytes);
             }

@@ -1,10 +1,15 @@
 //! Connects the schema registry to the parts of this broker.
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, Result};
-use ottla_config::{BrokerConfig, SchemaRegistryConfig};
+use futures::future::BoxFuture;
+use ottla_config::{BrokerConfig, Creator, SchemaRegistryConfig, SchemaValidation};
 use ottla_membership::controller::ActiveController;
-use ottla_router::OttlaSchemas;
-use ottla_schemas_manager::{RegistryParts, SchemaRegistry};
+use ottla_records::validate::Inspector;
+use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
+use ottla_router::{OttlaSchemas, SchemaChecks};
+use ottla_schemas_manager::{RegistryParts, SchemaRegistry, Validator};
 use tokio::net::TcpListener;
 
 use crate::{broker_role::BrokerParts, node::NodeParts, open_files};
@@ -32,12 +37,12 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>> {
     listener.map(Some).with_context(|| format!("Cannot listen on ottla.schema.registry.address={address}"))
 }
 
-/// Starts the registry, and shows its metrics.
+/// Starts the registry, and shows its metrics. Without a listener, it only checks the batches of producers.
 pub(crate) fn start(
     node: &NodeParts,
     broker: &BrokerParts,
     controller: &ActiveController,
-    listener: TcpListener,
+    listener: Option<TcpListener>,
 ) -> SchemaRegistry {
     let config = &node.config;
     let here = OttlaSchemas {
@@ -64,8 +69,36 @@ pub(crate) fn start(
         clock: node.clock.clone(),
     };
     let registry = SchemaRegistry::start(parts, listener);
-    node.exporter.show(registry.metrics());
+    if config.schema_registry.is_on() {
+        node.exporter.show(registry.metrics());
+    }
+    node.exporter.show(registry.validator());
     registry
+}
+
+/// Returns the registry's checks for Produce. The router does not depend on the crates of the schemas.
+pub(crate) fn checks(registry: &SchemaRegistry) -> Arc<dyn SchemaChecks> {
+    Arc::new(Checks(registry.validator()))
+}
+
+struct Checks(Arc<Validator>);
+
+impl SchemaChecks for Checks {
+    fn check(
+        &self,
+        client: &Creator<'_>,
+        replica: &Replica,
+        rules: &SchemaValidation,
+        batch_bytes: usize,
+        waited: Option<&Result<(), String>>,
+        append: &dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal>,
+    ) -> Result<Appended, ProduceRefusal> {
+        self.0.check(client, replica, rules, batch_bytes, waited, append)
+    }
+
+    fn wait(&self, refuses: bool) -> BoxFuture<'static, Result<(), String>> {
+        self.0.wait(refuses)
+    }
 }
 
 #[cfg(test)]

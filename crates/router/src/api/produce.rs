@@ -21,7 +21,8 @@
 //!
 //! Before the first batch of a transaction, its coordinator has to confirm that the partition takes part
 //! ([`transaction`]). If the answer takes time, the batches are appended after the handler has returned. The
-//! connection's next request then waits for the response.
+//! connection's next request then waits for the response. The same holds for a schema that the broker does
+//! not know yet ([`schemas`]).
 
 use std::{
     collections::HashSet,
@@ -57,7 +58,11 @@ use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, millis};
 use parking_lot::Mutex;
 use tracing::debug;
 
-use self::transaction::{Joined, Joining, adds_partitions};
+pub use self::schemas::SchemaChecks;
+use self::{
+    schemas::Postponed,
+    transaction::{Joined, Joining, adds_partitions},
+};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     api::ottla_schemas::is_owned_by_registry,
@@ -68,6 +73,7 @@ use crate::{
 };
 
 mod protected;
+mod schemas;
 mod transaction;
 
 /// Size in bytes of a partition's records above which their append leaves the worker.
@@ -85,6 +91,7 @@ pub(crate) struct Produce {
 /// Appends the batches of requests.
 struct Appender {
     replicas: Arc<ReplicaManager>,
+    schemas: Arc<dyn SchemaChecks>,
     refused: Mutex<Refused>,
 }
 
@@ -92,24 +99,25 @@ struct Appender {
 struct Appending<'a> {
     handler: &'a Appender,
     ctx: &'a RequestContext,
+    /// The result of the wait for schemas. `None` before it.
+    waited: Option<Result<(), String>>,
+    written: Written,
+}
+
+/// A request whose batches are in the log, refused or postponed.
+struct Written {
     acks: i16,
     /// The partitions that a transaction writes to for the first time.
     joined: Joined,
-    frame: FrameRef,
+    /// `None` once all batches are appended.
+    frame: Option<FrameRef>,
     response: ProduceResponse,
     failed: bool,
     /// Pending acknowledgements.
     tickets: Vec<Ticket>,
     /// For each ticket, the positions of its topic and partition in the response.
     places: Vec<(usize, usize)>,
-}
-
-/// A request whose batches are in the log or refused.
-struct Written {
-    response: ProduceResponse,
-    failed: bool,
-    tickets: Vec<Ticket>,
-    places: Vec<(usize, usize)>,
+    postponed: Postponed,
     timeout: Duration,
     version: i16,
     listener: Arc<str>,
@@ -117,8 +125,23 @@ struct Written {
 
 impl Produce {
     #[must_use]
-    pub(crate) fn new(replicas: Arc<ReplicaManager>, transactions: Arc<Coordinators<Transactions>>) -> Self {
-        Self { appender: Arc::new(Appender { replicas, refused: Mutex::default() }), transactions }
+    pub(crate) fn new(
+        replicas: Arc<ReplicaManager>,
+        transactions: Arc<Coordinators<Transactions>>,
+        schemas: Arc<dyn SchemaChecks>,
+    ) -> Self {
+        Self { appender: Arc::new(Appender { replicas, schemas, refused: Mutex::default() }), transactions }
+    }
+
+    /// Returns the reply to a request with postponed batches.
+    fn reply_after_wait(&self, ctx: &RequestContext, written: Written) -> Reply<ProduceResponse> {
+        let appender = self.appender.clone();
+        let ctx = ctx.clone();
+        if written.acks == 0 {
+            return Reply::NoneLater(async move { !appender.resume(&ctx, written).await.failed }.boxed());
+        }
+        Reply::later(async move { appender.resume(&ctx, written).await.acknowledged(appender).await })
+            .before_next_request()
     }
 }
 
@@ -184,13 +207,16 @@ impl Handler for Produce {
                     let ctx = ctx.clone();
                     return Reply::later(async move {
                         let written = appender.append(&ctx, request, answer.await);
-                        written.acknowledged(appender).await
+                        appender.resume(&ctx, written).await.acknowledged(appender).await
                     })
                     .before_next_request();
                 }
             };
         }
         let mut written = self.appender.append(ctx, request, joined);
+        if !written.postponed.batches.is_empty() {
+            return self.reply_after_wait(ctx, written);
+        }
         if acks == 0 {
             return if written.failed { Reply::Close } else { Reply::None };
         }
@@ -206,33 +232,23 @@ impl Handler for Produce {
 impl Appender {
     /// Appends all batches of a request.
     fn append(&self, ctx: &RequestContext, request: ProduceRequest, joined: Joined) -> Written {
-        let mut appending = Appending {
-            handler: self,
-            ctx,
+        let written = Written {
             acks: request.acks,
             joined,
-            frame: FrameRef::new(ctx.frame_bytes),
-            response: ProduceResponse::default(),
+            frame: Some(FrameRef::new(ctx.frame_bytes)),
+            response: ProduceResponse::default().with_responses(Vec::with_capacity(request.topic_data.len())),
             failed: false,
             tickets: Vec::new(),
             places: Vec::new(),
-        };
-        appending.response.responses.reserve_exact(request.topic_data.len());
-        let slice = TimeSlice::begin();
-        slice.for_each(request.topic_data, |topic| appending.topic(topic, &slice));
-        let Appending { mut response, failed, tickets, places, .. } = appending;
-        if failed {
-            name_leaders(&mut response, &self.replicas.image(), ctx.api_version, &ctx.listener);
-        }
-        Written {
-            response,
-            failed,
-            tickets,
-            places,
+            postponed: Postponed::default(),
             timeout: millis(request.timeout_ms),
             version: ctx.api_version,
             listener: Arc::clone(&ctx.listener),
-        }
+        };
+        let mut appending = Appending { handler: self, ctx, waited: None, written };
+        let slice = TimeSlice::begin();
+        slice.for_each(request.topic_data, |topic| appending.topic(topic, &slice));
+        appending.finish()
     }
 }
 
@@ -261,33 +277,63 @@ impl Appending<'_> {
         let hosted = TopicRef::new(uses_ids(self.ctx.api_version), id, &name).hosted(replicas);
         let mut partitions = Vec::with_capacity(partition_data.len());
         slice.for_each(last_of_each(partition_data), |partition| {
-            let index = partition.index;
-            let is_long = partition.records.as_ref().is_some_and(|records| records.len() > LONG_APPEND);
-            let append = || self.partition(hosted.as_deref(), (id, &name), &partition);
-            partitions.push(match block_in_place_if(is_long, append) {
-                Ok(appended) => {
-                    if appended.ticket.ready() != Some(ErrorCode::NONE) {
-                        self.places.push((self.response.responses.len(), partitions.len()));
-                        self.tickets.push(appended.ticket);
-                    }
-                    PartitionProduceResponse::default()
-                        .with_index(index)
-                        .with_base_offset(appended.base_offset)
-                        .with_log_append_time_ms(appended.log_append_time)
-                        .with_log_start_offset(appended.log_start)
-                }
-                Err(refusal) => {
-                    self.failed = true;
-                    refusal_response(index, refusal)
-                }
-            });
+            let place = (self.written.response.responses.len(), partitions.len());
+            partitions.push(self.respond(hosted.as_deref(), (id, &name), partition, place));
         });
-        self.response.responses.push(
+        self.written.response.responses.push(
             TopicProduceResponse::default()
                 .with_name(name)
                 .with_topic_id(topic_id)
                 .with_partition_responses(partitions),
         );
+    }
+
+    /// Appends or postpones a batch, and returns its part of the response, which belongs at `place`.
+    fn respond(
+        &mut self,
+        hosted: Option<&HostedTopic>,
+        topic: (TopicId, &TopicName),
+        partition: PartitionProduceData,
+        place: (usize, usize),
+    ) -> PartitionProduceResponse {
+        let index = partition.index;
+        let is_long = partition.records.as_ref().is_some_and(|records| records.len() > LONG_APPEND);
+        match block_in_place_if(is_long, || self.partition(hosted, topic, &partition)) {
+            Ok(appended) => {
+                if appended.ticket.ready() != Some(ErrorCode::NONE) {
+                    self.written.places.push(place);
+                    self.written.tickets.push(appended.ticket);
+                }
+                PartitionProduceResponse::default()
+                    .with_index(index)
+                    .with_base_offset(appended.base_offset)
+                    .with_log_append_time_ms(appended.log_append_time)
+                    .with_log_start_offset(appended.log_start)
+            }
+            Err(refusal) if refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED => {
+                let rules = hosted.and_then(|hosted| hosted.partition(index)?.schema_validation());
+                self.written.postponed.refuses |= rules.is_some_and(|rules| rules.refuses);
+                self.written.postponed.batches.push((place, partition));
+                failed(index, refusal.code)
+            }
+            Err(refusal) => {
+                self.written.failed = true;
+                refusal_response(index, refusal)
+            }
+        }
+    }
+
+    fn finish(self) -> Written {
+        let Self { handler, ctx, mut written, .. } = self;
+        if written.failed {
+            name_leaders(&mut written.response, &handler.replicas.image(), ctx.api_version, &ctx.listener);
+        }
+        if written.postponed.batches.is_empty() {
+            // The tail cache counts the frame while a pin exists.
+            written.frame = None;
+            written.joined = Joined::default();
+        }
+        written
     }
 
     /// Appends a batch. If this fails, the client may get the error of an earlier refused batch.
@@ -301,7 +347,7 @@ impl Appending<'_> {
         partition: &PartitionProduceData,
     ) -> Result<Appended, ProduceRefusal> {
         // Producers without acks=all accept lost batches, so a gap does not matter.
-        let origin = if self.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
+        let origin = if self.written.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
         let refusal = match self.append(hosted, topic, partition, origin) {
             Ok(appended) => return Ok(appended),
             Err(refusal) => self.explain(refusal, topic, partition),
@@ -312,7 +358,8 @@ impl Appending<'_> {
         // Each transaction of a new client has its own epoch, which begins with sequence 0 (KIP-890). So a
         // batch is missing.
         let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
-        let begins_transaction = replica.is_some_and(|replica| self.joined.contains_key(replica.name()));
+        let begins_transaction =
+            replica.is_some_and(|replica| self.written.joined.contains_key(replica.name()));
         if begins_transaction && adds_partitions(self.ctx.api_version) {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
@@ -372,7 +419,7 @@ impl Appending<'_> {
             debug!("{}: refused a batch: {}", replica.name(), refusal.message);
             ProduceRefusal::code(refusal.code)
         })?;
-        if !matches!(self.acks, -1..=1) {
+        if !matches!(self.written.acks, -1..=1) {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
         }
         protected::check(self.ctx, &replica.name().topic).map_err(ProduceRefusal::code)?;
@@ -383,26 +430,24 @@ impl Appending<'_> {
                 ..ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION)
             });
         }
-        if let Some(Err(error)) = self.joined.get(replica.name()) {
+        if let Some(Err(error)) = self.written.joined.get(replica.name()) {
             return Err(transaction::refusal(*error, self.ctx.api_version));
         }
         let options = AppendOptions {
-            acks: self.acks,
+            acks: self.written.acks,
             origin,
             version: self.ctx.api_version,
-            frame: Some(&self.frame),
+            frame: self.written.frame.as_ref(),
             leader_epoch: None,
         };
-        self.handler.replicas.append_for(Some(&self.ctx.creator()), replica, records, &options).map_err(
-            |refusal| {
-                // A partition can need a verification that it did not need when the request came, as after an
-                // election. The producer has made no mistake then, and its retry is verified.
-                let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
-                    && is_transactional(records)
-                    && !self.joined.contains_key(replica.name());
-                if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
-            },
-        )
+        self.append_checked(replica, records, &options).map_err(|refusal| {
+            // A partition can need a verification that it did not need when the request came, as after an
+            // election. The producer has made no mistake then, and its retry is verified.
+            let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
+                && is_transactional(records)
+                && !self.written.joined.contains_key(replica.name());
+            if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
+        })
     }
 }
 

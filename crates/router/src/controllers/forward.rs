@@ -195,7 +195,9 @@ impl Question for FromClient {
         match self.request.serve_here(&self.ctx) {
             Some(Reply::Now(answer)) => ready(answer).boxed(),
             Some(Reply::Later { answer, .. }) => answer,
-            Some(Reply::None | Reply::Close) => ready(Err(ErrorCode::UNKNOWN_SERVER_ERROR)).boxed(),
+            Some(Reply::None | Reply::NoneLater(_) | Reply::Close) => {
+                ready(Err(ErrorCode::UNKNOWN_SERVER_ERROR)).boxed()
+            }
             None => ready(Err(ErrorCode::NOT_CONTROLLER)).boxed(),
         }
     }

@@ -14,6 +14,7 @@ mod notes;
 mod requests;
 mod rights;
 mod topic;
+mod validation;
 mod write;
 
 use std::sync::Arc;
@@ -38,7 +39,10 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use crate::{catch_up::Rounds, counts::Counts, follow::LoadedCopy, http::BodyMemory, link::Link};
+pub use crate::validation::Validator;
+use crate::{
+    catch_up::Rounds, counts::Counts, follow::LoadedCopy, http::BodyMemory, link::Link, validation::Checks,
+};
 
 const TOPIC: &str = SchemaRegistryConfig::TOPIC;
 
@@ -91,6 +95,7 @@ struct Service {
     readers: Arc<Semaphore>,
     bodies: BodyMemory,
     counts: Counts,
+    checks: Checks,
     /// Limits the warnings that clients can cause.
     warnings: WarningLimit<100, 60_000>,
 }
@@ -98,7 +103,7 @@ struct Service {
 /// A running registry. Dropping it closes the port, and ends its tasks.
 pub struct SchemaRegistry {
     service: Arc<Service>,
-    _tasks: [Task; 5],
+    _tasks: Vec<Task>,
 }
 
 /// Returns the registry's rules for logins and TLS.
@@ -109,8 +114,9 @@ pub fn site(config: &BrokerConfig) -> Site {
 
 impl SchemaRegistry {
     /// Starts to load the topic, and to serve `listener`. Requests wait for the end of the load.
-    pub fn start(parts: RegistryParts, listener: TcpListener) -> Self {
-        report_start(&parts, &listener);
+    ///
+    /// Without a listener, it only serves the [`Validator`], and loads the topic when that needs it.
+    pub fn start(parts: RegistryParts, listener: Option<TcpListener>) -> Self {
         let eighth = parts.replicas.config().memory.of(MemoryPart::Schemas) / 8;
         let service = Arc::new(Service {
             settings: Settings {
@@ -127,13 +133,18 @@ impl SchemaRegistry {
             readers: Semaphore::new(THREADS).into(),
             bodies: BodyMemory::new(2 * eighth),
             counts: Counts::default(),
+            checks: Checks::default(),
             warnings: WarningLimit::default(),
             parts,
         });
         let RegistryParts { replicas, tls, max_connections, .. } = &service.parts;
         replicas.metrics().memory.add(MemoryPart::Schemas.name(), &service, Service::used_bytes);
+        let checks = Task::start("schema-checks", service.clone().support_checks(listener.is_some()));
+        let Some(listener) = listener else { return Self { service, _tasks: vec![checks] } };
+        report_start(&service.parts, &listener);
         let routes = http::routes(service.clone());
-        let tasks = [
+        let tasks = vec![
+            checks,
             Task::start("schemas-topic", service.clone().watch_topic()),
             Task::start("schemas-follow", service.clone().follow()),
             Task::start("schemas-catch-up", service.clone().run_rounds()),
@@ -141,6 +152,11 @@ impl SchemaRegistry {
             ottla_http::start_api("schemas-http", listener, tls.clone(), routes, *max_connections),
         ];
         Self { service, _tasks: tasks }
+    }
+
+    /// Returns the checks of producers' batches.
+    pub fn validator(&self) -> Arc<Validator> {
+        Arc::new(Validator(self.service.clone()))
     }
 
     /// Returns the registry's metrics.

@@ -58,6 +58,13 @@ impl Link {
         let place = watch::Sender::new(Place::of(&parts.image.get()));
         Self { place, reads: client(), ends: client(), writes: client() }
     }
+
+    /// Closes the connections to the leader. Otherwise, the next read would wait behind an abandoned one.
+    pub(crate) async fn close(&self) {
+        let leader = self.place.borrow().leader;
+        self.reads.disconnect(To::Broker(leader)).await;
+        self.ends.disconnect(To::Broker(leader)).await;
+    }
 }
 
 impl Service {

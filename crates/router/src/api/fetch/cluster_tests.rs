@@ -27,8 +27,10 @@ use ottla_coordinator_manager::{
 };
 use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
 use ottla_net::{Part, peer::PeerOptions};
-use ottla_records::BatchBuilder;
-use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
+use ottla_records::{BatchBuilder, validate::Inspector};
+use ottla_replica_manager::{
+    AppendOptions, Appended, Origin, ProduceRefusal, Replica, ReplicaManager, ReplicaOptions,
+};
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_types::{Clock, ErrorCode, Millis, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicId};
 use uuid::Uuid;
@@ -86,7 +88,28 @@ impl Node {
         let log = Arc::new(log);
         let clock = Arc::new(Stopped);
         let transactions = Coordinators::start(1, 50, parts, log, clock, Box::new(|| 0), runtime);
-        Produce::new(self.replicas.clone(), transactions)
+        Produce::new(self.replicas.clone(), transactions, Arc::new(NoSchemas))
+    }
+}
+
+/// The checks of a broker whose topics have no rules for schemas.
+struct NoSchemas;
+
+impl crate::SchemaChecks for NoSchemas {
+    fn check(
+        &self,
+        _: &ottla_config::Creator<'_>,
+        _: &Replica,
+        _: &ottla_config::SchemaValidation,
+        _: usize,
+        _: Option<&Result<(), String>>,
+        _: &dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal>,
+    ) -> Result<Appended, ProduceRefusal> {
+        panic!("a topic without rules is checked")
+    }
+
+    fn wait(&self, _: bool) -> futures::future::BoxFuture<'static, Result<(), String>> {
+        panic!("a topic without rules waits for schemas")
     }
 }
 

@@ -38,7 +38,7 @@ impl Restored {
             let mut outcomes = match reply {
                 Reply::Now(outcomes) => outcomes,
                 Reply::Later { answer, .. } => answer.await,
-                Reply::None | Reply::Close => Vec::new(),
+                Reply::None | Reply::NoneLater(_) | Reply::Close => Vec::new(),
             };
             let mut partitions = BTreeSet::new();
             for answer in outcomes.iter_mut().flatten() {

@@ -36,6 +36,12 @@ impl Target {
         if !config.takes_dead_letters {
             return Err(format!("the topic does not allow them. Set {ENABLE}=true on the topic"));
         }
+        // Dead letters often are the very records that fit no schema.
+        if config.schema_validation.as_ref().is_some_and(|rules| rules.refuses) {
+            return Err("the topic refuses records without a valid schema. Set \
+                        ottla.schema.validation.mode=count on the topic"
+                .to_owned());
+        }
         let partition = source.checked_rem(topic.partition_count()).unwrap_or(0);
         let leader = topic.partition(partition).map_or(NO_LEADER, |state| state.leader);
         if leader == NO_LEADER {

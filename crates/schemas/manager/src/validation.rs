@@ -1,0 +1,214 @@
+//! Checks the batches of producers against this node's copy (ADR 0077).
+//!
+//! A broker without a registry has a copy only from the first checked batch on, and while a topic needs it.
+
+mod topics;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use ottla_config::{Creator, SchemaValidation};
+use ottla_metrics::Counter;
+use ottla_records::validate::Inspector;
+use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
+use ottla_schemas_core::{Freshness, Validation};
+use ottla_types::{ErrorCode, TopicId, WarnEachMinute};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{info, warn};
+
+use self::topics::Topics;
+use crate::{Service, TOPIC, link::Place};
+
+/// Longest wait of a batch for the copy. Then the batch gets a retriable error.
+const LONG_WAIT: Duration = Duration::from_secs(4);
+/// Longest wait of a batch whose topic only counts. Then its records count as unchecked.
+const SHORT_WAIT: Duration = Duration::from_millis(500);
+/// Shortest time between two attempts of batches to catch up. Batches in between share the next attempt.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
+/// Time between two searches for topics that are no longer checked.
+const SWEEP_PAUSE: Duration = Duration::from_secs(2);
+
+/// Appends a batch, and shows its records to an inspector.
+type Append<'a> = dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal> + 'a;
+
+/// The state of validation on this broker.
+#[derive(Default)]
+pub(crate) struct Checks {
+    topics: Topics,
+    /// The time of the next or last attempt to catch up.
+    attempt: Mutex<Option<Instant>>,
+    /// True if the last wait has failed.
+    is_failing: AtomicBool,
+    failed_waits: Counter,
+    trouble: WarnEachMinute,
+}
+
+/// Checks batches against schemas. It also is the source of the metrics about them.
+pub struct Validator(pub(crate) Arc<Service>);
+
+impl Validator {
+    /// Calls `append` with the checks of the replica's topic. `waited` is the result of [`wait`](Self::wait).
+    ///
+    /// # Errors
+    /// The refusal of `append`. After OPERATION_NOT_ATTEMPTED, the caller waits once, and calls again.
+    pub fn check(
+        &self,
+        client: &Creator<'_>,
+        replica: &Replica,
+        rules: &SchemaValidation,
+        batch_bytes: usize,
+        waited: Option<&Result<(), String>>,
+        append: &Append<'_>,
+    ) -> Result<Appended, ProduceRefusal> {
+        let Service { checks, parts, copy, .. } = &*self.0;
+        let topic = checks.topics.get(replica);
+        let freshness = match waited {
+            Some(Ok(())) => Freshness::Current,
+            Some(Err(_)) => Freshness::Unknown,
+            None if rules.refuses || topic.may_wait(parts.clock.ticks()) => Freshness::MayLag,
+            None if checks.is_failing.load(Ordering::Relaxed) => Freshness::Unknown,
+            None => Freshness::Current,
+        };
+        let registry = copy.borrow().as_ref().map(|copy| copy.registry.clone());
+        let name = &replica.name().topic;
+        let mut validation = Validation::new(registry.as_deref(), freshness, name, rules, batch_bytes);
+        let mut result = append(&mut validation);
+        if let Some(findings) = validation.findings() {
+            topic.count(findings);
+            if let Some((_, first)) = findings.listed.first()
+                && topic.warning.warns(parts.clock.ticks())
+            {
+                let effect = if rules.refuses { "refused" } else { "accepted" };
+                warn!("The topic {name} has {effect} a batch with invalid records from {client}. {first}");
+            }
+        } else if let Err(refusal) = &mut result {
+            match (refusal.code, waited) {
+                (ErrorCode::OPERATION_NOT_ATTEMPTED, _) => topic.waits(parts.clock.ticks()),
+                (ErrorCode::NOT_ENOUGH_REPLICAS, Some(Err(reason))) => {
+                    refusal.message = Some(format!("The broker cannot check the records' schemas. {reason}"));
+                }
+                _ => {}
+            }
+        }
+        result
+    }
+
+    /// Waits until the copy has all schemas that were registered before. Waits longer if a topic `refuses`.
+    ///
+    /// # Errors
+    /// The reason why the copy may lack schemas, with the remedy.
+    pub fn wait(&self, refuses: bool) -> BoxFuture<'static, Result<(), String>> {
+        let service = self.0.clone();
+        async move {
+            let limit = if refuses { LONG_WAIT } else { SHORT_WAIT };
+            let result = timeout(limit, service.catch_up_in_turn()).await.unwrap_or_else(|_| {
+                Err(format!("It has not read {TOPIC} in time. Check the leader of that topic"))
+            });
+            let checks = &service.checks;
+            checks.is_failing.store(result.is_err(), Ordering::Relaxed);
+            if let Err(reason) = &result {
+                checks.failed_waits.add(1);
+                if checks.trouble.warns(service.parts.clock.ticks()) {
+                    warn!("This broker cannot check records against new schemas. {reason}");
+                }
+            }
+            result
+        }
+        .boxed()
+    }
+}
+
+impl Service {
+    async fn catch_up_in_turn(&self) -> Result<(), String> {
+        if Place::of(&self.parts.image.get()).topic == TopicId::ZERO {
+            return Err(format!(
+                "The topic {TOPIC} is missing. Set ottla.schema.registry.address on a broker"
+            ));
+        }
+        let now = Instant::now();
+        let turn = {
+            let mut attempt = self.checks.attempt.lock();
+            let turn = next_attempt(*attempt, now);
+            *attempt.insert(turn)
+        };
+        if turn > now {
+            sleep_until(turn).await;
+        }
+        self.catch_up().await.map(drop)
+    }
+
+    /// Forgets topics that are no longer checked. Unless the node `has_copy`, also keeps a copy meanwhile.
+    pub(crate) async fn support_checks(self: Arc<Self>, has_copy: bool) {
+        loop {
+            self.checks.topics.first_added().await;
+            if has_copy {
+                self.sweep().await;
+                continue;
+            }
+            info!("This broker reads {TOPIC}, because it checks the records of a topic");
+            // In one task, no part can publish a copy after the end.
+            tokio::select! {
+                biased;
+                () = self.watch_place() => {}
+                () = self.clone().follow().boxed() => {}
+                () = self.clone().run_rounds().boxed() => {}
+                () = self.sweep() => {}
+            }
+            self.link.close().await;
+            let copy = self.copy.send_replace(None);
+            ottla_service::block_in_place(|| drop(copy));
+            info!("This broker has dropped its copy of {TOPIC}, because it checks no topic");
+        }
+    }
+
+    /// Ends when no checked topic is left.
+    async fn sweep(&self) {
+        while self.checks.topics.retain_checked(&self.parts.replicas) {
+            sleep(SWEEP_PAUSE).await;
+        }
+    }
+
+    /// Publishes the topic's place, but does not create the topic. Never returns.
+    async fn watch_place(&self) {
+        let mut images = self.parts.image.watch();
+        loop {
+            let place = Place::of(&self.parts.image.get());
+            self.link.place.send_if_modified(|known| std::mem::replace(known, place) != place);
+            images.changed().await;
+        }
+    }
+}
+
+/// Returns the time at which a batch may catch up, if the last batch has got the time `last`.
+fn next_attempt(last: Option<Instant>, now: Instant) -> Instant {
+    match last {
+        Some(last) if last > now => last,
+        Some(last) => now.max(last + ATTEMPT_PAUSE),
+        None => now,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_attempts_when_batches_come_in_a_flood() {
+        let start = Instant::now();
+        let mut last = None;
+        let turn = |ms| {
+            let turn = next_attempt(last, start + Duration::from_millis(ms));
+            last = Some(turn);
+            turn - start
+        };
+        let turns = [0, 1, 2, 9, 11, 12, 50].map(turn);
+        assert_eq!(turns.map(|turn| turn.as_millis()), [0, 10, 10, 10, 20, 20, 50]);
+    }
+}

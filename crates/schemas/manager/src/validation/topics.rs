@@ -1,0 +1,122 @@
+//! The topics whose batches this broker checks, and their metrics.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use ottla_metrics::{Counter, Labels, Source, Text};
+use ottla_replica_manager::{Replica, ReplicaManager};
+use ottla_schemas_core::{Findings, Reason};
+use ottla_types::{Millis, TopicId, WarnEachMinute};
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+use super::Validator;
+
+/// Milliseconds after a wait in which a topic that only counts does not wait again. It trusts the copy.
+const WAIT_PAUSE_MS: i64 = 5000;
+
+/// The checked topics. Each has a replica on this broker, or had one a moment ago.
+#[derive(Default)]
+pub(super) struct Topics {
+    all: RwLock<BTreeMap<TopicId, Arc<Topic>>>,
+    added: Notify,
+}
+
+#[derive(Default)]
+pub(super) struct Topic {
+    name: Arc<str>,
+    checked: Counter,
+    unchecked: Counter,
+    invalid: [Counter; Reason::NAMES.len()],
+    /// Monotonic milliseconds from which the topic may wait again.
+    next_wait: AtomicI64,
+    pub(super) warning: WarnEachMinute,
+}
+
+impl Topics {
+    /// Returns the topic of a replica. Adds it if it is new.
+    pub(super) fn get(&self, replica: &Replica) -> Arc<Topic> {
+        let id = replica.id().topic;
+        if let Some(topic) = self.all.read().get(&id) {
+            return topic.clone();
+        }
+        let mut all = self.all.write();
+        if all.is_empty() {
+            self.added.notify_one();
+        }
+        let new = || Arc::new(Topic { name: replica.name().topic.clone(), ..Topic::default() });
+        all.entry(id).or_insert_with(new).clone()
+    }
+
+    /// Waits until a topic is added to the empty table.
+    pub(super) async fn first_added(&self) {
+        self.added.notified().await;
+    }
+
+    /// Removes the topics that have no checks or no replica here. True if others are left.
+    pub(super) fn retain_checked(&self, replicas: &ReplicaManager) -> bool {
+        let is_checked = |id: TopicId, topic: &Topic| {
+            let hosted = replicas.topic(&topic.name).filter(|hosted| hosted.id == id);
+            hosted.is_some_and(|it| it.replicas().next().is_some_and(|it| it.schema_validation().is_some()))
+        };
+        let all = self.all.read();
+        let gone: Vec<_> =
+            all.iter().filter(|(id, topic)| !is_checked(**id, topic)).map(|it| *it.0).collect();
+        drop(all);
+        let mut all = self.all.write();
+        for id in gone {
+            all.remove(&id);
+        }
+        !all.is_empty()
+    }
+}
+
+impl Topic {
+    /// True if a batch may wait for the copy, although the topic only counts.
+    pub(super) fn may_wait(&self, now: Millis) -> bool {
+        now.0 >= self.next_wait.load(Ordering::Relaxed)
+    }
+
+    /// Notes that a batch waits for the copy.
+    pub(super) fn waits(&self, now: Millis) {
+        self.next_wait.store(now.plus(WAIT_PAUSE_MS).0, Ordering::Relaxed);
+    }
+
+    pub(super) fn count(&self, findings: &Findings) {
+        let checked = findings.valid + findings.invalid.iter().sum::<usize>();
+        let totals = [(&self.checked, checked), (&self.unchecked, findings.unchecked)];
+        for (counter, count) in totals.into_iter().chain(self.invalid.iter().zip(findings.invalid)) {
+            if count > 0 {
+                counter.add(count as u64);
+            }
+        }
+    }
+}
+
+impl Source for Validator {
+    fn write(&self, text: &mut Text) {
+        let checks = &self.0.checks;
+        text.counter("ottla_schema_validation_failed_waits_total", "Requests that could not get new schemas")
+            .value(checks.failed_waits.get());
+        // A topic that was created anew has two entries for a moment.
+        let topics: BTreeMap<_, _> =
+            checks.topics.all.read().values().map(|topic| (topic.name.clone(), topic.clone())).collect();
+        let label = |topic: &Topic| Labels::new(&[("topic", &topic.name)]);
+        let mut checked = text.counter("ottla_schema_validation_checked_records_total", "Checked records");
+        topics.values().for_each(|topic| checked.sample(&label(topic), topic.checked.get()));
+        let mut unchecked =
+            text.counter("ottla_schema_validation_unchecked_records_total", "Records without a verdict");
+        topics.values().for_each(|topic| unchecked.sample(&label(topic), topic.unchecked.get()));
+        let mut invalid = text.counter("ottla_schema_validation_invalid_records_total", "Invalid records");
+        for topic in topics.values() {
+            for (reason, count) in Reason::NAMES.iter().zip(&topic.invalid) {
+                invalid.sample(&label(topic).with("reason", reason), count.get());
+            }
+        }
+    }
+}
