@@ -5,11 +5,12 @@ from functools import cache
 from operator import attrgetter
 from pathlib import Path
 
-from harness.costs import state
+from harness.costs import checked, state
 from harness.costs.measure import ENVIRONMENT, WORKER_MS, Cost, Meter
 from harness.costs.shapes import SIZE, Shape, served, shapes
 from harness.costs.special import envelope
 from harness.costs.state import ALLOWED, BROKER, CONTROLLER, DENIED, Client
+from harness.wire.connection import Connection
 from harness.wire.schema import messages
 
 #: APIs that destroy state, or add much of it. They run last, and none needs what an earlier one destroys.
@@ -49,7 +50,11 @@ def run(directory: Path, chosen: list[str] | None = None, memory: int = 2_000_00
         apis = served_by(broker)
         if unknown := set(chosen or []) - set(apis):
             raise SystemExit(f"The broker does not serve {', '.join(sorted(unknown))}")
-        meter = Meter(broker, state.fill(broker))
+        known = state.fill(broker)
+        with Connection(broker) as connection:
+            checked.create(connection)
+        known.has_schemas = True
+        meter = Meter(broker, known)
         for api in sorted(chosen or apis, key=_order):
             yield _of_api(meter, api, apis[api])
         meter.close()

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
+from harness.costs.checked import ROWS, checked
 from harness.costs.special import special
 from harness.costs.values import FOR_REAL, NO_MEMBER, VARIANTS, Known, Usual, empty, existing
 from harness.wire.connection import Connection, Request
@@ -41,6 +42,8 @@ class Shape(NamedTuple):
     request: Request
     #: The limit with which it was built, in bytes.
     size: int = SIZE
+    #: The name of its row in the table, if that is not the API.
+    row: str = ""
 
 
 def served(connection: Connection) -> dict[str, range]:
@@ -60,6 +63,8 @@ def shapes(api: str, versions: range, known: Known, size: int = SIZE) -> list[Sh
     built = [*_from_schema(api, versions, known, size)]
     for text, request in special(api, known, size):
         built.append(Shape(f"v{request.version}: {text}", request._replace(body=request.encoded()), size))
+    for topic, text, request in checked(size) if api == "Produce" and known.has_schemas else ():
+        built.append(Shape(f"v{request.version}: {text}", request._replace(body=request.encoded()), size, ROWS[topic]))
     # Requests that change or name everything come last, because they may leave no work for the others.
     return sorted(built, key=lambda shape: (shape.text.endswith(_REAL), shape.text.endswith("existing")))
 

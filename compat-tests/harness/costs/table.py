@@ -13,7 +13,7 @@ def row(costs: list[Cost]) -> str:
     marked = lambda text, value, limit: f"**{text}**" if value > limit else text
     worker, memory, log = highest("worker_ms"), highest("memory"), highest("log")
     cells = (
-        worst.shape.request.api,
+        _name(worst),
         marked(f"{worker:.0f}", worker, WORKER_MS),
         f"{highest('cpu_ms'):.0f}",
         marked(f"{memory / 1e6:.0f}", memory, MEMORY),
@@ -21,6 +21,10 @@ def row(costs: list[Cost]) -> str:
         describe(worst),
     )
     return f"| {' | '.join(cells)} |"
+
+
+def _name(cost: Cost) -> str:
+    return cost.shape.row or cost.shape.request.api
 
 
 def describe(cost: Cost) -> str:
@@ -31,5 +35,5 @@ def describe(cost: Cost) -> str:
 
 def by_api(costs: list[Cost]) -> str:
     """Returns a table with one row for each API."""
-    apis = sorted({cost.shape.request.api for cost in costs})
-    return "\n".join([HEAD, *(row([cost for cost in costs if cost.shape.request.api == api]) for api in apis)])
+    apis = sorted({_name(cost) for cost in costs})
+    return "\n".join([HEAD, *(row([cost for cost in costs if _name(cost) == api]) for api in apis)])

@@ -36,6 +36,8 @@ class Known:
     chosen: dict = field(default_factory=dict)
     #: The epoch of the member of the group QUERIED.
     queried_epoch: int = 0
+    #: True if the topics of `checked.py` exist.
+    has_schemas: bool = False
 
 
 #: Values by the name of a field. Nothing waits, and no node or feature changes.

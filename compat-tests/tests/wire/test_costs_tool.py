@@ -2,6 +2,7 @@
 
 import pytest
 
+from harness.costs import checked
 from harness.costs.shapes import served, shapes
 from harness.costs.special import envelope, special
 from harness.costs.values import RECOMPRESSED, Known
@@ -21,7 +22,7 @@ def test_builds_valid_requests_for_each_served_api(broker):
         apis = served(controller) | served(connection)
     decoded = {api: [] for api in apis}
     for api, versions in apis.items():
-        for text, request, _ in shapes(api, versions, known, SIZE):
+        for text, request, *_ in shapes(api, versions, known, SIZE):
             assert len(request.body) <= SIZE, (api, text)
             decoded[api].append(messages(api)[0].decode(request.version, Reader(request.body)))
     assert all(decoded.values())
@@ -41,6 +42,18 @@ def test_builds_bombs_that_the_broker_stores(broker, topic):
             if "large window" not in text:  # a limit of the broker may refuse these
                 [written] = connection.ask(*request)["Responses"]
                 assert {partition["ErrorCode"] for partition in written["PartitionResponses"]} == {0}, text
+
+
+@pytest.mark.long
+def test_builds_batches_that_reach_the_checks_of_schemas(new_broker):
+    with Connection(new_broker().start()) as connection:
+        checked.create(connection)
+        for _, text, request in checked.checked(SIZE):
+            [written] = connection.ask(*request)["Responses"][0]["PartitionResponses"]
+            assert len(request.encoded()) <= SIZE, text
+            assert (written["ErrorCode"], bool(written["RecordErrors"])) == (
+                (87, True) if "invalid" in text else (0, False)
+            )
 
 
 def test_builds_an_envelope_that_the_controller_opens(broker):
