@@ -27,7 +27,7 @@ from harness.wire.groups import Client
 from harness.wire.relay import Relay
 from harness.wire.share import ShareGroup
 
-pytest_plugins = ["harness.progress"]
+pytest_plugins = ["harness.orphans", "harness.progress"]
 
 _brokers: list[Broker] = []
 _names = itertools.count(1)
