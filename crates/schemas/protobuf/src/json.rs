@@ -71,11 +71,39 @@ pub(crate) fn encode(types: &Types, pool: &Pool, message: usize, json: &str) -> 
     match DynamicMessage::deserialize(pool.messages[message].clone(), &mut deserializer) {
         Ok(value) => Ok(value.encode_to_vec()),
         Err(error) => {
+            let path = path_at(&json, error.column());
+            let place = if path.is_empty() { path } else { format!(" at the field `{path:.200}`") };
             let error = error.to_string();
             let error = error.rsplit_once(" at line ").map_or(&*error, |(reason, _)| reason);
-            refuse!("The JSON does not fit the message {}: {error:.200}.", types.messages[message].name)
+            refuse!(
+                "The JSON does not fit the message {}{place}: {error:.200}.",
+                types.messages[message].name
+            )
         }
     }
+}
+
+/// Returns the keys that lead to the byte `end` of JSON without white space. The library tells no key.
+fn path_at(json: &str, end: usize) -> String {
+    let mut keys = Vec::new();
+    let mut string_start = None;
+    let mut bytes = json.bytes().enumerate().take(end);
+    while let Some((at, byte)) = bytes.next() {
+        match (byte, string_start) {
+            (b'\\', Some(_)) => _ = bytes.next(),
+            (b'"', None) => string_start = Some(at + 1),
+            (b'"', Some(start)) => {
+                if let (Some(key), true) = (keys.last_mut(), json[at + 1..].starts_with(':')) {
+                    *key = Some(&json[start..at]);
+                }
+                string_start = None;
+            }
+            (b'{', None) => keys.push(None),
+            (b'}', None) => _ = keys.pop(),
+            _ => {}
+        }
+    }
+    keys.into_iter().flatten().collect::<Vec<_>>().join(".")
 }
 
 /// Returns the names of the repeated fields whose items can be `null`.

@@ -113,7 +113,9 @@ fn refuses_json_when_it_does_not_fit() {
     for (json, expected) in [
         ("{} x", "no valid JSON"),
         (r#"{"other":1}"#, "unrecognized field name 'other'"),
-        (r#"{"zero":"x"}"#, "does not fit the message M"),
+        (r#"{"zero":"x"}"#, "does not fit the message M at the field `zero`"),
+        (r#"{"zero":{"a":1}}"#, "at the field `zero`:"),
+        (r#"{"zero":1.5}"#, "at the field `zero`:"),
         (r#"{"values":null}"#, "The list values cannot be null"),
         (&format!(r#"{{"list":[{}{{}}]}}"#, "{},".repeat(100_000)), "too large"),
     ] {
