@@ -1,6 +1,8 @@
 //! The typed configuration of the console.
 
-use crate::{fields::fields, reader::Reader, rule::Rule};
+use crate::{
+    KeyStoreConfig, Location, Secret, TlsConfig, WebAddress, fields::fields, reader::Reader, rule::Rule,
+};
 
 fields! {
     /// `ottla.console.*`.
@@ -18,7 +20,20 @@ fields! {
         };
         /// `ottla.console.path.prefix`: empty, or a path without a slash at its end.
         path_prefix: String = { path_prefix(from) };
+        /// `ottla.console.schema.registry.*`. `None` if the console uses this node's registry, or none.
+        outside_registry: Option<OutsideRegistry> = { outside_registry(from) };
     }
+}
+
+/// A schema registry that the console reaches by HTTP.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OutsideRegistry {
+    /// The start of all URLs. Its path has no query, and no slash at its end.
+    pub address: WebAddress,
+    /// The login, as `user:password`.
+    pub login: Option<Secret>,
+    /// The settings for `https`.
+    pub tls: TlsConfig,
 }
 
 impl ConsoleConfig {
@@ -44,4 +59,33 @@ fn path_prefix(from: &mut Reader<'_>) -> String {
         from.rules.push(Rule::new(KEY, format!("{text:?} is not a plain absolute path"), remedy));
     }
     prefix.to_owned()
+}
+
+fn outside_registry(from: &mut Reader<'_>) -> Option<OutsideRegistry> {
+    const URL: &str = "ottla.console.schema.registry.url";
+    const LOGIN: &str = "ottla.console.schema.registry.user.info";
+    let text = |key| from.layers.fixed.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
+    let url = text(URL)?;
+    let login = text(LOGIN).map(Secret);
+    let location = text("ottla.console.schema.registry.ca.location");
+    if login.as_ref().is_some_and(|login| !login.0.contains(':')) {
+        from.rules.push(Rule::new(LOGIN, "the login has no colon", "write it as user:password"));
+    }
+    // The URL may have a password, so no error repeats a part of it.
+    let mut address = match Location::parse(&url) {
+        Ok(Location::Web(address)) if !url.contains(['?', ',', '@']) => address,
+        _ => {
+            let remedy = format!("use one URL such as https://registry:8081, and put a login into {LOGIN}");
+            from.rules.push(Rule::new(URL, "the value is not a plain URL of a web server", remedy));
+            return None;
+        }
+    };
+    address.path.truncate(address.path.trim_end_matches('/').len());
+    let tls = TlsConfig {
+        trust_store: KeyStoreConfig { format: "PEM".into(), location, ..KeyStoreConfig::default() },
+        protocols: vec!["TLSv1.2".into(), "TLSv1.3".into()],
+        checks_host_names: true,
+        ..TlsConfig::default()
+    };
+    Some(OutsideRegistry { address, login, tls })
 }

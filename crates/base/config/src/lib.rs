@@ -76,7 +76,7 @@ pub use broker::{
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
-pub use console::ConsoleConfig;
+pub use console::{ConsoleConfig, OutsideRegistry};
 pub use controller::{ControllerConfig, DelegationTokens};
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_default,

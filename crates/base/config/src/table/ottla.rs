@@ -34,6 +34,12 @@ keys! { OTTLA: Broker;
         "Console: on, read-only, or off."
     done "ottla.console.path.prefix": String = "", Any, Low, ReadOnly;
         "Console: the path below which it serves all pages, such as /kafka. For proxies."
+    done "ottla.console.schema.registry.ca.location": String = "", Any, Low, ReadOnly;
+        "Console: a PEM file with the CAs of the outside schema registry. Empty stands for the system's CAs."
+    done "ottla.console.schema.registry.url": String = "", Any, Medium, ReadOnly;
+        "Console: the URL of an outside schema registry, such as https://registry:8081. Empty stands for this node's registry, if it has one."
+    done "ottla.console.schema.registry.user.info": Password = null, Any, Low, ReadOnly;
+        "Console: the login at the outside schema registry, as user:password."
     done "ottla.console.ssl.enable": Boolean = "false", Any, Medium, ReadOnly;
         "Console: uses TLS, with the ssl.* keys. Keys with the prefix listener.name.console. override them."
     done "ottla.http.address": String = "127.0.0.1:9404", Any, Medium, ReadOnly;
