@@ -1,4 +1,6 @@
 //! Requests to identity providers. Each has its own connection, because they are rare.
+//!
+//! The console asks an outside schema registry with the same client.
 
 use std::error::Error;
 
@@ -31,11 +33,8 @@ pub(crate) async fn request(
     timeouts: WebTimeouts,
     form: Option<Form<'_>>,
 ) -> Result<Vec<u8>, String> {
-    let WebAddress { is_encrypted, host, port, path } = address;
-    // IPv6 addresses need brackets.
-    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-    let url = format!("{}://{host}:{port}{path}", if *is_encrypted { "https" } else { "http" });
-    let client = client(is_encrypted.then(|| tls.clone()), timeouts).await?;
+    let url = url(address);
+    let client = client(address.is_encrypted.then(|| tls.clone()), timeouts).await?;
     let request = match form {
         None => client.get(url),
         Some(Form { authorization, body }) => client
@@ -65,9 +64,19 @@ pub(crate) async fn request(
     }
 }
 
+/// Returns the URL of an address.
+pub fn url(WebAddress { is_encrypted, host, port, path }: &WebAddress) -> String {
+    // IPv6 addresses need brackets.
+    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+    format!("{}://{host}:{port}{path}", if *is_encrypted { "https" } else { "http" })
+}
+
 /// Returns a client that follows no redirect and uses no proxy. Reads the files that `tls` names.
+///
+/// # Errors
+/// These files cannot be used.
 #[expect(deprecated, reason = "the provider only fills a configuration that is never used")]
-async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Client, String> {
+pub async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Client, String> {
     let read = move || match tls {
         Some(tls) => Settings::read("identity provider", tls, &read_file)
             .and_then(|own| own.provider_client())
@@ -93,7 +102,7 @@ async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Client,
 }
 
 /// Returns the first cause of an error. The others only repeat the URL.
-fn describe(error: reqwest::Error) -> String {
+pub fn describe(error: reqwest::Error) -> String {
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
     let cause = causes.last().map(ToString::to_string).unwrap_or_default();
     match (error.is_connect(), error.is_timeout()) {

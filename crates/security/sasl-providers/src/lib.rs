@@ -3,7 +3,7 @@
 //! [`kerberos`] and [`signing_keys`] serve the logins of clients. [`SystemCredentials`] serves this process's
 //! own logins at other nodes. `ottla-security-core` has the messages and rules of SASL.
 
-mod http;
+pub mod http;
 pub mod kerberos;
 mod oauth;
 
