@@ -61,7 +61,7 @@ impl Rights for AllRights {
 /// Returns the topic resource that guards a subject.
 ///
 /// A topic's name has no colon. So no subject of another context, and no crafted name, gets a topic's rights.
-pub(crate) fn topic_of(subject: &str) -> Cow<'_, str> {
+pub fn topic_of(subject: &str) -> Cow<'_, str> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     match subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key")) {
         Some(topic) if (1..=MAX_TOPIC_NAME).contains(&topic.len()) && topic.bytes().all(is_legal) => {

@@ -24,13 +24,14 @@ mod subject;
 mod validation;
 mod version;
 
-pub use access::{AllRights, Denied, Operation, Resource, Rights};
+pub use access::{AllRights, Denied, Operation, Resource, Rights, topic_of};
 pub use append::{Append, Decision, MAX_APPEND_BYTES, Record};
 pub use note::Notes;
 pub use registry::{Registry, Settings};
 pub use request::{CatchUp, MAX_BODY_BYTES, Request};
 pub use response::{CONTENT_TYPE, Response};
 pub use state::{State, Stats};
+pub use subject::{context_of, qualify, split as split_subject};
 pub use validation::{Findings, Freshness, Reason, Validation};
 
 /// The registry's topic. It has one partition, and `cleanup.policy=compact`.

@@ -74,7 +74,8 @@ impl Response {
         Self { status: 200, body, denied: None }
     }
 
-    pub(crate) fn forbidden(denied: Denied) -> Self {
+    /// Returns the error for a missing right.
+    pub fn forbidden(denied: Denied) -> Self {
         let operation = match denied.operation {
             Operation::Describe => "DESCRIBE",
             Operation::Write => "WRITE",

@@ -24,7 +24,7 @@ const MAX_NAME_BYTES: usize = 1024;
 const MAX_CONTEXT_BYTES: usize = 255;
 
 /// Returns the context and the name within it.
-pub(crate) fn split(subject: &str) -> (&str, &str) {
+pub fn split(subject: &str) -> (&str, &str) {
     let mut parts = (DEFAULT_CONTEXT, subject);
     while parts.0 == DEFAULT_CONTEXT && parts.1.starts_with(":.") {
         let rest = &parts.1[1..];
@@ -33,7 +33,8 @@ pub(crate) fn split(subject: &str) -> (&str, &str) {
     parts
 }
 
-pub(crate) fn context_of(subject: &str) -> &str {
+/// Returns the context of a subject. The default one is `.`.
+pub fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
@@ -43,7 +44,7 @@ pub(crate) fn join(context: &str, name: &str) -> String {
 }
 
 /// Returns the full name of a subject, which is in `context` unless it names its own.
-pub(crate) fn qualify(context: &str, subject: &str) -> String {
+pub fn qualify(context: &str, subject: &str) -> String {
     let (own, name) = split(subject);
     join(if subject.starts_with(":.") { own } else { context }, name)
 }

@@ -10,6 +10,7 @@ mod counts;
 mod follow;
 mod http;
 mod link;
+mod local;
 mod notes;
 mod requests;
 mod rights;
@@ -39,7 +40,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-pub use crate::validation::Validator;
+pub use crate::{local::LocalRegistry, rights::User, validation::Validator};
 use crate::{
     catch_up::Rounds, counts::Counts, follow::LoadedCopy, http::BodyMemory, link::Link, validation::Checks,
 };

@@ -10,11 +10,14 @@ use ottla_security_core::{
 use tracing::info;
 
 /// The sender of a request.
-pub(crate) struct User {
-    pub(crate) principal: Principal,
-    pub(crate) address: IpAddr,
+#[derive(Clone)]
+pub struct User {
+    /// The user that has logged in.
+    pub principal: Principal,
+    /// The host for the ACLs.
+    pub address: IpAddr,
     /// The ACLs at the start of the request. `None` if the cluster has none.
-    pub(crate) authorizer: Option<Arc<Authorizer>>,
+    pub authorizer: Option<Arc<Authorizer>>,
 }
 
 impl Rights for User {
@@ -28,7 +31,7 @@ impl Rights for User {
 
 impl User {
     /// Logs a denial as Kafka's authorizer does.
-    pub(crate) fn log_denial(&self, request: &str, denied: &Denied) {
+    pub fn log_denial(&self, request: &str, denied: &Denied) {
         let Some(authorizer) = &self.authorizer else { return };
         let resource = denied.topic.as_deref().map_or(Resource::Cluster, Resource::Topic);
         let (operation, resource) = in_acls(denied.operation, resource);

@@ -1,0 +1,33 @@
+//! The way into the registry for the console of the same node, which has checked the login itself.
+
+use std::sync::Arc;
+
+use futures::{FutureExt as _, future::BoxFuture};
+use ottla_schemas_core::{Request, Response};
+
+use crate::{SchemaRegistry, Service, User, requests::Call};
+
+/// Answers requests of the API without HTTP.
+pub struct LocalRegistry(Arc<Service>);
+
+impl SchemaRegistry {
+    /// Returns `None` if this node serves no API.
+    pub fn local(&self) -> Option<LocalRegistry> {
+        let is_on = self.service.parts.replicas.config().schema_registry.is_on();
+        is_on.then(|| LocalRegistry(self.service.clone()))
+    }
+}
+
+impl LocalRegistry {
+    /// Returns the response, with the user's rights and audit lines. `target` is a path with its query.
+    ///
+    /// The caller accounts for the memory of both bodies.
+    pub fn ask(&self, user: User, method: &str, target: &str, body: Vec<u8>) -> BoxFuture<'_, Response> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let has_body = !body.is_empty();
+        match Request::new(method, path, query, body) {
+            Ok(request) => self.0.answer(Call { request, user, has_body, _memory: None }).boxed(),
+            Err(refusal) => std::future::ready(refusal).boxed(),
+        }
+    }
+}
