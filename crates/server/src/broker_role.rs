@@ -94,7 +94,7 @@ pub(crate) struct Serving {
     /// Runs during the controlled shutdown, because clients are still served.
     neighbours: Task,
     /// Runs during the controlled shutdown, too.
-    registry: SchemaRegistry,
+    pub(crate) registry: SchemaRegistry,
     _connections: Connections,
 }
 

@@ -46,6 +46,7 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
         configs: applier.config(),
         image: image.clone(),
         authorizer: applier.authorizer.clone(),
+        registry: None,
         listener: listener.to_owned(),
         own_socket: own.map(reachable),
         peers: node.peers(),

@@ -211,7 +211,10 @@ impl Server {
             None => None,
         };
         let console = match console {
-            Some(parts) => console::start(parts, &node.exporter).await,
+            Some(parts) => {
+                let registry = serving.as_ref().and_then(|serving| serving.registry.local());
+                console::start(ConsoleParts { registry, ..parts }, &node.exporter).await
+            }
             None => None,
         };
         node.exporter.set_state(State::Running);

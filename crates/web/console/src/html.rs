@@ -1,26 +1,32 @@
 //! The frame of all pages, and the parts that they share. Templates escape every value.
 
 pub(crate) mod chart;
+mod difference;
 mod prefix;
 mod text;
 
 use std::ops::Range;
 
+pub(crate) use difference::difference;
 use maud::{DOCTYPE, Markup, html};
 use ottla_security_core::Principal;
 pub(crate) use prefix::with_prefix;
 pub(crate) use text::*;
 
-use crate::request::{PageError, Reply, Request};
+use crate::{
+    registry,
+    request::{PageError, Reply, Request},
+};
 
 /// Number of rows on one page of a list.
 pub(crate) const ROWS: usize = 50;
 /// The content of a cell whose value is not known.
 pub(crate) const UNKNOWN: &str = "–";
 
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("/", "Overview"),
     ("/topics", "Topics"),
+    ("/schemas", "Schemas"),
     ("/groups", "Groups"),
     ("/brokers", "Brokers"),
     ("/transactions", "Transactions"),
@@ -46,6 +52,7 @@ impl Tone {
 pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup {
     let is_current = |path: &str| request.path == path || (path != "/" && request.path.starts_with(path));
     let name = request.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
+    let exists = |section: &&(&str, &str)| section.0 != "/schemas" || registry::exists(&request.shared.parts);
     let notice = request.shared.notices.lock().of(request);
     html! {
         (DOCTYPE)
@@ -64,7 +71,7 @@ pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup 
                     a.brand href="/" { img src="/icon.svg" alt="" width="22" height="22"; "Ottla" }
                     @if request.user.is_some() {
                         nav aria-label="Sections" {
-                            @for (path, name) in SECTIONS {
+                            @for (path, name) in SECTIONS.iter().filter(exists) {
                                 a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
                             }
                         }

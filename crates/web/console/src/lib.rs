@@ -1,7 +1,8 @@
 //! The console in the browser (ADR 0034, docs/console.md).
 //!
 //! Each page is a Kafka client that acts as its user. So brokers apply ACLs and quotas, and this crate
-//! decides no permission. Pages are rendered here, and a small script keeps them up to date.
+//! decides no permission, except for an outside schema registry. Pages are rendered here, and a small script
+//! keeps them up to date.
 //!
 //! | Module | Task |
 //! |---|---|
@@ -11,6 +12,7 @@
 //! | `cluster` | asks all brokers, and tolerates those that do not answer |
 //! | `change` | the form, the command and the audit line of each change |
 //! | `records` | reads and searches partitions, on one thread |
+//! | `registry` | asks a schema registry, and keeps parsed schemas |
 //! | `memory` | limits responses, running pages and unsent pages |
 //! | `pages`, `html` | the views, and their shared parts |
 
@@ -24,6 +26,7 @@ mod html;
 mod memory;
 mod pages;
 mod records;
+mod registry;
 mod request;
 mod server;
 mod sessions;
@@ -39,6 +42,7 @@ use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
 use ottla_report::Build;
+use ottla_schemas_manager::LocalRegistry;
 use ottla_security_core::acl::Authorizer;
 use ottla_service::{Task, TaskThread};
 use ottla_types::Clock;
@@ -68,6 +72,8 @@ pub struct ConsoleParts {
     pub image: Arc<ImageCell>,
     /// The ACLs, for the question whether a user may do something. `None` if the node has no authorizer.
     pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
+    /// The schema registry of this node, if it has one.
+    pub registry: Option<LocalRegistry>,
     /// Name of the inter-broker listener.
     pub listener: String,
     /// The socket of this listener. `None` on a node without the broker role.
@@ -112,6 +118,7 @@ struct ConsoleState {
     searches: Semaphore,
     resends: tokio::sync::Mutex<()>,
     memory: memory::Memory,
+    schemas: Mutex<registry::Cache>,
     large_pages: server::LargePages,
     record_thread: TaskThread,
     runs: watch::Receiver<()>,
@@ -137,7 +144,10 @@ impl Console {
         };
         let prefix = config.path_prefix;
         info!("The console is at {}://{shown}{prefix}", if tls.is_some() { "https" } else { "http" });
-        let memory = memory::Memory::new(parts.configs.borrow().memory.of(MemoryPart::Console));
+        let bytes = parts.configs.borrow().memory.of(MemoryPart::Console);
+        let mut memory = memory::Memory::new(bytes);
+        let for_schemas = if registry::exists(&parts) { bytes / 16 } else { 0 };
+        memory.page_limit -= for_schemas;
         let shared = Arc::new(ConsoleState {
             parts,
             cookie: format!("ottla-{}", local.port()),
@@ -151,11 +161,12 @@ impl Console {
             searches: Semaphore::new(1),
             resends: Default::default(),
             memory,
+            schemas: Mutex::new(registry::Cache::new(for_schemas)),
             large_pages: Default::default(),
             record_thread: TaskThread::new("console-records"),
             runs,
         });
-        shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, |shared| shared.memory.used());
+        shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, ConsoleState::used_bytes);
         report_logins(&shared.parts, local);
         let gate = shared.parts.gate.clone();
         let counts = shared.parts.counts.clone();
@@ -185,6 +196,10 @@ fn report_logins(parts: &ConsoleParts, local: SocketAddr) {
 impl ConsoleState {
     fn config(&self) -> Arc<BrokerConfig> {
         self.parts.configs.borrow().clone()
+    }
+
+    fn used_bytes(&self) -> usize {
+        self.memory.used() + self.schemas.lock().bytes()
     }
 
     /// Runs work on this thread, which must not be a worker. `None` if the console ends first.

@@ -4,7 +4,7 @@
 //! |--:|---|
 //! | 3 | fetched batches |
 //! | 5 | the one batch that is being decompressed |
-//! | 6 | the shares of large pages and of pages with records, and unsent pages |
+//! | 6 | the shares of large pages and of pages with records, and unsent pages; with a registry, 1 is for schemas |
 //! | 2 | the other responses that small pages read |
 
 mod intake;
@@ -81,6 +81,11 @@ impl Memory {
             line: Default::default(),
             unsent: Mutex::default(),
         }
+    }
+
+    /// Returns the maximum bytes of a schema registry's response, and of a decoded key or value.
+    pub(crate) fn schema_limit(&self) -> usize {
+        self.record_limit / 8
     }
 
     /// Returns the bytes of fetched batches and of pages.

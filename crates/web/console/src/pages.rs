@@ -18,6 +18,7 @@ pub(crate) mod record;
 pub(crate) mod record_changes;
 pub(crate) mod records;
 pub(crate) mod resend;
+pub(crate) mod schemas;
 pub(crate) mod topic_changes;
 pub(crate) mod topics;
 pub(crate) mod transactions;

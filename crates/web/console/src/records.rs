@@ -1,5 +1,6 @@
 //! Reads a topic in both directions, and searches it.
 
+mod decoder;
 mod fetch;
 mod json;
 pub(crate) mod show;
@@ -8,6 +9,7 @@ mod wanted;
 
 use std::{collections::VecDeque, ops::Range};
 
+pub(crate) use decoder::{Decoded, Decoder, Part, Texts};
 pub(crate) use fetch::{Fate, Item, Source};
 use futures::{StreamExt as _, stream};
 use ottla_types::SharedSort as _;
@@ -88,13 +90,16 @@ impl<'a> Reader<'a> {
         let mut has_dropped = false;
         let partition = self.source.partition;
         let is_backward = self.is_backward;
+        let decoder = self.source.decoder;
         let mut each = |item: &Item<'_>| {
             let Item { offset, timestamp, fate, record, .. } = *item;
-            bytes += item.bytes;
+            let texts = Texts::of(decoder, record);
+            bytes += item.bytes + texts.bytes;
             // A record that is too large may be the wanted one.
-            if record.is_none_or(|record| wanted.matches(&record)) {
+            if record.is_none_or(|record| wanted.matches(&record, &texts)) {
                 has_dropped |= rows.len() == kept && rows.pop_front().is_some();
-                let content = record.map(|record| [record.key, record.value].map(show::Preview::of));
+                let content = record
+                    .map(|record| Part::BOTH.map(|part| show::Preview::of(texts.or_bytes(part, &record))));
                 rows.push_back(Row { partition, offset, timestamp, content, fate });
             }
             bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < kept)

@@ -29,8 +29,10 @@ use crate::{
 pub(crate) const MAX_PAGES: usize = 8;
 /// Maximum size of a form in bytes. A larger form is refused.
 const MAX_FORM: usize = 64 << 10;
-/// The same limit for a form with a record. A small budget lowers it.
+/// The same limit for a form with a record or a schema. A small budget lowers it.
 const MAX_RECORD_FORM: usize = 4 << 20;
+/// The pages with such forms.
+const LARGE_FORMS: [&str; 3] = ["/topics/write", "/schemas/try", "/schemas/register"];
 /// Bytes for the rows and the HTML of a page with records. The limits of those pages keep them below it.
 const PAGE_BYTES: usize = 3 << 20;
 
@@ -66,6 +68,12 @@ pages! {
     "/topics/resend" => resend::show,
     "/topics/download" => record::download,
     "/topics/export" => export::file,
+    "/topics/schemas" => schemas::of_topic,
+    "/schemas" => schemas::list,
+    "/schemas/show" => schemas::subject::show,
+    "/schemas/find" => schemas::find,
+    "/schemas/try" => schemas::change::try_out,
+    "/schemas/register" => schemas::change::register,
     "/groups" => groups::list,
     "/groups/show" => group::show,
     "/groups/configs" => configs::of_group,
@@ -157,7 +165,7 @@ async fn admit(
     let token = format!("{:016x}", shared.tokens.hash_one(user.as_ref().map(|user| (user, session))));
     let path = without_prefix(head.uri.path(), &shared.prefix)?;
     let query = head.uri.query().unwrap_or_default();
-    let is_large = is_post && user.is_some() && path == "/topics/write";
+    let is_large = is_post && user.is_some() && LARGE_FORMS.contains(&path);
     let limit = if is_large { MAX_RECORD_FORM.min(shared.memory.record_limit) } else { MAX_FORM };
     let length = body.size_hint().upper().map_or(limit, |length| limit.min(length as usize));
     // The form comes in pieces, and is joined. Each byte that is no UTF-8 then becomes three.

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::records::{choose, readers, selection, write_cursor};
 use crate::{
-    records::{Fate, Item, MAX_WINDOW_BYTES, Wanted, show::as_text},
+    records::{Decoder, Fate, Item, MAX_WINDOW_BYTES, Part, Texts, Wanted, show::as_text},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -22,7 +22,8 @@ pub(crate) fn file_limit(record_limit: usize) -> usize {
 
 pub(crate) async fn file(request: &Request) -> Result<Reply> {
     let wanted = Wanted::of(request)?;
-    let chosen = choose(request).await?;
+    let decoder = Decoder::of(request);
+    let chosen = choose(request, decoder.as_ref()).await?;
     if let Some(partition) = chosen.silent().next() {
         let text = format!("No leader answers for partition {partition}. Export another one, or try again.");
         return Err(PageError::busy(text));
@@ -37,9 +38,10 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         while !offsets.is_empty() && !file.is_full && clock.ticks() < end {
             let mut bytes = 0;
             let mut add = |item: &Item<'_>| {
-                bytes += item.bytes;
-                if item.record.is_none_or(|record| wanted.matches(&record)) {
-                    file.add(partition, item);
+                let texts = Texts::of(decoder.as_ref(), item.record);
+                bytes += item.bytes + texts.bytes;
+                if item.record.is_none_or(|record| wanted.matches(&record, &texts)) {
+                    file.add(partition, item, &texts);
                 }
                 !file.is_full && bytes < MAX_WINDOW_BYTES
             };
@@ -47,7 +49,9 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         }
         left.extend((!offsets.is_empty()).then_some((partition, offsets)));
     }
-    let is_whole = left.is_empty() && !file.omits;
+    // A search may have missed a record that is not decoded.
+    let may_miss = !wanted.is_all() && decoder.as_ref().is_some_and(|it| !it.faults().is_empty());
+    let is_whole = left.is_empty() && !file.omits && !may_miss;
     let mut bytes = file.finish();
     let name = format!("{}{}.jsonl", request.text("topic"), if is_whole { "" } else { "-incomplete" });
     if !left.is_empty() {
@@ -73,14 +77,14 @@ impl File {
         Self { out: Cursor::new(vec![0; limit].into()), is_full: false, omits: false }
     }
 
-    fn add(&mut self, partition: i32, item: &Item<'_>) {
+    fn add(&mut self, partition: i32, item: &Item<'_>, texts: &Texts) {
         let start = self.out.position();
         self.omits |= item.record.is_none();
-        if line(&mut self.out, partition, item).is_err() {
+        if line(&mut self.out, partition, item, texts).is_err() {
             self.out.set_position(start);
             self.omits |= start == 0;
             self.is_full =
-                start > 0 || line(&mut self.out, partition, &Item { record: None, ..*item }).is_err();
+                start > 0 || line(&mut self.out, partition, &Item { record: None, ..*item }, texts).is_err();
         }
     }
 
@@ -92,7 +96,7 @@ impl File {
     }
 }
 
-fn line(out: &mut dyn Write, partition: i32, item: &Item<'_>) -> io::Result<()> {
+fn line(out: &mut dyn Write, partition: i32, item: &Item<'_>, texts: &Texts) -> io::Result<()> {
     write!(out, r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, item.offset, item.timestamp)?;
     match item.fate {
         Fate::Committed => {}
@@ -103,6 +107,9 @@ fn line(out: &mut dyn Write, partition: i32, item: &Item<'_>) -> io::Result<()> 
         return writeln!(out, r#""omitted":"too large"}}"#);
     };
     pair(out, key, value)?;
+    for (part, json) in Part::BOTH.iter().zip(&texts.json) {
+        json.iter().try_for_each(|json| write!(out, r#","{}_decoded":{json}"#, part.name()))?;
+    }
     write!(out, r#","headers":["#)?;
     for (index, header) in headers.enumerate() {
         out.write_all(if index == 0 { b"{" } else { b",{" })?;

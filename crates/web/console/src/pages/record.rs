@@ -5,11 +5,12 @@ use ottla_client::dead_letters::Origin;
 use ottla_records::RecordView;
 use ottla_types::TopicPartition;
 
-use super::records::fate;
+use super::{records::fate, schemas::schema_link};
 use crate::{
     cluster,
     html::{self, Tone},
-    records::{Fate, Source, show::Shown},
+    records::{Decoded, Decoder, Fate, Part, Source, show::Shown},
+    registry::{NO_REGISTRY, id_text},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -28,11 +29,13 @@ pub(super) async fn source(request: &Request, partition: i32) -> Result<Source<'
     let leader = *leaders
         .get(&at)
         .ok_or_else(|| PageError::missing(format!("{at} does not exist. Check the link.")))?;
-    Ok(Source { request, topic, partition, leader })
+    Ok(Source { request, topic, partition, leader, decoder: None })
 }
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
-    let source = source(request, request.required("partition")?).await?;
+    let decoder = Decoder::of(request);
+    let source =
+        Source { decoder: decoder.as_ref(), ..source(request, request.required("partition")?).await? };
     let wanted = request.required("offset")?;
     let found = source.next(wanted, |record, outcome| {
         let page = Page { source, record };
@@ -118,8 +121,8 @@ impl Page<'_> {
 
     fn parts(&self) -> Markup {
         html! {
-            (self.field("Key", self.record.key, FIELD_ROOM))
-            (self.field("Value", self.record.value, VALUE_ROOM))
+            (self.field("Key", Part::Key, FIELD_ROOM))
+            (self.field("Value", Part::Value, VALUE_ROOM))
             (self.headers())
         }
     }
@@ -130,14 +133,42 @@ impl Page<'_> {
         html! { a href=(url) aria-label={ "Download " (part) } { "Download" } }
     }
 
-    fn field(&self, name: &str, bytes: Option<&[u8]>, room: usize) -> Markup {
-        let Some(bytes) = bytes else { return html! { h2 { (name) " " span.hint { "null" } } } };
-        let Shown { format, content, is_cut } = Shown::of(bytes, self.source.request.text("as"), room);
+    /// Returns a part as JSON if it can be decoded, and a line about its schema.
+    fn decoded(&self, part: Part) -> (Option<String>, Markup) {
+        let Some(data) = part.envelope(self.record) else { return (None, html! {}) };
+        let Some(decoder) = self.source.decoder else {
+            return (
+                None,
+                html! { p.hint { "These bytes may have the schema " (id_text(data.id)) ". " (NO_REGISTRY) } },
+            );
+        };
+        let link = schema_link(data.id, part, self.source.topic);
+        match decoder.decode(part, &data) {
+            Ok(Decoded { json, message }) => (
+                Some(json),
+                html! { p.hint { (link) @if let Some(name) = message { " · message " (name) } } },
+            ),
+            Err(reason) => (None, html::alert(Tone::Warn, &html! { "Not decoded. " (reason) " " (link) })),
+        }
+    }
+
+    fn field(&self, name: &str, part: Part, room: usize) -> Markup {
+        let Some(bytes) = part.of(self.record) else {
+            return html! { h2 { (name) " " span.hint { "null" } } };
+        };
+        let wanted = self.source.request.text("as");
+        let (json, schema) = self.decoded(part);
+        let shown = match &json {
+            Some(json) if !matches!(wanted, "text" | "hex") => json.as_bytes(),
+            _ => bytes,
+        };
+        let Shown { format, content, is_cut } = Shown::of(shown, wanted, room);
         html! {
             h2 { (name) " " span.hint {
                 (html::size(bytes.len() as u64)) ", as " (format) @if is_cut { ", only the beginning" }
-                " · " (self.download(&name.to_lowercase()))
+                " · " (self.download(part.name()))
             } }
+            (schema)
             pre.card.data.hex[format == "hex"] tabindex="0" role="region" aria-label=(name) { "\n" (content) }
         }
     }

@@ -1,17 +1,24 @@
 //! Writes a new record, or a changed copy of one.
 
+mod schemas;
+
 use maud::{Markup, html};
 use ottla_balancer_manager::CALL_TIMEOUT;
 use ottla_client::{ConfigScope, ProduceOptions, Resource, partition_of};
 use ottla_records::{BatchBuilder, Header};
 use ottla_types::TopicPartition;
 
+use self::schemas::First;
 use super::{record, topic_changes::TIMEOUT_MS};
 use crate::{
     change::{Change, MAX_COMMAND},
     cluster,
-    html::{self, field, quoted},
-    records::show::{Preview, as_text},
+    html::{self, Tone, field, quoted},
+    records::{
+        Decoder, Part, Source,
+        show::{Preview, as_text},
+    },
+    registry::{self, Registry},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -40,13 +47,25 @@ impl Record {
 
 pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let name = request.or("to", request.text("topic")).trim();
-    let (mut record, home) = match request.given("copy") {
-        Some(place) => original(request, place).await?,
-        None => (Record { key: None, value: Some(Vec::new()), headers: Vec::new() }, None),
+    let decoder = Decoder::of(request);
+    let registry = decoder.as_ref().map(|decoder| &decoder.registry);
+    let (mut record, mut firsts, home) = match request.given("copy") {
+        Some(place) => original(request, place, decoder.as_ref()).await?,
+        None => {
+            (Record { key: None, value: Some(Vec::new()), headers: Vec::new() }, Default::default(), None)
+        }
     };
-    let fields = fields(request, name, &record);
+    if let Some(registry) = registry {
+        for (part, first) in Part::BOTH.into_iter().zip(&mut firsts) {
+            first.complete(request, registry, part).await;
+        }
+    }
+    let fields = fields(request, name, &record, &firsts);
     let first_key = record.key.clone();
-    edit(request, &mut record)?;
+    let replaced = edit(request, &mut record)?;
+    let encoded = encode(request, registry, &firsts, [first_key.clone(), replaced], &mut record).await;
+    // The first form has not sent its values yet.
+    let is_typed = request.is_post || firsts.iter().all(|first| !first.has_subject());
     // The first producer may have had another partitioner.
     let home = if record.key == first_key && name == request.text("topic") { home } else { None };
     let deletes = record.value.is_none() && may_compact(request, name).await;
@@ -59,17 +78,38 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
         fields,
         preview: html! { @if deletes {
             (html::harm(&html! { "Compaction will delete all earlier records with the key " (Preview::of(record.key.as_deref())) " in " (name) "." }))
-        } },
-        command: command(request, name, &record),
+        }
+        @if let (Err(fault), Some(_)) = (&encoded, request.given("preview")) { (html::alert(Tone::Warn, &html! { (fault.text) })) } },
+        command: match encoded.is_ok() && is_typed {
+            true => command(request, name, &record),
+            false => "# The console producer cannot write with a schema. Use a serializer.".into(),
+        },
         confirm: Some(name.into()),
         is_harmless: !deletes,
         done: format!("Wrote a record to the topic {name}."),
         back: html::url("/topics/records", &[("topic", name)]),
         ..Change::default()
     };
-    change
-        .offer(request, async { send(request, name, request.number("partition")?.or(home), &record).await })
-        .await
+    let make = async {
+        encoded?;
+        send(request, name, request.number("partition")?.or(home), &record).await
+    };
+    change.offer(request, make).await
+}
+
+/// Encodes the parts for which the form names a subject. `originals` are the key and the value of a copy.
+async fn encode(
+    request: &Request,
+    registry: Option<&Registry<'_>>,
+    firsts: &[First; 2],
+    originals: [Option<Vec<u8>>; 2],
+    record: &mut Record,
+) -> Result<()> {
+    let Some(registry) = registry else { return Ok(()) };
+    for (part, original) in Part::BOTH.into_iter().zip(originals) {
+        firsts[part as usize].encode(request, registry, part, original, record).await?;
+    }
+    check_size(record.size(), record.headers.len())
 }
 
 fn check_size(bytes: usize, headers: usize) -> Result<()> {
@@ -81,22 +121,28 @@ fn check_size(bytes: usize, headers: usize) -> Result<()> {
     Ok(())
 }
 
-/// Reads the record at `partition:offset`. Returns its partition, too.
-async fn original(request: &Request, place: &str) -> Result<(Record, Option<i32>)> {
+/// Reads the record at `partition:offset`. Returns its decoded parts and its partition, too.
+async fn original(
+    request: &Request,
+    place: &str,
+    decoder: Option<&Decoder<'_>>,
+) -> Result<(Record, [First; 2], Option<i32>)> {
     let place = place.split_once(':').and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
     let (partition, offset) =
         place.ok_or_else(|| PageError::invalid("The link names no record. Check it."))?;
-    let source = record::source(request, partition).await?;
-    let found = source.at(offset, |record| -> Result<Record> {
+    let source = Source { decoder, ..record::source(request, partition).await? };
+    let found = source.at(offset, |record| {
         check_size(record.size(), record.headers.len())?;
         let headers = record.headers.map(|it| (it.key.into(), it.value.map(Into::into))).collect();
-        Ok(Record { key: record.key.map(Into::into), value: record.value.map(Into::into), headers })
+        let firsts = Part::BOTH.map(|part| First::of(decoder, part, record).unwrap_or_default());
+        let copy = Record { key: record.key.map(Into::into), value: record.value.map(Into::into), headers };
+        Ok((copy, firsts, Some(partition)))
     });
-    Ok((found.await??, Some(partition)))
+    found.await?
 }
 
-/// Replaces the parts of a record that the form has.
-fn edit(request: &Request, record: &mut Record) -> Result<()> {
+/// Replaces the parts of a record that the form has. Returns the value that a typed one has replaced.
+fn edit(request: &Request, record: &mut Record) -> Result<Option<Vec<u8>>> {
     let typed = ["key", "value", "headers"].map(|name| request.text(name).len());
     check_size(typed.iter().sum(), request.text("headers").lines().count())?;
     if let Some(key) = request.given("key") {
@@ -105,13 +151,14 @@ fn edit(request: &Request, record: &mut Record) -> Result<()> {
     if let Some(lines) = request.given("headers") {
         record.headers = parse_headers(lines);
     }
+    let mut replaced = None;
     if request.is_checked("tombstone") {
         record.value = None;
     } else if let Some(value) = request.given("value") {
         // Browsers send each line break as two characters.
-        record.value = Some(value.replace("\r\n", "\n").into());
+        replaced = record.value.replace(value.replace("\r\n", "\n").into());
     }
-    check_size(record.size(), record.headers.len())
+    check_size(record.size(), record.headers.len()).map(|()| replaced)
 }
 
 fn parse_headers(lines: &str) -> Headers {
@@ -137,9 +184,15 @@ fn editable_headers(headers: &Headers) -> Option<String> {
 }
 
 /// Returns the inputs. A part that an input would change gets none.
-fn fields(request: &Request, topic: &str, original: &Record) -> Markup {
+fn fields(request: &Request, topic: &str, original: &Record, firsts: &[First; 2]) -> Markup {
     let is_line = |key: &&str| !key.is_empty() && !key.contains('\n');
     let key = original.key.as_deref().map_or(Some(""), |key| editable(key).filter(is_line));
+    let key = firsts[0].json.as_deref().or(key);
+    let value = firsts[1].json.as_deref().or(editable(original.value.as_deref().unwrap_or_default()));
+    let schema = |part: Part, text: Option<&str>| {
+        let is_typed = text.or(request.given(part.name())).is_some();
+        html! { @if is_typed && registry::exists(&request.shared.parts) { (firsts[part as usize].inputs(request, part)) } }
+    };
     let input = |label: &str, name: &str, first: Option<&str>, rows: u8, help: &str| {
         let Some(text) = request.given(name).or(first) else {
             return html! { p { strong { (label) } br; span.hint { "Copied unchanged, because a form cannot hold these bytes." } } };
@@ -156,7 +209,9 @@ fn fields(request: &Request, topic: &str, original: &Record) -> Markup {
     html! {
         @if request.given("copy").is_some() { (field("Topic", "to", topic, "")) }
         (input("Key", "key", key, 1, "Empty for none."))
-        (input("Value", "value", editable(original.value.as_deref().unwrap_or_default()), 6, ""))
+        (schema(Part::Key, key))
+        (input("Value", "value", value, 6, ""))
+        (schema(Part::Value, value))
         (html::check_box_with("No value: a tombstone, which deletes the key in a compacted topic", "tombstone", is_tombstone))
         (input("Headers", "headers", editable_headers(&original.headers).as_deref(), 2, "name: value"))
         (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))

@@ -13,7 +13,7 @@ use super::topics;
 use crate::{
     cluster,
     html::{self, Tone, count, number},
-    records::{self, Fate, Reader, Row, Source, Wanted},
+    records::{self, Decoder, Fate, Reader, Row, Source, Wanted},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -36,7 +36,7 @@ impl Chosen<'_> {
     }
 }
 
-pub(super) async fn choose(request: &Request) -> Result<Chosen<'_>> {
+pub(super) async fn choose<'a>(request: &'a Request, decoder: Option<&'a Decoder<'a>>) -> Result<Chosen<'a>> {
     let client = request.client();
     let topic = request.text("topic");
     let only = request.number::<i32>("partition")?;
@@ -54,7 +54,7 @@ pub(super) async fn choose(request: &Request) -> Result<Chosen<'_>> {
     let spans = cluster::ranges(client, &leaders).await.into_iter().filter_map(|(at, range)| {
         Some((
             at.partition,
-            (Source { request, topic, partition: at.partition, leader: *leaders.get(&at)? }, range),
+            (Source { request, topic, partition: at.partition, leader: *leaders.get(&at)?, decoder }, range),
         ))
     });
     Ok(Chosen { spans: spans.collect_tree(), leaders })
@@ -161,7 +161,8 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 async fn results(request: &Request) -> Result<Markup> {
-    let chosen = choose(request).await?;
+    let decoder = Decoder::of(request);
+    let chosen = choose(request, decoder.as_ref()).await?;
     let wanted = Wanted::of(request)?;
     let is_search = !wanted.is_all();
     let is_backward = request.or("from", "newest") == "newest";
@@ -174,7 +175,7 @@ async fn results(request: &Request) -> Result<Markup> {
         true => records::search(request, &mut readers, &wanted).await?,
         false => records::browse(request, &mut readers, &wanted).await,
     };
-    let faults = faults(&chosen, &readers)?;
+    let faults = faults(&chosen, &readers, decoder.as_ref())?;
     // Partitions that cannot be read now stay in the cursor, behind the others.
     readers.retain(|reader| !reader.left().is_empty());
     readers.shared_sort_by_key(|reader| reader.fault.is_some());
@@ -208,8 +209,8 @@ async fn results(request: &Request) -> Result<Markup> {
     })
 }
 
-/// Returns warnings about partitions that cannot be read. Fails if the user may not read at all.
-fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>]) -> Result<Markup> {
+/// Returns warnings about unread partitions and undecoded records. Fails if the user may not read at all.
+fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>], decoder: Option<&Decoder<'_>>) -> Result<Markup> {
     let failed: Vec<_> =
         readers.iter().filter_map(|it| Some((it.source.partition, it.fault.as_ref()?))).collect();
     if let Some((_, denied)) =
@@ -224,6 +225,9 @@ fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>]) -> Result<Markup> {
         }
         @if let Some((_, fault)) = failed.first() {
             (html::alert(Tone::Warn, &html! { "Partition " (html::list(failed.iter().map(|it| it.0))) " is incomplete here. " (fault.text) }))
+        }
+        @for (part, reason) in decoder.map(Decoder::faults).unwrap_or_default() {
+            (html::alert(Tone::Warn, &html! { "Some " (part.name()) "s are not decoded, so lists and searches see only their bytes. " (reason) }))
         }
     })
 }
@@ -245,7 +249,8 @@ fn with_choice(request: &Request, path: &str, more: &[(&str, &str)]) -> String {
 
 /// Returns the newest records since the cursor, one page at most.
 pub(crate) async fn tail(request: &Request) -> Result<Reply> {
-    let chosen = choose(request).await?;
+    let decoder = Decoder::of(request);
+    let chosen = choose(request, decoder.as_ref()).await?;
     let seen = BTreeMap::from_iter(read_cursor(request.text("cursor")));
     let wanted = chosen
         .spans
@@ -254,7 +259,7 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
     let mut readers = readers(&chosen, wanted.collect(), true);
     let found = records::browse(request, &mut readers, &Wanted::of(request)?).await;
     Ok(Reply::Part(html! {
-        div #faults { (faults(&chosen, &readers)?) }
+        div #faults { (faults(&chosen, &readers, decoder.as_ref())?) }
         div #tail data-url=(tail_url(request, &chosen)) data-skipped=(offsets_left(&readers)) {}
         (html::table("Records", &COLUMNS, &rows(request, &found)))
     }))

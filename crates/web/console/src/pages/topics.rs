@@ -112,12 +112,13 @@ pub(crate) fn head(request: &Request, name: &str) -> Markup {
             (action("Purge", "/topics/purge")) (action("Delete", "/topics/delete"))
         }
     };
-    let tabs = [
+    let mut tabs = vec![
         ("/topics/show", "Partitions"),
         ("/topics/records", "Records"),
         ("/topics/groups", "Groups"),
         ("/topics/configs", "Settings"),
     ];
+    tabs.extend(crate::registry::exists(&request.shared.parts).then_some(("/topics/schemas", "Schemas")));
     html! { (html::heading(name, &actions)) (html::tabs(request, &tabs, &[("topic", name)])) }
 }
 

@@ -7,6 +7,7 @@ use ottla_codec::messages::fetch_response::PartitionData;
 use ottla_records::RecordView;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
+use super::Decoder;
 use crate::{
     html,
     request::{PageError, Request, Result},
@@ -40,6 +41,8 @@ pub(crate) struct Source<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub leader: NodeId,
+    /// Loads the schemas of each record before it is passed. `None` if the page decodes nothing.
+    pub decoder: Option<&'a Decoder<'a>>,
 }
 
 /// An offset with a record.
@@ -71,6 +74,22 @@ impl Source<'_> {
 
     /// Same as [`each`](Self::each), but returns `None` if the partition ends first.
     async fn scan(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<Option<i64>> {
+        loop {
+            let mut unknown = None;
+            let mut each = |item: &Item<'_>| {
+                let both = self.decoder.zip(item.record);
+                unknown = both
+                    .and_then(|(decoder, record)| Some((decoder, decoder.unknown(&record)?, item.offset)));
+                unknown.is_none() && each(item)
+            };
+            let reached = self.scan_bytes(offsets.clone(), &mut each).await?;
+            let Some((decoder, ids, offset)) = unknown else { return Ok(reached) };
+            decoder.load(ids).await;
+            offsets.start = offset;
+        }
+    }
+
+    async fn scan_bytes(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<Option<i64>> {
         debug_assert_eq!(std::thread::current().name(), Some("console-records"));
         while !offsets.is_empty() {
             let bytes = (offsets.end - offsets.start).saturating_mul(1024).clamp(MIN_BYTES, MAX_BYTES);
@@ -111,7 +130,7 @@ impl Source<'_> {
         let Self { request, partition, leader, .. } = *self;
         let topic = self.topic.to_owned();
         let next = async move |request: &Request| {
-            Source { request, topic: &topic, partition, leader }.next(from, read).await
+            Source { request, topic: &topic, partition, leader, decoder: None }.next(from, read).await
         };
         request.with_records(next).await
     }

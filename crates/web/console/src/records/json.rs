@@ -6,6 +6,8 @@ use serde::de::IgnoredAny;
 
 /// The characters between values.
 pub(super) const MARKS: &[u8] = b"{}[],:";
+/// The start of a line with the deepest indentation, which is 16 levels.
+const DEEPEST_LINE: &str = "\n                                ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -50,6 +52,26 @@ pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (Kind, &str)> {
         let (token, later) = rest.split_at(length);
         rest = later;
         Some((kind, token))
+    })
+}
+
+/// Splits JSON, and puts each member on an indented line. Names keep their order, and numbers their digits.
+pub(super) fn indented_tokens(text: &str) -> impl Iterator<Item = (Kind, &str)> {
+    let mut depth = 0usize;
+    let mut last = "";
+    tokens(text).filter(|(kind, _)| *kind != Kind::Space).flat_map(move |(kind, token)| {
+        let has_opened = matches!(last, "{" | "[");
+        let closes = matches!(token, "}" | "]");
+        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+        let space = match last {
+            _ if has_opened != closes || last == "," => {
+                &DEEPEST_LINE[..DEEPEST_LINE.len().min(1 + 2 * depth)]
+            }
+            ":" => " ",
+            _ => "",
+        };
+        last = token;
+        [(Kind::Space, space), (kind, token)]
     })
 }
 

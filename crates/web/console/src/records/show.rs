@@ -12,8 +12,6 @@ const PREVIEW_BYTES: usize = 160;
 const PREVIEW_BINARY: usize = 64;
 /// Bytes of a key, value or header that a record's page shows. The rest is only in the download.
 const MAX_SHOWN: usize = 128 << 10;
-/// Deepest indentation of JSON, in levels.
-const MAX_INDENT: usize = 16;
 
 /// The beginning of a key or value.
 pub(crate) struct Preview(Option<(Vec<u8>, bool)>);
@@ -55,6 +53,21 @@ pub(crate) fn as_text(bytes: &[u8], is_cut: bool) -> Option<&str> {
         whole => whole.ok()?,
     };
     (!text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace())).then_some(text)
+}
+
+/// Returns JSON with each member on a line, and any other text unchanged. It ends after `room` bytes.
+pub(crate) fn indented(text: &str, room: usize) -> String {
+    let mut out = String::new();
+    let mut add = |piece: &str| {
+        out += &piece[..piece.ceil_char_boundary(room - out.len())];
+        out.len() < room
+    };
+    let _ = if json::is_valid(text) {
+        json::indented_tokens(text).all(|(_, token)| add(token))
+    } else {
+        add(text)
+    };
+    out
 }
 
 /// A key, value or header on a record's page.
@@ -119,24 +132,12 @@ impl Printer {
         let _ = write!(self.html, "</{tag}>");
     }
 
-    /// Indents JSON. Names keep their order, and numbers their digits.
     fn json(&mut self, text: &str) {
-        let mut depth = 0usize;
-        let mut last = "";
-        for (kind, token) in json::tokens(text).filter(|(kind, _)| *kind != Kind::Space) {
-            let has_opened = matches!(last, "{" | "[");
-            let closes = matches!(token, "}" | "]");
-            depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
-            if has_opened != closes || last == "," {
-                self.html.extend(["\n", &"  ".repeat(depth.min(MAX_INDENT))]);
-            } else if last == ":" {
-                self.html.push(' ');
-            }
+        for (kind, token) in json::indented_tokens(text) {
             self.token(kind, token);
             if self.is_cut {
                 break;
             }
-            last = token;
         }
     }
 
@@ -165,6 +166,12 @@ mod tests {
                      {\n      <b>'c'</b>: <i>'&lt;\\\\'</i>\n    }\n  ]\n}";
         assert_eq!(Shown::of(text.as_bytes(), "", 1000).content.0, shown.replace('\'', "&quot;"));
         assert_eq!(["]", "{} x", ""].map(|text| Shown::of(text.as_bytes(), "", 1000).format), ["text"; 3]);
+    }
+
+    #[test]
+    fn indents_plain_text_only_when_it_is_json() {
+        assert_eq!(indented(r#"{"a":[1.0,{}]}"#, 99), "{\n  \"a\": [\n    1.0,\n    {}\n  ]\n}");
+        assert_eq!([indented("{ a  b", 99), indented(r#"["ööö"]"#, 6)], ["{ a  b", "[\n  \"ö"]);
     }
 
     #[test]

@@ -5,7 +5,10 @@ use std::cmp::Ordering;
 use memchr::memmem::Finder;
 use ottla_records::RecordView;
 
-use super::json::{self, Kind, MARKS};
+use super::{
+    Part, Texts,
+    json::{self, Kind, MARKS},
+};
 use crate::request::{PageError, Request, Result};
 
 /// Maximum number of conditions in a filter. Each reads the value once, so more are refused.
@@ -48,13 +51,24 @@ impl Wanted {
         self.needles.is_empty() && self.conditions.is_empty()
     }
 
-    pub(crate) fn matches(&self, record: &RecordView<'_>) -> bool {
+    /// True if the record's bytes or its decoded `texts` are wanted.
+    pub(crate) fn matches(&self, record: &RecordView<'_>, texts: &Texts) -> bool {
+        let is_in = |part: Part| {
+            self.is_in(part.of(record))
+                || texts.json[part as usize].as_deref().is_some_and(|it| self.is_in_json(it))
+        };
         let is_elsewhere = || {
-            self.is_in(record.value)
+            is_in(Part::Value)
                 || record.headers.clone().any(|it| self.is_in(Some(it.key)) || self.is_in(it.value))
         };
-        (self.needles.is_empty() || self.is_in(record.key) || (!self.is_key && is_elsewhere()))
-            && (self.conditions.is_empty() || self.has_fields(record.value.unwrap_or_default()))
+        (self.needles.is_empty() || is_in(Part::Key) || (!self.is_key && is_elsewhere()))
+            && (self.conditions.is_empty()
+                || self.has_fields(texts.or_bytes(Part::Value, record).unwrap_or_default()))
+    }
+
+    /// A decoded string is also found without its quotation marks.
+    fn is_in_json(&self, text: &str) -> bool {
+        self.is_in(Some(text.as_bytes())) || self.is_in(json::unquoted(text).as_deref().map(str::as_bytes))
     }
 
     fn is_in(&self, bytes: Option<&[u8]>) -> bool {

@@ -149,7 +149,7 @@ pub(super) async fn reserve(shared: &ConsoleState, bytes: usize) -> Result<Share
     timeout(MEMORY_TIMEOUT, shared.memory.reserve(bytes)).await.map_err(|_| BUSY)
 }
 
-/// Returns the memory that a page needs, if it holds or prints records.
+/// Returns the memory that a page needs, if it holds or prints records or schemas.
 fn bytes_for_records(request: &Request) -> Option<usize> {
     let record = request.shared.memory.record_limit;
     request.user.as_ref()?;
@@ -161,6 +161,7 @@ fn bytes_for_records(request: &Request) -> Option<usize> {
         "/topics/records" | "/topics/tail" | "/topics/record" | "/topics/write" | "/topics/resend" => {
             Some(PAGE_BYTES)
         }
+        path if path.starts_with("/schemas") || path == "/topics/schemas" => Some(PAGE_BYTES),
         _ => None,
     }
 }

@@ -42,7 +42,13 @@ async fn blocking_key(request: &Request, facts: &Facts, queues: &[&Queue]) -> Op
         .positions
         .iter()
         .find(|it| *it.at.topic == queue.topic && it.at.partition == queue.partition)?;
-    let source = Source { request, topic: &queue.topic, partition: queue.partition, leader: position.leader };
+    let source = Source {
+        request,
+        topic: &queue.topic,
+        partition: queue.partition,
+        leader: position.leader,
+        decoder: None,
+    };
     let key = source.first(head.offset, |record, _| Preview::of(record.key)).await.ok()??;
     Some(html! {
         p {

@@ -1,0 +1,172 @@
+//! Writes a key or a value with a schema of the registry.
+
+use maud::{Markup, html};
+use ottla_records::RecordView;
+use ottla_schema_format::envelope::{SchemaId, head};
+
+use super::{MAX_EDITED, Record};
+use crate::{
+    html,
+    records::{Decoder, Part, show::indented},
+    registry::{Registry, parse_guid},
+    request::{PageError, Request, Result},
+};
+
+/// Maximum number of characters of an input that chooses a schema. The rest is cut.
+const MAX_INPUT: usize = 4096;
+
+/// The inputs that choose the schema of a key or value. An empty subject stands for plain text.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Choice {
+    subject: String,
+    version: String,
+    message: String,
+    is_in_header: bool,
+}
+
+/// The first values of the form for a key or value.
+#[derive(Default)]
+pub(super) struct First {
+    /// The decoded part of the original record.
+    pub json: Option<String>,
+    id: Option<SchemaId>,
+    choice: Choice,
+}
+
+impl First {
+    /// Takes a part of the original record, if it is decoded and fits the form.
+    pub(super) fn of(decoder: Option<&Decoder<'_>>, part: Part, record: &RecordView<'_>) -> Option<Self> {
+        let data = part.envelope(record)?;
+        let decoded = decoder?.decode(part, &data).ok()?;
+        let json = if part == Part::Key { decoded.json } else { indented(&decoded.json, MAX_EDITED + 1) };
+        let message = decoded.message.unwrap_or_default();
+        let choice = Choice { message, is_in_header: data.in_header.is_some(), ..Choice::default() };
+        (json.len() <= MAX_EDITED).then_some(Self { json: Some(json), id: Some(data.id), choice })
+    }
+
+    /// Adds the version of the original record, or else the usual subject of a new record, if it exists.
+    pub(super) async fn complete(&mut self, request: &Request, registry: &Registry<'_>, part: Part) {
+        let usual = part.subject(request.text("topic"));
+        if let Some(id) = self.id {
+            match registry.first_use(id, &usual).await {
+                Ok(found) => {
+                    self.choice.subject = found.subject;
+                    self.choice.version = found.version.to_string();
+                }
+                Err(_) => *self = Self::default(),
+            }
+        } else if !request.is_post
+            && request.given("copy").is_none()
+            && let Ok(subject) = registry.enter(&usual).await
+            && registry.versions(&subject).await.is_ok()
+        {
+            self.choice.subject = usual;
+        }
+    }
+
+    pub(super) fn has_subject(&self) -> bool {
+        !self.choice.subject.is_empty()
+    }
+
+    /// Returns the inputs for the schema.
+    pub(super) fn inputs(&self, request: &Request, part: Part) -> Markup {
+        let sent = Choice::sent(request, part);
+        let Choice { subject, version, message, is_in_header } = sent.as_ref().unwrap_or(&self.choice);
+        let input = |label: &str, end: &str, value: &str, hint: &str| {
+            html! { label.field {
+                span { (label) }
+                input name=(name(part, end)) value=(value) placeholder=(hint) size="12" autocomplete="off" spellcheck="false";
+            } }
+        };
+        html! {
+            details.schema open[!subject.is_empty()] {
+                summary { "Schema of the " (part.name()) }
+                div.filter {
+                    (input("Subject", "subject", subject, "none"))
+                    (input("Version", "version", version, "latest"))
+                    (input("Protobuf message", "message", message, "the first"))
+                }
+                (html::check_box_with("Put the GUID into a header, instead of the id before the bytes", &name(part, "header"), *is_in_header))
+                p.hint {
+                    "With a subject, enter the " (part.name()) " as JSON. "
+                    r#"In Avro, a union names its branch: {"string": "text"}, or null."#
+                }
+            }
+        }
+    }
+
+    /// Replaces the typed JSON of a part with its bytes. An unchanged part keeps the `original` ones.
+    pub(super) async fn encode(
+        &self,
+        request: &Request,
+        registry: &Registry<'_>,
+        part: Part,
+        original: Option<Vec<u8>>,
+        record: &mut Record,
+    ) -> Result<()> {
+        let typed = if part == Part::Key { &mut record.key } else { &mut record.value };
+        let choice = Choice::sent(request, part).unwrap_or_default();
+        if request.given(part.name()).is_none() {
+            return Ok(());
+        }
+        // A conversion to JSON and back loses the fields that a Protobuf schema does not know.
+        if self.json.is_some()
+            && typed.as_deref() == self.json.as_deref().map(str::as_bytes)
+            && choice == self.choice
+        {
+            *typed = original;
+            return Ok(());
+        }
+        // A header wins over a prefix, so the header of the original record must not stay.
+        if self.json.is_some() || !choice.subject.is_empty() {
+            record.headers.retain(|(name, _)| name != part.header());
+        }
+        let (Some(bytes), false) = (typed, choice.subject.is_empty()) else { return Ok(()) };
+        let (id, payload) =
+            choice.encode(registry, &String::from_utf8_lossy(bytes)).await.map_err(|fault| PageError {
+                text: format!("The {} cannot be written. {}", part.name(), fault.text),
+                ..fault
+            })?;
+        if choice.is_in_header {
+            record.headers.push((part.header().into(), Some(id)));
+            *bytes = payload;
+        } else {
+            *bytes = [id, payload].concat();
+        }
+        Ok(())
+    }
+}
+
+fn name(part: Part, end: &str) -> String {
+    format!("{}_{end}", part.name())
+}
+
+impl Choice {
+    /// Returns `None` if the request has no such inputs.
+    fn sent(request: &Request, part: Part) -> Option<Self> {
+        let text = |end| Some(format!("{:.MAX_INPUT$}", request.given(&name(part, end))?));
+        Some(Self {
+            subject: text("subject")?,
+            version: text("version").unwrap_or_default(),
+            message: text("message").unwrap_or_default(),
+            is_in_header: request.is_checked(&name(part, "header")),
+        })
+    }
+
+    /// Returns the bytes that name the schema, and the payload.
+    async fn encode(&self, registry: &Registry<'_>, json: &str) -> Result<(Vec<u8>, Vec<u8>)> {
+        let number = match self.version.trim() {
+            "" | "latest" => None,
+            text => Some(text.parse().map_err(|_| PageError::invalid("Enter a number as the version."))?),
+        };
+        let version = registry.version(&registry.enter(&self.subject).await?, number).await?;
+        let id = match self.is_in_header {
+            true => version.at.guid.as_deref().and_then(parse_guid),
+            false => Some(SchemaId::Id(version.at.id)),
+        };
+        let id = id.ok_or_else(|| PageError::invalid("This registry has no GUIDs. Use no header."))?;
+        let encoded = registry.parse(&version).await?.encode(self.message.trim(), json);
+        let (indexes, payload) = encoded.map_err(|why| PageError::invalid(why.0))?;
+        Ok((head(id, &indexes), payload))
+    }
+}

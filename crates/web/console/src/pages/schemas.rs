@@ -1,0 +1,118 @@
+//! Lists of the schema registry's subjects.
+
+pub(crate) mod change;
+pub(crate) mod subject;
+
+use std::collections::BTreeSet;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use ottla_schema_format::envelope::SchemaId;
+use ottla_schemas_core::{context_of, split_subject, topic_of};
+
+use super::topics;
+use crate::{
+    html,
+    records::Part,
+    registry::{Registry, Use, id_text, parse_guid},
+    request::{PageError, Reply, Request, Result},
+};
+
+/// Maximum number of contexts in the filter. Further ones are only found by the search.
+const MAX_CONTEXTS: usize = 200;
+
+fn subject_url(subject: &str, version: Option<i32>) -> String {
+    let version = version.map(|number| number.to_string());
+    let mut query = vec![("subject", subject)];
+    query.extend(version.as_deref().map(|number| ("version", number)));
+    html::url("/schemas/show", &query)
+}
+
+/// Returns a link to the schema of a record in `topic`.
+pub(super) fn schema_link(id: SchemaId, part: Part, topic: &str) -> Markup {
+    let id = id_text(id);
+    let url = html::url("/schemas/find", &[("id", &id), ("subject", &part.subject(topic))]);
+    html! { a href=(url) { "Schema " (id) } }
+}
+
+/// Leads from an id or a GUID to a version with that schema.
+pub(crate) async fn find(request: &Request) -> Result<Reply> {
+    let text = request.text("id").trim();
+    let id = text.parse().ok().map(SchemaId::Id).or_else(|| parse_guid(text));
+    let id = id.ok_or_else(|| PageError::invalid("The link has no id and no GUID. Check it."))?;
+    let Use { subject, version } =
+        Registry::required(request)?.first_use(id, request.text("subject")).await?;
+    Ok(Reply::to(subject_url(&subject, Some(version))))
+}
+
+/// Returns the topic whose keys or values a subject describes by its name.
+fn topic_in(subject: &str) -> Option<String> {
+    Some(topic_of(split_subject(subject).1).into_owned()).filter(|topic| !topic.contains(':'))
+}
+
+pub(crate) async fn list(request: &Request) -> Result<Reply> {
+    let registry = Registry::required(request)?;
+    let wanted = request.text("q").trim();
+    let mut found = registry.subjects(None).await;
+    let has_too_many = found.as_ref().is_err_and(|fault| fault.status == StatusCode::PAYLOAD_TOO_LARGE);
+    if has_too_many {
+        found = if wanted.is_empty() { Ok(Vec::new()) } else { registry.subjects(Some(wanted)).await };
+    }
+    let mut names = found?;
+    let contexts = BTreeSet::from_iter(names.iter().map(|name| context_of(name)));
+    let mut options = vec![("", "All")];
+    options
+        .extend(contexts.iter().take(MAX_CONTEXTS).map(|it| (*it, if *it == "." { "Default" } else { *it })));
+    let choice = html! { @if options.len() > 2 { (html::choice(request, "Context", "context", &options)) } };
+    let matches = html::matcher(request);
+    let context = request.text("context");
+    names.retain(|name| matches(name) && (context.is_empty() || context_of(name) == context));
+    let body = html! {
+        (html::heading("Schemas", &html! { a.button href="/schemas/try" { "Try a new subject" } }))
+        (html::filter(request, "Name of a subject", &[], &choice))
+        @if has_too_many {
+            p { "The registry has too many subjects for one list. Search for the beginning of a name." }
+        }
+        (table(request, &names))
+    };
+    Reply::page("Schemas", body)
+}
+
+/// Shows the subjects that the strategies by topic give to a topic, in all contexts.
+pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
+    let registry = Registry::required(request)?;
+    let topic = request.text("topic");
+    let prefix = format!("{topic}-");
+    let mut names = registry.subjects(Some(&format!(":*:{prefix}"))).await?;
+    // A registry without contexts takes the star as a part of the name.
+    if names.is_empty() {
+        names = registry.subjects(Some(&prefix)).await?;
+    }
+    names.retain(|it| split_subject(it).1.starts_with(&prefix) && topic_in(it).is_none_or(|it| it == topic));
+    let new = html::url("/schemas/try", &[("subject", &Part::Value.subject(topic))]);
+    let body = html! {
+        (topics::head(request, topic))
+        (table(request, &names))
+        p { a.button href=(new) { "Try a schema for the values" } }
+    };
+    Reply::page(format!("Schemas of {topic}"), body)
+}
+
+fn table(request: &Request, names: &[String]) -> Markup {
+    let (shown, pages) = html::pages(request, names.len());
+    let rows = html! {
+        @for subject in &names[shown] {
+            @let (context, name) = split_subject(subject);
+            tr {
+                td.wide { a href=(subject_url(subject, None)) { (name) } }
+                td.who { @if context == "." { span.hint { "default" } } @else { (context) } }
+                td.who { @if let Some(topic) = topic_in(subject) { (html::topic_link(&topic)) } }
+            }
+        }
+    };
+    html! {
+        @if names.is_empty() { (html::empty("No subjects found.")) } @else {
+            (html::table("Subjects", &["Subject", "Context", "Topic"], &rows)) (pages)
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Tries a schema against its subject, and then registers it.
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+
+use super::{
+    subject::{FORMATS, MAX_TEXT, difference, pretty},
+    subject_url,
+};
+use crate::{
+    change::{Change, MAX_COMMAND},
+    html::{self, Tone, quoted},
+    registry::{Draft, MAX_MESSAGE, Registry, Subject, Verdict, Version},
+    request::{PageError, Reply, Request, Result},
+};
+
+/// Maximum number of the registry's messages that a page shows. Further ones are left out.
+const MAX_MESSAGES: usize = 40;
+/// Maximum bytes of each input besides the schema. A longer one is refused.
+const MAX_INPUT: usize = 32 << 10;
+
+/// The values of the form.
+#[derive(Default)]
+struct Form {
+    subject: String,
+    format: String,
+    text: String,
+    references: String,
+}
+
+impl Form {
+    fn sent(request: &Request) -> Result<Self> {
+        let others = ["subject", "format", "references"].map(|name| request.text(name).len());
+        // Browsers send each line break as two characters.
+        let text = request.text("schema").replace("\r\n", "\n");
+        if text.len() > MAX_TEXT || others.iter().any(|bytes| *bytes > MAX_INPUT) {
+            return Err(too_long());
+        }
+        Ok(Self {
+            subject: request.text("subject").into(),
+            format: request.or("format", "AVRO").into(),
+            text,
+            references: request.text("references").trim().into(),
+        })
+    }
+
+    fn fill(&mut self, schema: &Draft) -> Result<()> {
+        self.format = schema.format().into();
+        self.text = pretty(schema);
+        let lines = schema.references().iter().filter_map(|it| serde_json::to_string(it).ok());
+        self.references = lines.collect::<Vec<_>>().join("\n");
+        if self.text.len() > MAX_TEXT || self.references.len() > MAX_INPUT { Err(too_long()) } else { Ok(()) }
+    }
+
+    fn draft(&self) -> Result<Draft> {
+        let references = serde_json::Deserializer::from_str(&self.references).into_iter();
+        let references: Vec<_> = references.collect::<Result<_, _>>().map_err(|error| {
+            PageError::invalid(format!("The references are malformed: {error}. Follow the example."))
+        })?;
+        let references = (!references.is_empty()).then_some(references);
+        Ok(Draft { format: Some(self.format.clone()), text: self.text.clone(), references })
+    }
+
+    fn inputs(&self) -> Markup {
+        html! {
+            (html::field("Subject", "subject", &self.subject, "Such as orders-value, or :.team:orders-value in a context."))
+            label.field { span { "Format" } select name="format" {
+                @for (value, name) in FORMATS { option value=(value) selected[self.format == value] { (name) } }
+            } }
+            label.field { span { "Schema" } textarea name="schema" rows="18" spellcheck="false" { "\n" (self.text) } }
+            label.field {
+                span { "References" }
+                textarea name="references" rows="2" spellcheck="false" { "\n" (self.references) }
+                span.hint { r#"One on each line: {"name": "Buyer", "subject": "buyer", "version": 1}"# }
+            }
+        }
+    }
+
+    /// Returns the button that registers exactly these values.
+    fn offer(&self, request: &Request) -> Markup {
+        let values = [
+            ("token", &request.token),
+            ("subject", &self.subject),
+            ("format", &self.format),
+            ("schema", &self.text),
+            ("references", &self.references),
+        ];
+        html! {
+            form.actions method="post" action="/schemas/register" {
+                @for (name, value) in values { input type="hidden" name=(name) value=(value); }
+                button.primary { "Register the tried schema" }
+            }
+        }
+    }
+}
+
+fn too_long() -> PageError {
+    PageError::invalid(format!(
+        "The console edits schemas of up to {}. Use a client.",
+        html::size(MAX_TEXT as u64)
+    ))
+}
+
+/// Returns the latest version, unless the subject is new.
+async fn latest(registry: &Registry<'_>, subject: &Subject) -> Result<Option<Version>> {
+    match registry.version(subject, None).await {
+        Err(fault) if fault.status == StatusCode::NOT_FOUND => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Shows the form, and the result of a try. A try changes nothing, so a read-only console has it, too.
+pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
+    let registry = Registry::required(request)?;
+    let mut form = Form::sent(request)?;
+    let mut outcome = Ok(html! {});
+    if request.is_post {
+        outcome = result(request, &registry, &form).await;
+    } else if !form.subject.is_empty()
+        && let Some(latest) = latest(&registry, &registry.enter(&form.subject).await?).await?
+    {
+        form.fill(&latest.schema)?;
+    }
+    let status = outcome.as_ref().map_or_else(|fault| fault.status, |_| StatusCode::OK);
+    let body = html! {
+        h1 { "Try a schema" }
+        div.narrow {
+            (outcome.unwrap_or_else(|fault| html::alert(Tone::Bad, &html! { (fault.text) })))
+            @if request.is_post { h2 { "Try again" } }
+            form.card method="post" action="/schemas/try" {
+                input type="hidden" name="token" value=(request.token);
+                (form.inputs())
+                div.actions {
+                    button.primary[!request.is_post] { "Try" }
+                    a.button href="/schemas" { "Cancel" }
+                    span.hint { "A try changes nothing." }
+                }
+            }
+        }
+    };
+    Ok(Reply::Page { status, title: "Try a schema".into(), body })
+}
+
+async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Markup> {
+    let subject = registry.enter(&form.subject).await?;
+    let draft = form.draft()?;
+    let latest = latest(registry, &subject).await?;
+    let Verdict { is_compatible, messages } = match registry.check(&subject, &draft).await {
+        // Other registries check nothing for a new subject.
+        Err(fault) if fault.status == StatusCode::NOT_FOUND && latest.is_none() => {
+            Verdict { is_compatible: true, messages: None }
+        }
+        verdict => verdict?,
+    };
+    let messages = messages.unwrap_or_default();
+    let (tone, sentence) = match (is_compatible, &latest) {
+        (false, _) => (Tone::Bad, "The registry would refuse this schema."),
+        _ if !messages.is_empty() => (Tone::Warn, "The schema is compatible, but read the warnings."),
+        (true, None) => (Tone::Good, "The schema would be the first version of its subject."),
+        (true, Some(_)) => (Tone::Good, "The schema is compatible."),
+    };
+    Ok(html! {
+        (html::alert(tone, &html! {
+            strong { (sentence) }
+            @if !messages.is_empty() { ul {
+                @for message in messages.iter().take(MAX_MESSAGES) { li { (format!("{message:.MAX_MESSAGE$}")) } }
+            } }
+        }))
+        @if let Some(latest) = &latest {
+            h2 { "Changes from version " (latest.at.version) }
+            (difference(&latest.schema, &draft))
+        }
+        @if is_compatible && request.may_change() { (form.offer(request)) }
+    })
+}
+
+pub(crate) async fn register(request: &Request) -> Result<Reply> {
+    let registry = Registry::required(request)?;
+    let form = Form::sent(request)?;
+    let subject = registry.enter(&form.subject).await?;
+    let name = &subject.name;
+    let draft = form.draft();
+    let command = match draft.as_ref().map(Draft::body) {
+        Ok(body) if body.len() <= MAX_COMMAND => {
+            format!("curl {} --json {}", quoted(&(registry.url() + &subject.versions_path())), quoted(&body))
+        }
+        _ => "# The schema does not fit into a command line. Use a client.".into(),
+    };
+    let change = Change {
+        title: format!("Register a schema in {name}"),
+        action: "Register",
+        fields: form.inputs(),
+        command,
+        back: "/schemas".into(),
+        next: Some(subject_url(name, None)),
+        ..Change::default()
+    };
+    let make = async {
+        let id = registry.register(&subject, &draft?).await?;
+        Ok(format!("Registered the schema with the id {id} in the subject {name}."))
+    };
+    change.offer_and_tell(request, make).await
+}

@@ -1,0 +1,131 @@
+//! One subject: a version, and its difference to another one.
+
+use std::fmt::Write as _;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+
+use super::{subject_url, topic_in};
+use crate::{
+    html::{self, Tone},
+    records::show::{Shown, indented},
+    registry::{Draft, Reference, Registry, Version},
+    request::{Reply, Request, Result},
+};
+
+/// Maximum bytes of a schema's text that pages compare or edit. The rest is left out.
+pub(super) const MAX_TEXT: usize = 128 << 10;
+/// Bytes of HTML for a schema's text. The rest is left out.
+const TEXT_ROOM: usize = 384 << 10;
+/// Number of the newest versions that the form offers. A link can name an older one.
+const MAX_OFFERED: usize = 500;
+
+pub(super) const FORMATS: [(&str, &str); 3] =
+    [("AVRO", "Avro"), ("PROTOBUF", "Protobuf"), ("JSON", "JSON Schema")];
+
+/// Returns a schema with one member on each line. A long one is cut a little beyond [`MAX_TEXT`].
+pub(super) fn pretty(schema: &Draft) -> String {
+    let text = &schema.text[..schema.text.ceil_char_boundary(MAX_TEXT + 1)];
+    if schema.format() == "PROTOBUF" { text.into() } else { indented(&schema.text, MAX_TEXT + 1) }
+}
+
+/// Returns the difference between the formats, the references and the texts of two schemas.
+pub(super) fn difference(old: &Draft, new: &Draft) -> Markup {
+    let texts = [old, new].map(pretty);
+    let is_cut = texts.iter().any(|text| text.len() > MAX_TEXT);
+    let lines = |schema: &Draft, text: &str| {
+        let mut lines = format!("Format: {}\n", schema.format());
+        for Reference { name, subject, version } in schema.references() {
+            let _ = writeln!(lines, "Reference {name:.200}: version {version} of {subject:.200}");
+        }
+        lines + text
+    };
+    html! {
+        @if is_cut { p.hint { "Only the first " (html::size(MAX_TEXT as u64)) " are compared." } }
+        (html::difference(&lines(old, &texts[0]), &lines(new, &texts[1])))
+    }
+}
+
+pub(crate) async fn show(request: &Request) -> Result<Reply> {
+    let registry = Registry::required(request)?;
+    let subject = registry.enter(request.text("subject")).await?;
+    let shown = registry.version(&subject, request.number("version")?).await?;
+    let numbers = match registry.versions(&subject).await {
+        // A record may lead to a subject that is soft-deleted.
+        Err(fault) if fault.status == StatusCode::NOT_FOUND => Vec::new(),
+        numbers => numbers?,
+    };
+    let before = numbers.iter().rfind(|number| **number < shown.at.version).copied();
+    let base = match request.number("base")?.or(before) {
+        Some(number) => Some(registry.version(&subject, Some(number)).await?),
+        None => None,
+    };
+    let level = registry.level(&subject).await.unwrap_or_else(|_| html::UNKNOWN.into());
+    let name = &subject.name;
+    let Version { at, schema } = &shown;
+    let format = FORMATS.iter().find(|it| it.0 == schema.format()).map_or(schema.format(), |it| it.1);
+    let change = html::url("/schemas/try", &[("subject", name)]);
+    let body = html! {
+        (html::heading(name, &html! { a.button href=(change) { "Try a change" } }))
+        (html::tiles(&[
+            ("Versions", html::number(numbers.len())),
+            ("Format", format.into()),
+            ("Compatibility", level.replace('_', " ").to_lowercase()),
+        ]))
+        (choices(request, &numbers, at.version))
+        @if let Some(base) = &base {
+            h2 { "Changes from version " (base.at.version) " to version " (at.version) }
+            (difference(&base.schema, schema))
+        }
+        (version(&shown))
+    };
+    Reply::page(format!("Subject {name}"), body)
+}
+
+fn choices(request: &Request, numbers: &[i32], shown: i32) -> Markup {
+    let select = |label: &str, name: &str, first: Option<&str>, chosen: Option<i32>| {
+        let offered = &numbers[numbers.len().saturating_sub(MAX_OFFERED)..];
+        let other = chosen.filter(|number| !offered.contains(number));
+        html! { label.field { span { (label) } select name=(name) {
+            @if let Some(first) = first { option value="" { (first) } }
+            @for number in offered.iter().rev().chain(&other) {
+                option selected[chosen == Some(*number)] { (number) }
+            }
+        } } }
+    };
+    html! {
+        form.filter.versions action=(request.path) {
+            input type="hidden" name="subject" value=(request.text("subject"));
+            (select("Version", "version", None, Some(shown)))
+            (select("Compare with", "base", Some("the one before"), request.number("base").ok().flatten()))
+            button { "Show" }
+        }
+    }
+}
+
+fn version(Version { at, schema }: &Version) -> Markup {
+    let Shown { content, is_cut, .. } = Shown::of(schema.text.as_bytes(), "", TEXT_ROOM);
+    let references = html! {
+        @for Reference { name, subject, version } in schema.references_of(&at.subject) {
+            tr {
+                td.name { (name) }
+                td.name { a href=(subject_url(&subject, Some(version))) { (subject) } }
+                td.n { (version) }
+            }
+        }
+    };
+    html! {
+        h2 { "Version " (at.version) @if at.deleted == Some(true) { " " (html::badge(Tone::Warn, "soft-deleted")) } }
+        p {
+            "Id " (at.id)
+            @if let Some(guid) = &at.guid { " · GUID " code { (guid) } }
+            @if let Some(topic) = topic_in(&at.subject) { " · Topic " (html::topic_link(&topic)) }
+            @if is_cut { " · only the beginning" }
+        }
+        pre.card.data tabindex="0" role="region" aria-label="Schema" { "\n" (content) }
+        @if !schema.references().is_empty() {
+            h2 { "References" }
+            (html::table("References", &["Name", "Subject", "#Version"], &references))
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Asks a schema registry through its REST API: this node's own, or an outside one (ADR 0078).
+
+mod api;
+mod cache;
+mod outside;
+mod rights;
+mod schema;
+
+use std::{cell::Cell, time::Duration};
+
+pub(crate) use api::{Draft, Reference, Use, Verdict, Version};
+use axum::http::StatusCode;
+pub(crate) use cache::{Cache, Key};
+use futures::FutureExt as _;
+use ottla_config::SchemaRegistryConfig;
+use ottla_schemas_manager::{LocalRegistry, User};
+use ottla_security_core::Principal;
+pub(crate) use rights::Subject;
+pub(crate) use schema::{Schema, id_text, parse_guid};
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::time::{Instant, timeout};
+
+use self::outside::Outside;
+use crate::{
+    ConsoleParts,
+    request::{PageError, Request, Result},
+};
+
+/// Longest time for one GET. Afterwards, the page asks no further.
+const GET_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same limit for all GETs of a page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Longest time for a check or a registration. Ottla's registry gives up earlier, and tells the reason.
+const POST_TIMEOUT: Duration = Duration::from_secs(12);
+/// Maximum number of characters of a registry's message. The rest is cut.
+pub(crate) const MAX_MESSAGE: usize = 4000;
+
+/// The advice for a console without a registry.
+pub(crate) const NO_REGISTRY: &str = "This console has no schema registry. Set \
+    ottla.console.schema.registry.url, or use a broker with ottla.schema.registry.address.";
+
+/// True if the console has a registry.
+pub(crate) fn exists(parts: &ConsoleParts) -> bool {
+    parts.registry.is_some() || parts.configs.borrow().console.outside_registry.is_some()
+}
+
+enum Transport<'a> {
+    Own(&'a LocalRegistry),
+    Outside(Box<Outside>),
+}
+
+/// The registry, as the user of one page may see it.
+pub(crate) struct Registry<'a> {
+    request: &'a Request,
+    transport: Transport<'a>,
+    user: User,
+    time_left: Cell<Duration>,
+}
+
+impl<'a> Registry<'a> {
+    /// Returns `None` if the console has no registry. An outside one comes first.
+    pub(crate) fn of(request: &'a Request) -> Option<Self> {
+        let parts = &request.shared.parts;
+        let transport = match &request.shared.config().console.outside_registry {
+            Some(config) => Transport::Outside(Box::new(Outside::new(config.clone()))),
+            None => Transport::Own(parts.registry.as_ref()?),
+        };
+        let user = User {
+            principal: request.user.clone().unwrap_or_else(Principal::anonymous),
+            address: request.remote.address.ip().to_canonical(),
+            authorizer: parts.authorizer.as_ref().map(|cell| cell.load_full()),
+        };
+        Some(Self { request, transport, user, time_left: PAGE_TIMEOUT.into() })
+    }
+
+    /// Same as [`of`](Self::of), for a page that needs a registry.
+    pub(crate) fn required(request: &'a Request) -> Result<Self> {
+        Self::of(request).ok_or_else(|| PageError::missing(NO_REGISTRY))
+    }
+
+    /// Returns the start of the registry's URLs, for a command.
+    pub(crate) fn url(&self) -> String {
+        if let Transport::Outside(outside) = &self.transport {
+            return outside.url();
+        }
+        let SchemaRegistryConfig { address, has_tls, .. } = &self.request.shared.config().schema_registry;
+        let address = address.as_deref().unwrap_or_default().replace("0.0.0.0:", "localhost:");
+        format!("{}://{address}", if *has_tls { "https" } else { "http" })
+    }
+
+    fn max_bytes(&self) -> usize {
+        self.request.shared.memory.schema_limit()
+    }
+
+    /// Sends a GET, or a POST with `body`. Returns the body of a success.
+    async fn ask(&self, path: &str, body: Option<String>) -> Result<Vec<u8>> {
+        let is_get = body.is_none();
+        let patience = if is_get { GET_TIMEOUT.min(self.time_left.get()) } else { POST_TIMEOUT };
+        if patience.is_zero() {
+            return Err(too_slow());
+        }
+        let start = Instant::now();
+        let answer = timeout(patience, self.exchange(path, body).boxed_local()).await;
+        let waited = if answer.is_ok() { start.elapsed() } else { PAGE_TIMEOUT };
+        self.time_left.set(self.time_left.get().saturating_sub(waited));
+        match answer.map_err(|_| too_slow())?? {
+            (_, body) if body.len() > self.max_bytes() => Err(too_large(self.max_bytes())),
+            (200, body) => Ok(body),
+            (status, body) => Err(refusal(status, &body)),
+        }
+    }
+
+    async fn exchange(&self, path: &str, body: Option<String>) -> Result<(u16, Vec<u8>)> {
+        match &self.transport {
+            Transport::Outside(outside) => outside.ask(path, body, self.max_bytes()).await,
+            Transport::Own(own) => {
+                let method = if body.is_some() { "POST" } else { "GET" };
+                let answer = own.ask(self.user.clone(), method, path, body.unwrap_or_default().into()).await;
+                Ok((answer.status, answer.body.into()))
+            }
+        }
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        parse(&self.ask(path, None).await?)
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    // The library's error would quote the body.
+    serde_json::from_slice(body).map_err(|_| malformed())
+}
+
+fn unavailable(text: String) -> PageError {
+    PageError { status: StatusCode::BAD_GATEWAY, text }
+}
+
+fn malformed() -> PageError {
+    unavailable("The schema registry's answer is malformed. Check ottla.console.schema.registry.url.".into())
+}
+
+fn too_slow() -> PageError {
+    let text = "The schema registry does not answer in time. Try again.".into();
+    PageError { status: StatusCode::GATEWAY_TIMEOUT, text }
+}
+
+fn too_large(limit: usize) -> PageError {
+    let limit = crate::html::size(limit as u64);
+    let text = format!("The schema registry has sent more than the console takes: {limit}. Use a client.");
+    PageError { status: StatusCode::PAYLOAD_TOO_LARGE, text }
+}
+
+/// Returns the error for a response that is no success.
+fn refusal(status: u16, body: &[u8]) -> PageError {
+    #[derive(Deserialize)]
+    struct Refusal {
+        message: String,
+    }
+    match (StatusCode::from_u16(status), parse(body)) {
+        (Ok(status), Ok(Refusal { message })) if status.is_client_error() => {
+            PageError { status, text: format!("{message:.MAX_MESSAGE$}") }
+        }
+        (_, Ok(Refusal { message })) => {
+            unavailable(format!("The schema registry has failed. {message:.MAX_MESSAGE$}"))
+        }
+        (_, Err(_)) => unavailable(format!(
+            "The schema registry has answered with the status {status}. Check \
+             ottla.console.schema.registry.url."
+        )),
+    }
+}

@@ -1,0 +1,261 @@
+//! The requests that pages send to the registry, and their answers.
+
+use axum::http::StatusCode;
+use ottla_schema_format::envelope::SchemaId;
+use ottla_schemas_core::{context_of, qualify};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Registry, Subject, id_text, malformed, parse,
+    rights::{MAX_NAME, segment},
+    too_large,
+};
+use crate::{
+    html::url,
+    request::{PageError, Result},
+};
+
+/// Maximum number of a schema's references, also with indirect ones. More are refused.
+pub(super) const MAX_REFERENCES: usize = 200;
+/// Number of contexts in which the subjects of a GUID are searched. Further ones are left out.
+const MAX_CONTEXTS: usize = 8;
+/// Bytes of the limit for responses that each text of a list counts. A longer list is refused.
+const ITEM_BYTES: usize = 16;
+
+/// The use of another subject's version.
+#[derive(Clone, PartialEq, Deserialize, Serialize)]
+pub(crate) struct Reference {
+    pub name: String,
+    /// Without a prefix, the subject is in the context of the schema that uses it.
+    pub subject: String,
+    pub version: i32,
+}
+
+/// A schema as a registration sends it.
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub(crate) struct Draft {
+    #[serde(rename = "schemaType")]
+    pub format: Option<String>,
+    #[serde(rename = "schema")]
+    pub text: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub references: Option<Vec<Reference>>,
+}
+
+impl Draft {
+    pub(crate) fn format(&self) -> &str {
+        self.format.as_deref().unwrap_or("AVRO")
+    }
+
+    pub(crate) fn references(&self) -> &[Reference] {
+        self.references.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the references with the full names of their subjects, if this schema belongs to `subject`.
+    pub(crate) fn references_of(&self, subject: &str) -> Vec<Reference> {
+        let full = |it: &Reference| qualify(context_of(subject), &it.subject);
+        self.references().iter().map(|it| Reference { subject: full(it), ..it.clone() }).collect()
+    }
+
+    pub(crate) fn body(&self) -> String {
+        serde_json::to_string(self).expect("texts and numbers have a form in JSON")
+    }
+}
+
+/// The place of a stored schema. A lookup by id in an older registry has none of these values.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Place {
+    pub subject: String,
+    pub version: i32,
+    pub id: i32,
+    pub guid: Option<String>,
+    pub deleted: Option<bool>,
+}
+
+/// A stored schema.
+pub(crate) struct Version {
+    pub at: Place,
+    pub schema: Draft,
+}
+
+/// A version that has a certain id.
+#[derive(Deserialize)]
+pub(crate) struct Use {
+    pub subject: String,
+    pub version: i32,
+}
+
+/// The result of a check. Ottla's registry begins each warning with `Warning: `.
+#[derive(Deserialize)]
+pub(crate) struct Verdict {
+    pub is_compatible: bool,
+    pub messages: Option<Vec<String>>,
+}
+
+impl Subject {
+    pub(crate) fn versions_path(&self) -> String {
+        format!("/subjects/{}/versions", segment(&self.name))
+    }
+}
+
+impl Registry<'_> {
+    fn max_items(&self) -> usize {
+        self.max_bytes() / ITEM_BYTES
+    }
+
+    /// Refuses a body that may have too many texts. An empty one takes eight times its bytes in memory.
+    fn few_texts(&self, body: Vec<u8>) -> Result<Vec<u8>> {
+        match memchr::memchr_iter(b',', &body).nth(self.max_items() - 1) {
+            Some(_) => Err(too_large(self.max_bytes())),
+            None => Ok(body),
+        }
+    }
+
+    /// Returns the subjects that the user may read, the default context first. No prefix means all contexts.
+    pub(crate) async fn subjects(&self, prefix: Option<&str>) -> Result<Vec<String>> {
+        let limit = (self.max_items() + 1).to_string();
+        let mut query = vec![("limit", limit.as_str())];
+        query.extend(prefix.map(|prefix| ("subjectPrefix", prefix)));
+        let body = self.few_texts(self.ask(&url("/subjects", &query), None).await?)?;
+        let mut names: Vec<String> = parse(&body)?;
+        names.retain(|name| name.len() <= MAX_NAME && self.may_read(name));
+        let order = |name: &str| context_of(name) != ".";
+        names.sort_unstable_by(|a, b| (order(a), a).cmp(&(order(b), b)));
+        Ok(names)
+    }
+
+    /// Returns the numbers of the live versions, in ascending order.
+    pub(crate) async fn versions(&self, subject: &Subject) -> Result<Vec<i32>> {
+        let mut numbers: Vec<i32> = self.get(&subject.versions_path()).await?;
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// Returns the latest live version, or the one with a number. That one may be soft-deleted.
+    pub(crate) async fn version(&self, subject: &Subject, number: Option<i32>) -> Result<Version> {
+        self.any_version(&subject.name, number).await
+    }
+
+    /// Same as [`version`](Self::version), for a reference of a schema that the user may read.
+    pub(super) async fn any_version(&self, subject: &str, number: Option<i32>) -> Result<Version> {
+        let which = number.map_or("latest".into(), |number| format!("{number}?deleted=true"));
+        let mut found = self.stored(&format!("/subjects/{}/versions/{which}", segment(subject))).await?;
+        if found.at.subject.is_empty() {
+            found.at.subject = subject.into();
+        }
+        Ok(found)
+    }
+
+    async fn stored(&self, path: &str) -> Result<Version> {
+        let body = self.ask(path, None).await?;
+        let found = Version { at: parse(&body)?, schema: parse(&body)? };
+        let references = found.schema.references();
+        let names = references.iter().flat_map(|it| [&it.name, &it.subject]);
+        let names = names.chain([&found.at.subject]).chain(&found.at.guid).chain(&found.schema.format);
+        let longest = names.map(String::len).max();
+        if references.len() > MAX_REFERENCES || longest > Some(MAX_NAME) {
+            return Err(malformed());
+        }
+        Ok(found)
+    }
+
+    /// Returns the schema of a record. `subject` selects the context of an id, as in the deserializers.
+    pub(crate) async fn by_id(&self, id: SchemaId, subject: &str) -> Result<Version> {
+        let known = if self.is_guard() { Some(self.first_use(id, subject).await?.subject) } else { None };
+        let path = match id {
+            SchemaId::Id(id) => {
+                url(&format!("/schemas/ids/{id}"), &[("subject", known.as_deref().unwrap_or(subject))])
+            }
+            SchemaId::Guid(_) => format!("/schemas/guids/{}", id_text(id)),
+        };
+        let mut found = self.stored(&path).await?;
+        // References are in the context of that subject.
+        if let Some(known) = known {
+            found.at.subject = known;
+        } else if found.at.subject.is_empty() && !found.schema.references().is_empty() {
+            found.at.subject = self.first_use(id, subject).await?.subject;
+        }
+        Ok(found)
+    }
+
+    /// Returns a version with this schema that the user may read. A version of `subject` comes first.
+    pub(crate) async fn first_use(&self, id: SchemaId, subject: &str) -> Result<Use> {
+        #[derive(Deserialize)]
+        struct InContext {
+            context: String,
+            id: i32,
+        }
+        // A hidden schema must look like an unknown one.
+        let unknown = || PageError::missing(format!("Schema {} not found.", id_text(id)));
+        let hide = |fault: PageError| if fault.status == StatusCode::NOT_FOUND { unknown() } else { fault };
+        let places = match id {
+            SchemaId::Id(id) => vec![(id, subject.to_owned())],
+            SchemaId::Guid(_) => {
+                let path = format!("/schemas/guids/{}/ids", id_text(id));
+                let all: Vec<InContext> = self.get(&path).await.map_err(hide)?;
+                all.iter().take(MAX_CONTEXTS).map(|it| (it.id, format!(":{}:", it.context))).collect()
+            }
+        };
+        for (id, scope) in places {
+            let path =
+                url(&format!("/schemas/ids/{id}/versions"), &[("subject", &scope), ("deleted", "true")]);
+            let mut uses: Vec<Use> = self.get(&path).await.map_err(hide)?;
+            uses.retain(|it| it.subject.len() <= MAX_NAME && self.may_read(&it.subject));
+            if let Some(found) = uses.into_iter().max_by_key(|it| (it.subject == subject, it.version)) {
+                return Ok(found);
+            }
+        }
+        Err(unknown())
+    }
+
+    /// Returns the level of compatibility that is in effect.
+    pub(crate) async fn level(&self, subject: &Subject) -> Result<String> {
+        #[derive(Deserialize)]
+        struct Config {
+            #[serde(rename = "compatibilityLevel")]
+            level: String,
+        }
+        let path = format!("/config/{}?defaultToGlobal=true", segment(&subject.name));
+        self.get(&path).await.map(|Config { level }| format!("{level:.40}"))
+    }
+
+    /// Checks that the user may read a draft's references. Those of the latest version need no right.
+    async fn check_references(&self, subject: &Subject, draft: &Draft) -> Result<()> {
+        if !self.is_guard() || draft.references().is_empty() {
+            return Ok(());
+        }
+        let latest = self.version(subject, None).await;
+        let known = latest.map_or_else(|_| Vec::new(), |it| it.schema.references_of(&it.at.subject));
+        for new in draft.references_of(subject.target.as_ref().unwrap_or(&subject.name)) {
+            if !known.iter().any(|old| old.subject == new.subject && old.version == new.version) {
+                self.enter(&new.subject).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks whether the subject would take a schema. It changes nothing.
+    pub(crate) async fn check(&self, subject: &Subject, draft: &Draft) -> Result<Verdict> {
+        self.check_references(subject, draft).await?;
+        let path = format!("/compatibility{}?verbose=true", subject.versions_path());
+        parse(&self.few_texts(self.ask(&path, Some(draft.body())).await?)?)
+    }
+
+    /// Registers a schema, and returns its id.
+    pub(crate) async fn register(&self, subject: &Subject, draft: &Draft) -> Result<i32> {
+        #[derive(Deserialize)]
+        struct Registered {
+            id: i32,
+        }
+        self.require_writing(subject)?;
+        self.check_references(subject, draft).await?;
+        let answer = self.ask(&subject.versions_path(), Some(draft.body())).await;
+        answer.and_then(|body| parse(&body)).map(|Registered { id }| id).map_err(|mut fault| {
+            if matches!(fault.status, StatusCode::GATEWAY_TIMEOUT | StatusCode::PAYLOAD_TOO_LARGE) {
+                fault.text += " The schema may or may not be registered.";
+            }
+            fault
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! The parsed schemas of records, for all pages. Pages keep none of their own.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use ottla_schema_format::envelope::SchemaId;
+use tokio::time::Instant;
+
+use super::Schema;
+
+/// Time for which a schema is used. Then the registry and the user's rights count again.
+const LIFETIME: Duration = Duration::from_secs(30);
+/// Time for which pages with records do not ask a registry that has not answered.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Lowest limit in bytes, so that the usual schemas of a topic fit in any budget.
+const MIN_BYTES: usize = 1 << 20;
+
+/// A secret hash of the user, its address and the subject; and the id. So no user gets another one's schema.
+pub(crate) type Key = (u64, SchemaId);
+
+pub(crate) struct Cache {
+    schemas: BTreeMap<Key, (Instant, Arc<Schema>)>,
+    max_bytes: usize,
+    /// The time at which the registry has last failed to answer.
+    silence: Option<Instant>,
+}
+
+impl Cache {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self { schemas: BTreeMap::new(), max_bytes: max_bytes.max(MIN_BYTES), silence: None }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.schemas.values().map(|(_, schema)| schema.bytes).sum()
+    }
+
+    /// Returns a schema that was fresh at the time `at`.
+    pub(crate) fn get(&self, key: &Key, at: Instant) -> Option<Arc<Schema>> {
+        self.schemas.get(key).filter(|(loaded, _)| at < *loaded + LIFETIME).map(|(_, schema)| schema.clone())
+    }
+
+    /// Adds a schema, and drops the oldest ones for it. One schema alone may exceed the limit.
+    pub(crate) fn insert(&mut self, key: Key, schema: Schema) {
+        while self.bytes() + schema.bytes > self.max_bytes
+            && let Some((&oldest, _)) = self.schemas.iter().min_by_key(|(_, (loaded, _))| *loaded)
+        {
+            self.schemas.remove(&oldest);
+        }
+        self.schemas.insert(key, (Instant::now(), Arc::new(schema)));
+    }
+
+    pub(crate) fn note_silence(&mut self) {
+        self.silence = Some(Instant::now());
+    }
+
+    /// True if the registry had just failed to answer at the time `at`, or has failed since.
+    pub(crate) fn is_silent(&self, at: Instant) -> bool {
+        self.silence.is_some_and(|since| at < since + PAUSE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn drops_a_schema_when_it_is_old_or_room_is_needed() {
+        let mut cache = Cache::new(0);
+        let key = |id| (0, SchemaId::Id(id));
+        let kept = |cache: &Cache| {
+            Vec::from_iter((0..4).filter(|id| cache.get(&key(*id), Instant::now()).is_some()))
+        };
+        for (id, bytes, expected) in
+            [(2, 400_000, &[2][..]), (1, 400_000, &[1, 2]), (0, 400_000, &[0, 1]), (3, 2_000_000, &[3])]
+        {
+            let mut schema = Schema::parse("AVRO", "\"int\"", &[]).unwrap();
+            schema.bytes = bytes;
+            cache.insert(key(id), schema);
+            assert_eq!(kept(&cache), expected);
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        tokio::time::advance(LIFETIME).await;
+        assert!(kept(&cache).is_empty());
+    }
+}

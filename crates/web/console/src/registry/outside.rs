@@ -1,0 +1,70 @@
+//! The way to an outside registry. Its connections end with the page.
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use ottla_config::{OutsideRegistry, WebTimeouts};
+use ottla_sasl_providers::http;
+use ottla_schemas_core::CONTENT_TYPE;
+use reqwest::{Client, header};
+use tokio::sync::OnceCell;
+
+use super::{POST_TIMEOUT, too_large, unavailable};
+use crate::request::Result;
+
+pub(super) struct Outside {
+    config: OutsideRegistry,
+    client: OnceCell<Client>,
+}
+
+impl Outside {
+    pub(super) fn new(config: OutsideRegistry) -> Self {
+        Self { config, client: OnceCell::new() }
+    }
+
+    pub(super) fn url(&self) -> String {
+        http::url(&self.config.address)
+    }
+
+    /// Sends a GET, or a POST with `body`. Returns the status and the body, and follows no redirect.
+    pub(super) async fn ask(&self, path: &str, body: Option<String>, limit: usize) -> Result<(u16, Vec<u8>)> {
+        let OutsideRegistry { address, login, tls } = &self.config;
+        let failed =
+            |why| unavailable(format!("The schema registry at {} cannot be asked: {why}.", self.url()));
+        // The caller's limits are shorter.
+        let timeouts = WebTimeouts { connect: 2 * POST_TIMEOUT, read: 2 * POST_TIMEOUT };
+        let connect = || http::client(address.is_encrypted.then(|| tls.clone()), timeouts);
+        let client = self.client.get_or_try_init(connect).await.map_err(failed)?;
+        let mut request = match body {
+            Some(body) => {
+                client.post(self.url() + path).header(header::CONTENT_TYPE, CONTENT_TYPE).body(body)
+            }
+            None => client.get(self.url() + path),
+        };
+        let secrets = login.as_ref().map(|login| [BASE64_STANDARD.encode(&login.0), login.0.clone()]);
+        if let Some([encoded, _]) = &secrets {
+            request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
+        }
+        let failed = |error| failed(http::describe(error));
+        let mut response = request.header(header::ACCEPT, CONTENT_TYPE).send().await.map_err(failed)?;
+        let status = response.status().as_u16();
+        if matches!(status, 401 | 403) {
+            return Err(unavailable(format!(
+                "The schema registry refuses the console's login, with the status {status}. Check \
+                 ottla.console.schema.registry.user.info, and the rights of that user."
+            )));
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            if body.len() + chunk.len() > limit {
+                return Err(too_large(limit));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        // The error of a proxy may repeat the request's headers.
+        if status != 200 {
+            for secret in secrets.iter().flatten() {
+                body = String::from_utf8_lossy(&body).replace(secret, "[hidden]").into();
+            }
+        }
+        Ok((status, body))
+    }
+}

@@ -1,0 +1,92 @@
+//! Applies the registry's rules of rights, where an outside registry sees only the console's login.
+
+use axum::http::StatusCode;
+use ottla_schemas_core::{Denied, Operation, Resource, Response, Rights as _, context_of, qualify, topic_of};
+use serde::Deserialize;
+
+use super::{Registry, Transport, refusal};
+use crate::request::{PageError, Result};
+
+/// Maximum bytes of the name of a subject or a reference. A longer one is refused.
+pub(super) const MAX_NAME: usize = 2048;
+
+/// A subject that the user may read. [`Registry::enter`] makes one.
+pub(crate) struct Subject {
+    /// The name with its context.
+    pub name: String,
+    /// The subject for which this one is an alias, if the console must check its rights.
+    pub target: Option<String>,
+}
+
+/// Returns a name as one segment of a path.
+pub(super) fn segment(name: &str) -> String {
+    form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
+}
+
+impl Registry<'_> {
+    /// True if the console must check rights itself.
+    pub(super) fn is_guard(&self) -> bool {
+        matches!(self.transport, Transport::Outside(_)) && self.user.authorizer.is_some()
+    }
+
+    fn allows(&self, operation: Operation, subject: &str) -> bool {
+        !self.is_guard() || self.user.allows(operation, Resource::Topic(&topic_of(subject)))
+    }
+
+    pub(super) fn may_read(&self, subject: &str) -> bool {
+        self.allows(Operation::Describe, subject)
+    }
+
+    fn require(&self, operation: Operation, subject: &str) -> Result<()> {
+        if self.allows(operation, subject) {
+            return Ok(());
+        }
+        let denied = Denied { operation, topic: Some(topic_of(subject).into()) };
+        self.user.log_denial("console", &denied);
+        Err(refusal(403, Response::forbidden(denied).body.as_bytes()))
+    }
+
+    pub(super) fn require_writing(&self, subject: &Subject) -> Result<()> {
+        [&subject.name]
+            .into_iter()
+            .chain(&subject.target)
+            .try_for_each(|it| self.require(Operation::Write, it))
+    }
+
+    /// Checks a subject's name, and the user's right to read it.
+    pub(crate) async fn enter(&self, name: &str) -> Result<Subject> {
+        #[derive(Deserialize)]
+        struct Config {
+            alias: Option<String>,
+        }
+        let name = qualify(".", name);
+        // Such a name would lead to another path. A proxy may also decode the slashes in a name.
+        let is_step = |part: &str| matches!(part, "." | "..");
+        let leaves = is_step(&name) || (self.is_guard() && name.split(['/', '\\']).any(is_step));
+        if name.is_empty() || name.len() > MAX_NAME || leaves {
+            return Err(PageError::invalid("Enter the name of a subject, such as orders-value."));
+        }
+        self.require(Operation::Describe, &name)?;
+        let mut target = None;
+        if self.is_guard() {
+            let alias = match self.get(&format!("/config/{}", segment(&name))).await {
+                Ok(Config { alias }) => alias.filter(|alias| !alias.is_empty()),
+                Err(fault) if fault.status == StatusCode::NOT_FOUND => None,
+                Err(fault) => return Err(fault),
+            };
+            target = alias.map(|alias| qualify(context_of(&name), &alias));
+            target.iter().try_for_each(|target| self.require(Operation::Describe, target))?;
+        }
+        Ok(Subject { name, target })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_a_name_in_its_segment_when_it_has_signs_of_urls() {
+        assert_eq!(segment(":.a:b c+d/e?f#%ö"), "%3A.a%3Ab%20c%2Bd%2Fe%3Ff%23%25%C3%B6");
+    }
+}

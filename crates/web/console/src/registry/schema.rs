@@ -1,0 +1,191 @@
+//! A parsed schema of any format, which converts payloads to JSON and back.
+
+use std::collections::BTreeSet;
+
+use ottla_avro::Avro;
+use ottla_json_schema::JsonSchema;
+use ottla_protobuf::Protobuf;
+use ottla_schema_format::{
+    Invalid, Referenced, Schema as Format,
+    envelope::{Envelope, SchemaId},
+    limits::MAX_DEPTH,
+};
+
+use super::{Registry, Version, api::MAX_REFERENCES};
+use crate::{
+    html,
+    request::{PageError, Result},
+};
+
+/// Estimated memory of a parsed schema for each byte of its texts, as in the registry.
+const BYTES_PER_BYTE: usize = 32;
+/// Estimated memory of a small parsed schema.
+const BASE_BYTES: usize = 16 << 10;
+/// Number of Protobuf messages among which a name is searched. Further ones cannot be written.
+const MAX_MESSAGES: usize = 2000;
+
+/// Returns an id as a number, and a GUID in the form of a UUID.
+pub(crate) fn id_text(id: SchemaId) -> String {
+    match id {
+        SchemaId::Id(id) => id.to_string(),
+        SchemaId::Guid(guid) => {
+            let hex = format!("{:032x}", u128::from_be_bytes(guid));
+            [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+        }
+    }
+}
+
+pub(crate) fn parse_guid(text: &str) -> Option<SchemaId> {
+    let guid = SchemaId::Guid(u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes());
+    id_text(guid).eq_ignore_ascii_case(text).then_some(guid)
+}
+
+/// The part of a format's interface that an object can have.
+trait Converter: Send + Sync {
+    fn name(&self, message: &[usize]) -> Option<String>;
+    fn to_json(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid>;
+    fn to_payload(&self, message: &[usize], json: &str) -> Result<Vec<u8>, Invalid>;
+}
+
+impl<F: Format> Converter for F {
+    fn name(&self, message: &[usize]) -> Option<String> {
+        self.record_name(message)
+    }
+
+    fn to_json(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid> {
+        self.decode(message, payload, max_bytes)
+    }
+
+    fn to_payload(&self, message: &[usize], json: &str) -> Result<Vec<u8>, Invalid> {
+        self.encode(message, json)
+    }
+}
+
+pub(crate) struct Schema {
+    converter: Box<dyn Converter>,
+    has_messages: bool,
+    /// Estimated memory.
+    pub bytes: usize,
+}
+
+impl Schema {
+    pub(super) fn parse(format: &str, text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+        let converter: Box<dyn Converter> = match format {
+            "AVRO" => Box::new(Avro::parse(text, references)?),
+            "JSON" => Box::new(JsonSchema::parse(text, references)?),
+            "PROTOBUF" => Box::new(Protobuf::parse(text, references)?),
+            _ => return Err(Invalid(format!("The format {format:.40} is not known."))),
+        };
+        let texts = text.len() + references.iter().map(|it| it.text.len()).sum::<usize>();
+        Ok(Self { converter, has_messages: format == "PROTOBUF", bytes: BASE_BYTES + BYTES_PER_BYTE * texts })
+    }
+
+    /// Returns a key or value as JSON. With Protobuf, it also returns the name of the message.
+    pub(crate) fn decode(
+        &self,
+        data: &Envelope<'_>,
+        max: usize,
+    ) -> Result<(String, Option<String>), Invalid> {
+        if data.payload.len() > max {
+            return Err(Invalid(format!("The console decodes up to {}.", html::size(max as u64))));
+        }
+        if !self.has_messages {
+            return Ok((self.converter.to_json(&[], data.payload, max)?, None));
+        }
+        let mut room = [0; MAX_DEPTH];
+        let malformed = || Invalid("The indexes of the Protobuf message are malformed.".into());
+        let (message, payload) = data.message(&mut room).ok_or_else(malformed)?;
+        Ok((self.converter.to_json(message, payload, max)?, self.converter.name(message)))
+    }
+
+    /// Returns the indexes of a message, which only Protobuf has, and the payload for `json`.
+    pub(crate) fn encode(&self, message: &str, json: &str) -> Result<(Vec<usize>, Vec<u8>), Invalid> {
+        let indexes = match (self.has_messages, message) {
+            (false, _) => Vec::new(),
+            (true, "") => vec![0],
+            (true, name) => self.find(name)?,
+        };
+        let payload = self.converter.to_payload(&indexes, json)?;
+        Ok((indexes, payload))
+    }
+
+    /// Returns the indexes of the outermost message whose name is `wanted`, or else ends with it.
+    fn find(&self, wanted: &str) -> Result<Vec<usize>, Invalid> {
+        let mut all: Vec<(String, Vec<usize>)> = Vec::new();
+        let mut outer = Vec::new();
+        for next in 0.. {
+            let inner = (0..).map(|index| [&outer[..], &[index]].concat());
+            let inner = inner.map_while(|indexes| Some((self.converter.name(&indexes)?, indexes)));
+            all.extend(inner.take(MAX_MESSAGES - all.len()));
+            let Some((_, indexes)) = all.get(next) else { break };
+            outer.clone_from(indexes);
+        }
+        let ending = format!(".{wanted}");
+        let found =
+            all.iter().find(|it| it.0 == wanted).or_else(|| all.iter().find(|it| it.0.ends_with(&ending)));
+        found.map(|it| it.1.clone()).ok_or_else(|| {
+            let names = html::list(all.iter().map(|it| &it.0));
+            Invalid(format!("The schema has no message {wanted:.200}. Choose from {names}."))
+        })
+    }
+}
+
+impl Registry<'_> {
+    /// Gets all references of a version, and parses it with them.
+    pub(crate) async fn parse(&self, root: &Version) -> Result<Schema> {
+        let limit = self.max_bytes() / 2;
+        let mut bytes = root.schema.text.len();
+        let mut names = BTreeSet::new();
+        // Each schema on the way to the current one, with the references that it still needs.
+        let mut path = vec![(None, root.schema.references_of(&root.at.subject).into_iter())];
+        let mut found: Vec<(String, String)> = Vec::new();
+        while let Some((own, waiting)) = path.last_mut() {
+            if bytes > limit || names.len() > MAX_REFERENCES {
+                return Err(PageError::invalid(format!(
+                    "The console takes schemas of up to {}, with up to {MAX_REFERENCES} references.",
+                    html::size(limit as u64)
+                )));
+            }
+            match waiting.next() {
+                Some(next) if names.insert(next.name.clone()) => {
+                    let Version { at, schema } = self.any_version(&next.subject, Some(next.version)).await?;
+                    let waiting = schema.references_of(&at.subject);
+                    let named = waiting.iter().map(|it| it.name.len() + it.subject.len());
+                    bytes += schema.text.len() + named.sum::<usize>();
+                    path.push((Some((next.name, schema.text)), waiting.into_iter()));
+                }
+                Some(_) => {}
+                None => {
+                    found.extend(own.take());
+                    path.pop();
+                }
+            }
+        }
+        let references: Vec<_> = found.iter().map(|(name, text)| Referenced { name, text }).collect();
+        Schema::parse(root.schema.format(), &root.schema.text, &references)
+            .map_err(|why| PageError::invalid(format!("The schema cannot be parsed. {why}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_a_message_when_its_name_is_whole_or_short() {
+        let text = "syntax = 'proto3'; package p; message A { message B {} message C { message D {} } } \
+                    message B {}";
+        let schema = Schema::parse("PROTOBUF", text, &[]).unwrap();
+        for (name, indexes) in [("", &[0][..]), ("B", &[1]), ("p.A.B", &[0, 0]), ("C.D", &[0, 1, 0])] {
+            assert_eq!(schema.encode(name, "{}").unwrap().0, indexes, "{name}");
+        }
+        assert!(schema.encode("E", "{}").unwrap_err().0.contains("Choose from p.A, p.B, p.A.B"));
+    }
+
+    #[test]
+    fn reads_a_guid_only_when_it_has_the_form_of_a_uuid() {
+        let text = "00010203-0405-0607-0809-0a0b0c0d0e0f";
+        assert_eq!(parse_guid(text), Some(SchemaId::Guid(std::array::from_fn(|at| at as u8))));
+        assert_eq!(parse_guid("12"), None);
+    }
+}
