@@ -1,0 +1,172 @@
+"""An outside registry may need a login and a CA. It may also be hostile, or be missing."""
+
+import json
+import ssl
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Event, Thread
+
+import pytest
+
+from harness import settings
+from harness.checks.console import create, write
+from harness.clients import browser
+from harness.clients.registry import basic, record
+from harness.clients.visitor import Visitor
+from harness.nodes.broker import Broker
+from harness.nodes.certificates import CA
+from harness.waiting import until
+
+pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-outside")]
+
+KEY = "ottla.console.schema.registry."
+PASSWORD = "registrys-secret"
+LOGIN = basic("console", PASSWORD)["Authorization"]
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+
+    def do_GET(self):
+        self.server.paths.append(self.path)
+        is_known = self.headers["Authorization"] == LOGIN and self.path.startswith("/below/")
+        answer = self.server.answer(self.path.removeprefix("/below")) if is_known else (401, {})
+        status, body = answer if isinstance(answer, tuple) else (200, answer)
+        data = body if isinstance(body, bytes) else json.dumps(body).encode()
+        length = 1 << 40 if body == "endless" else len(data)
+        with suppress(OSError):
+            self.wfile.write(b"HTTP/1.1 %d X\r\nLocation: /below/\r\nContent-Length: %d\r\n\r\n" % (status, length))
+            while body == "endless":
+                self.wfile.write(b" " * 65536)
+            self.wfile.write(data)
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    """A registry with TLS and a login. A test sets `answer`, which returns a body, or a status and a body."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as made:
+        made.ca, made.paths = CA(tmp_path_factory.mktemp("ca")), []
+        own, tls = made.ca.issue("registry", "IP:127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(own.certificate, own.key)
+        made.socket = tls.wrap_socket(made.socket, server_side=True)
+        made.properties = {
+            KEY + "url": f"https://127.0.0.1:{made.server_port}/below",
+            KEY + "user.info": f"console:{PASSWORD}",
+            KEY + "ca.location": str(made.ca.certificate),
+        }
+        Thread(target=made.serve_forever, daemon=True).start()
+        yield made
+        made.shutdown()
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory, server):
+    made = Broker(tmp_path_factory.mktemp("outside"), browser.address() | server.properties)
+    yield made.start()
+    made.kill()
+    assert "panicked at" not in made.log and PASSWORD not in made.log
+
+
+@pytest.fixture
+def ids(broker, server, unique):
+    """Writes a value with each id into a new topic, and returns the topic."""
+
+    def make(*numbers: int, node=broker) -> str:
+        name = create(node, unique("ids"))
+        write(node, name, [{"value": b"\0" + number.to_bytes(4) + b"\2"} for number in numbers])
+        server.paths.clear()
+        return name
+
+    return make
+
+
+def test_asks_once_when_many_records_have_the_same_schema(broker, server, ids):
+    name, server.answer = ids(*[7] * 30), lambda _: record("R", "n")
+    for _ in range(2):
+        assert Visitor(broker).get("/topics/records", topic=name).text.count('{"n":1}') == 30
+    assert server.paths == [f"/below/schemas/ids/7?subject={name}-value"]
+
+
+@pytest.mark.long
+def test_limits_lookups_when_each_record_has_another_id(broker, server, ids):
+    name, server.answer = ids(*range(1, 46)), lambda _: record("R", "n")
+    page = Visitor(broker).get("/topics/records", topic=name, where="n = 1").text
+    assert len(server.paths) == page.count('{"n":1}') == 20 and "at most 20 schemas" in page
+
+
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (b"<html>", "malformed"),
+        (b"[" * 100_000, "malformed"),
+        ("endless", "more than the console takes"),
+        ((302, {}), "status 302"),
+        ((403, {"message": PASSWORD}), "refuses the console's login"),
+        ((500, {"message": f"<img> {LOGIN}"}), "has failed. <img> Basic [hidden]"),
+        ({"schema": "{"}, "cannot be parsed"),
+        ({"schema": "{}", "schemaType": "<img>"}, "The format <img> is not known"),
+    ],
+    ids=["html", "deep", "endless", "redirect", "login", "echo", "schema", "format"],
+)
+def test_shows_bytes_and_reason_when_the_answer_is_hostile(broker, server, ids, answer, reason):
+    name, server.answer, visitor = ids(1, 1), lambda _: answer, Visitor(broker)
+    listed = visitor.get("/topics/records", topic=name)
+    assert listed.status == 200 and listed.text.count("0x000000000102") == 2 and reason in listed.text
+    assert len(server.paths) == 1
+    for page in (listed, visitor.get("/schemas"), visitor.get("/schemas/show", subject="s")):
+        assert page.source.count("<img") == 1 and PASSWORD not in page.text and LOGIN not in page.text
+
+
+def test_ends_a_lookup_when_references_never_end(broker, server, ids):
+    def referring(name) -> dict:
+        return record("R") | {"subject": "s", "references": [{"name": str(name), "subject": "s", "version": 1}]}
+
+    name, server.answer = ids(1), lambda _: referring("itself")
+    assert Visitor(broker).record(name).status == 200 and len(server.paths) == 2
+    name, server.answer = ids(1), lambda _: referring(len(server.paths)) | {"schema": " " * 50_000}
+    assert "The console takes schemas of up to" in Visitor(broker).record(name).text
+
+
+def test_asks_by_prefix_when_subjects_are_too_many(broker, server):
+    server.answer = lambda path: ["orders-value"] if "subjectPrefix=ord" in path else [""] * 100_000
+    assert "too many subjects" in Visitor(broker).get("/schemas").text
+    assert "orders-value" in Visitor(broker).get("/schemas", q="ord").text
+
+
+@pytest.mark.long
+def test_shows_records_when_the_registry_hangs(broker, server, ids):
+    release, visitor = Event(), Visitor(broker)
+    name, server.answer = ids(1, 2, 3), lambda _: release.wait() and record("R", "n")
+    page = visitor.get("/topics/records", topic=name).text
+    assert page.count("0x00000000") == 3 and "does not answer in time" in page and len(server.paths) == 1
+    assert visitor.get("/schemas").status == 504
+    release.set()
+    until("the decoded records", lambda: visitor.offsets(name, where="n = 1") == [0, 1, 2])
+
+
+@pytest.mark.long
+def test_sends_no_login_when_the_ca_is_unknown(new_broker, server, ids):
+    properties = server.properties | {KEY + "ca.location": "", "ottla.console.mode": "read-only"}
+    node = new_broker(browser.address() | properties).start()
+    name, visitor = ids(1, node=node), Visitor(node)
+    assert "UnknownIssuer" in visitor.record(name).text and server.paths == []
+    token = browser.token(visitor.get("/schemas/try").source)
+    form, origin = {"token": token, "subject": "s", "schema": "{}"}, f"http://{visitor.address}"
+    assert "This console is read-only" in browser.request(node, "/schemas/register", form, Origin=origin)[2]
+    shown = visitor.get("/brokers/configs", broker=1, q="registry").text
+    assert KEY + "user.info" in shown and PASSWORD not in shown
+
+
+def test_refuses_to_start_when_the_url_has_a_login(new_broker):
+    node = new_broker({KEY + "url": f"https://console:{PASSWORD}@registry", KEY + "user.info": PASSWORD})
+    assert node.spawn().wait(settings.PATIENCE) != 0
+    assert "not a plain URL" in node.log and "has no colon" in node.log and PASSWORD not in node.log
+
+
+@pytest.mark.long
+def test_only_gives_a_hint_when_there_is_no_registry(new_broker, ids):
+    node = new_broker(browser.address()).start()
+    name, visitor = ids(7, node=node), Visitor(node)
+    assert f"may have the schema 7. This console has no schema registry. Set {KEY}url" in visitor.record(name).text
+    assert not any("chema" in visitor.get(it, topic=name).text for it in ("/topics/records", "/topics/write"))
+    assert visitor.get("/schemas").status == 404
