@@ -29,7 +29,7 @@ pub struct Append {
     /// Keys and values of [`Notes`](crate::Notes), which the driver stores before the records. The controller
     /// refuses a note whose first number does not grow. That is a conflict, too.
     pub notes: Vec<(String, String)>,
-    /// True if the records skip an id that another node may be about to store. The driver first waits for that.
+    /// True if the records skip an id that another node may be about to store. The driver waits for that.
     pub may_overtake: bool,
     /// At least one record, unless there are notes.
     pub records: Vec<Record>,
