@@ -9,6 +9,7 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from harness.checks.metrics import Monitored, parse, sample
+from harness.clients import registry
 from harness.clients.rdkafka import commit, create_topic
 from harness.converse.steps import Step
 from harness.converse.talk import Talk
@@ -39,8 +40,8 @@ def monitored(tmp_path_factory, java):
 
 @pytest.fixture
 def balanced(tmp_path):
-    """A broker with tiered storage and the balancer. The balancer's requests would disturb tests that count."""
-    broker = Broker(tmp_path / "broker", {"ottla.balance.enable": "true"})
+    """A broker with tiered storage, a registry and the balancer. Their requests would disturb tests that count."""
+    broker = Broker(tmp_path / "broker", {"ottla.balance.enable": "true"} | registry.address())
     (tmp_path / "bucket").mkdir()
     broker.properties["ottla.remote.storage.url"] = (tmp_path / "bucket").as_uri()
     yield Monitored(broker, java=None)
