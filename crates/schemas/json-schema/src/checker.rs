@@ -4,7 +4,7 @@ use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader, Va
 use ottla_schema_format::Invalid;
 use serde_json::Value;
 
-use crate::{flat, graph::Graph, multiple, value::shown, work};
+use crate::{flat, graph::Graph, memory::Memory, multiple, value::shown, work};
 
 /// Maximum number of subschemas for boon, whose time to compile grows with their square. With more, each
 /// payload is refused.
@@ -46,12 +46,19 @@ impl Checker {
     }
 
     /// Checks a payload whose text has `bytes` bytes.
-    pub(crate) fn check(&self, graph: &Graph, payload: &Value, bytes: usize) -> Result<(), Invalid> {
-        let segments = work::count(graph, payload, bytes)?;
+    pub(crate) fn check(
+        &self,
+        graph: &Graph,
+        payload: &Value,
+        bytes: usize,
+        memory: &mut Memory,
+    ) -> Result<(), Invalid> {
+        let segments = work::count(graph, payload, bytes, memory)?;
         if self.schemas.validate(payload, self.opposite).is_err() {
             return Ok(());
         }
         if segments <= MAX_SEGMENTS {
+            memory.reserve(segments * size_of::<boon::InstanceToken<'_>>());
             self.schemas.validate(payload, self.root).map_err(|error| explain(&error))?;
         }
         Err(Invalid("The payload does not fit the schema. It is too large to search for the place.".into()))

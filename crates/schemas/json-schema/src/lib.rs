@@ -9,6 +9,7 @@ mod checker;
 mod compare;
 mod flat;
 mod graph;
+mod memory;
 mod multiple;
 mod pattern;
 mod payload;
@@ -27,7 +28,7 @@ use ottla_schema_format::{
     limits::{MAX_SCHEMA_BYTES, MAX_STEPS},
 };
 
-use crate::{checker::Checker, graph::Graph};
+use crate::{checker::Checker, graph::Graph, memory::Memory};
 
 /// A JSON Schema of draft 4, 6, 7, 2019-09 or 2020-12. Without a known `$schema`, it is draft 7.
 ///
@@ -88,9 +89,10 @@ impl Schema for JsonSchema {
     }
 
     fn check(&self, _: &[usize], payload: &[u8]) -> Result<(), Invalid> {
-        let value = payload::parse(payload)?;
+        let mut memory = Memory::default();
+        let value = payload::parse(payload, &mut memory)?;
         let checker = self.checker.get_or_init(|| Checker::new(&self.graph));
-        checker.as_ref().map_err(Invalid::clone)?.check(&self.graph, &value, payload.len())
+        checker.as_ref().map_err(Invalid::clone)?.check(&self.graph, &value, payload.len(), &mut memory)
     }
 
     fn decode(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid> {

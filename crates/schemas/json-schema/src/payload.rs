@@ -3,6 +3,8 @@
 use ottla_schema_format::{Invalid, limits::MAX_DEPTH};
 use serde_json::Value;
 
+use crate::memory::Memory;
+
 /// Maximum bytes of memory for a parsed payload, apart from its strings. A larger one is refused.
 const MAX_PARSED_BYTES: usize = 32 << 20;
 /// The memory of a value, with the spare room of its array or object.
@@ -22,26 +24,27 @@ fn scan(text: &[u8], mut each: impl FnMut(u8, bool)) {
 }
 
 /// Parses a payload, if its depth and its memory are within the limits.
-pub(crate) fn parse(payload: &[u8]) -> Result<Value, Invalid> {
+pub(crate) fn parse(payload: &[u8], memory: &mut Memory) -> Result<Value, Invalid> {
     let mut depth = 0_usize;
     let mut deepest = 0;
-    let mut memory = 0;
+    let mut bytes = 0;
     scan(payload, |byte, is_outside| match byte {
         b'[' | b'{' if is_outside => {
             depth += 1;
             deepest = deepest.max(depth);
-            memory += if byte == b'{' { OBJECT_BYTES } else { 2 * VALUE_BYTES };
+            bytes += if byte == b'{' { OBJECT_BYTES } else { 2 * VALUE_BYTES };
         }
         b']' | b'}' if is_outside => depth = depth.saturating_sub(1),
-        b',' | b':' if is_outside => memory += VALUE_BYTES,
+        b',' | b':' if is_outside => bytes += VALUE_BYTES,
         _ => {}
     });
     if deepest > MAX_DEPTH {
         return Err(Invalid(format!("The payload is nested deeper than {MAX_DEPTH} levels.")));
     }
-    if memory > MAX_PARSED_BYTES {
+    if bytes > MAX_PARSED_BYTES {
         return Err(Invalid("The payload has too many values. Split it into several records.".into()));
     }
+    memory.reserve(bytes + payload.len());
     serde_json::from_slice(payload)
         .map_err(|error| Invalid(format!("The payload is no valid JSON: {error}.")))
 }

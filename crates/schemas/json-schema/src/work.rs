@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     graph::{BYTES_PER_STEP, Graph, Part, Role},
+    memory::Memory,
     value::{Kind, float},
 };
 
@@ -28,9 +29,10 @@ const VISIT_STEPS: usize = 3;
 /// Maximum number of subschemas that are applied within each other. A payload that needs more is refused,
 /// because boon takes up to 22 KiB of stack for each in an unoptimised build.
 const MAX_NESTING: usize = 64;
-/// Maximum number of checks that may fail. A payload that needs more is refused, because boon keeps about
-/// 250 bytes for each failure.
+/// Maximum number of checks that may fail. A payload that needs more is refused.
 const MAX_FAILURES: usize = 200_000;
+/// The memory that boon keeps for each failure.
+const FAILURE_BYTES: usize = 250;
 /// Up to this length, boon compares all pairs of an array for `uniqueItems`.
 const SHORT_ARRAY: usize = 20;
 
@@ -38,7 +40,12 @@ const SHORT_ARRAY: usize = 20;
 ///
 /// # Errors
 /// The check would take too many steps, too much memory or too much stack.
-pub(crate) fn count(graph: &Graph, payload: &Value, bytes: usize) -> Result<usize, Invalid> {
+pub(crate) fn count(
+    graph: &Graph,
+    payload: &Value,
+    bytes: usize,
+    memory: &mut Memory,
+) -> Result<usize, Invalid> {
     let steps = Steps::new(MAX_STEPS.min(BASE_STEPS + STEPS_PER_BYTE * bytes));
     let mut walk = Walk { steps, segments: 0, failures: 0 };
     walk.visit(graph.part(0), payload, 1)?;
@@ -47,6 +54,7 @@ pub(crate) fn count(graph: &Graph, payload: &Value, bytes: usize) -> Result<usiz
             "The payload needs more than {MAX_FAILURES} checks. Split it into several records."
         )));
     }
+    memory.reserve(walk.failures * FAILURE_BYTES);
     Ok(walk.segments)
 }
 
