@@ -82,6 +82,10 @@ const LONG_APPEND: usize = 4 << 20;
 /// Approximate memory in bytes that waits for the acknowledgement of one batch.
 const WAITING_BYTES: usize = 128;
 
+/// Bytes of reasons for invalid records in a response. Beyond them, further batches get only an error code.
+/// The reason for a record can be a hundred times as long as the record.
+const MAX_REASON_BYTES: usize = 1 << 20;
+
 /// Serves Produce.
 pub(crate) struct Produce {
     appender: Arc<Appender>,
@@ -113,6 +117,8 @@ struct Written {
     frame: Option<FrameRef>,
     response: ProduceResponse,
     failed: bool,
+    /// Bytes of the response's reasons for invalid records.
+    reason_bytes: usize,
     /// Pending acknowledgements.
     tickets: Vec<Ticket>,
     /// For each ticket, the positions of its topic and partition in the response.
@@ -238,6 +244,7 @@ impl Appender {
             frame: Some(FrameRef::new(ctx.frame_bytes)),
             response: ProduceResponse::default().with_responses(Vec::with_capacity(request.topic_data.len())),
             failed: false,
+            reason_bytes: 0,
             tickets: Vec::new(),
             places: Vec::new(),
             postponed: Postponed::default(),
@@ -316,8 +323,14 @@ impl Appending<'_> {
                 self.written.postponed.batches.push((place, partition));
                 failed(index, refusal.code)
             }
-            Err(refusal) => {
+            Err(mut refusal) => {
                 self.written.failed = true;
+                if self.written.reason_bytes > MAX_REASON_BYTES && !refusal.record_errors.is_empty() {
+                    refusal.record_errors = Vec::new();
+                    refusal.message = None;
+                }
+                let reasons = refusal.record_errors.iter().filter_map(|(_, reason)| reason.as_ref());
+                self.written.reason_bytes += reasons.map(String::len).sum::<usize>();
                 refusal_response(index, refusal)
             }
         }
