@@ -35,7 +35,7 @@ def create(connection: Connection) -> None:
         for number, (kind, text) in _SCHEMAS.items():
             key = json.dumps({"keytype": "SCHEMA", "subject": f"{name}-value", "version": number, "magic": 1})
             value = json.dumps({"id": number, "schemaType": kind, "schema": text}, separators=(",", ":"))
-            written = connection.ask(*requests.produce(8, "_schemas", _zstd([value.encode()], key.encode())))
+            written = connection.ask(*requests.produce(8, "_schemas", zstd_batch([value.encode()], key.encode())))
             assert requests.only_partition(written, "_schemas")["ErrorCode"] == 0
 
 
@@ -46,17 +46,18 @@ def checked(size: int) -> Iterator[tuple[str, str, Request]]:
     batches = [
         (IDS, f"{count} records with one id", build_batch([framed(1)] * count)),
         (IDS, f"{count} invalid records with different ids", build_batch([framed(9 + at) for at in range(count)])),
-        (IDS, f"{2 * count} invalid records without an id", _zstd([b""] * 2 * count)),
+        (IDS, f"{2 * count} invalid records without an id", zstd_batch([b""] * 2 * count)),
         (PAYLOADS, f"{count} arrays of 1000 nulls", build_batch([framed(1, varint(1000) + b"\0")] * count)),
-        (PAYLOADS, f"{items} numbers in Avro", _zstd([framed(2, varint(items) + bytes(items + 1))])),
-        (PAYLOADS, f"{items // 2} messages in Protobuf", _zstd([framed(3, b"\0" + b"\x0a\0" * (items // 2))])),
-        (PAYLOADS, f"{count // 8} arrays in JSON", _zstd([framed(4, b"[" + b"1," * 200 + b"1]")] * (count // 8))),
-        (PAYLOADS, "a record with 20,000 fields", _zstd([framed(5, bytes(len(_WIDE["fields"])))])),
+        (PAYLOADS, f"{items} numbers in Avro", zstd_batch([framed(2, varint(items) + bytes(items + 1))])),
+        (PAYLOADS, f"{items // 2} messages in Protobuf", zstd_batch([framed(3, b"\0" + b"\x0a\0" * (items // 2))])),
+        (PAYLOADS, f"{count // 8} arrays in JSON", zstd_batch([framed(4, b"[" + b"1," * 200 + b"1]")] * (count // 8))),
+        (PAYLOADS, "a record with 20,000 fields", zstd_batch([framed(5, bytes(len(_WIDE["fields"])))])),
     ]
     for topic, text, batch in batches:
         yield topic, text, requests.produce(8, topic, batch, Acks=1)
 
 
-def _zstd(values: list[bytes], key: bytes | None = None) -> bytes:
+def zstd_batch(values: list[bytes], key: bytes | None = None) -> bytes:
+    """Returns a compressed batch."""
     batch = build_batch(values, attributes=4, key=key)
     return resealed(batch[:61] + zstandard.compress(batch[61:]))

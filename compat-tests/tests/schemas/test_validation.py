@@ -1,6 +1,7 @@
 """Brokers check the records of a topic against their schemas."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException
@@ -19,7 +20,9 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from harness import settings
 from harness.checks import metrics
 from harness.clients import rdkafka
-from harness.clients.registry import TOPIC, Api, enable, record
+from harness.clients.registry import TOPIC, Api, address, enable, record
+from harness.costs.checked import zstd_batch
+from harness.costs.measure import memory
 from harness.nodes import view
 from harness.nodes.view import TOPIC_CONFIGS
 from harness.ports import free_port
@@ -79,8 +82,8 @@ def framed(schema_id: int, payload: bytes = b"") -> bytes:
     return b"\0" + schema_id.to_bytes(4) + payload
 
 
-def write(connection: Connection, name: str, *values: bytes | None) -> dict:
-    return requests.only_partition(connection.ask(*requests.produce(9, name, build_batch([*values]))), name)
+def write(connection: Connection, name: str, *values: bytes | None, **header) -> dict:
+    return requests.only_partition(connection.ask(*requests.produce(9, name, build_batch([*values], **header))), name)
 
 
 def create(connection: Connection, name: str, leader, config: dict) -> None:
@@ -148,6 +151,63 @@ def test_stores_invalid_records_when_it_only_counts(broker, registry, topic):
     assert count(broker, "invalid_records", topic=name, reason="payload") == 3
     lines = until("the warning", lambda: [it for it in broker.log.splitlines() if f"{name} has accepted" in it])
     assert len(lines) == 1 and "does not fit the schema" in lines[0]
+
+
+def test_answers_a_retry_when_its_schema_is_gone(broker, registry, topic):
+    name = topic(config=IDS)
+    value = framed(registry.register(f"{name}-value", record("Gone")))
+    with Connection(broker) as connection:
+        send = lambda sequence: write(connection, name, value, producer_id=77, epoch=0, sequence=sequence)
+        # The broker tries this batch twice, because it does not know the producer.
+        assert [send(5)["BaseOffset"], count(broker, "checked_records", topic=name)] == [0, 1]
+        for query in ("", "?permanent=true"):
+            registry.ok("DELETE", f"/subjects/{name}-value{query}")
+        assert [send(it)["ErrorCode"] for it in (6, 9)] == [KafkaError.INVALID_RECORD] * 2
+        assert [send(5)["BaseOffset"], write(connection, name, None)["BaseOffset"]] == [0, 1]
+    assert count(broker, "invalid_records", topic=name, reason="unknown_schema") == 2
+
+
+def test_limits_the_reasons_when_many_batches_are_invalid(broker, registry, topic):
+    name = topic(config=IDS)
+    topics = [{"Name": name, "PartitionData": [{"Records": build_batch([b"plain text"] * 1000)}]}] * 20
+    with Connection(broker) as connection:
+        answer = connection.ask("Produce", 9, {"Acks": 1, "TopicData": topics})
+    refused = [it["PartitionResponses"][0] for it in answer["Responses"]]
+    assert [it["ErrorCode"] for it in refused] == [KafkaError.INVALID_RECORD] * 20
+    assert [len(refused[at]["RecordErrors"]) for at in (0, -1)] == [1000, 0]
+
+
+def test_names_the_remedy_when_a_batch_is_too_large(new_broker):
+    broker = new_broker({"ottla.memory.bytes": str(128 << 20)}).start()
+    name = rdkafka.create_topic(broker.bootstrap, "large", config=IDS)
+    batch = zstd_batch([framed(1, bytes(3 << 20))])
+    with Connection(broker) as connection:
+        refused = requests.only_partition(connection.ask(*requests.produce(9, name, batch)), name)
+    assert refused["ErrorCode"] == KafkaError.MSG_SIZE_TOO_LARGE and "smaller batches" in refused["ErrorMessage"]
+
+
+@pytest.mark.long
+def test_needs_the_memory_of_one_check_when_many_are_large(new_broker, memory_limit):
+    broker = new_broker(address())
+    limit = memory_limit(broker, 256)
+    rdkafka.create_topic(broker.start().bootstrap, "json", config=PAYLOADS)
+    bounds = {"minimum": 5, "maximum": 0, "exclusiveMinimum": 5, "exclusiveMaximum": 0, "multipleOf": 2}
+    schema = {"properties": {"errors": {"anyOf": [{"items": bounds}] * 10}}}
+    number = Api(broker).register("json-value", {"schemaType": "JSON", "schema": json.dumps(schema)})
+    value = framed(number, json.dumps({"errors": [1001] * 3900, "values": [{"": 0}] * 42_000}).encode())
+
+    def peak_after(producers: int) -> int:
+        def attack(_) -> str:
+            with Connection(broker) as connection:
+                return write(connection, "json", value)["ErrorMessage"]
+
+        with ThreadPoolExecutor(producers) as pool:
+            assert all("too large to search" in reason for reason in pool.map(attack, range(producers)))
+        return memory(broker)["VmHWM"]
+
+    idle = memory(broker)["VmHWM"]
+    alone, together = peak_after(1) - idle, peak_after(16) - idle
+    assert alone > 25 << 20 and together < 1.5 * alone and limit.kills == 0
 
 
 def test_fails_a_transaction_when_a_record_is_invalid(broker, registry, topic, unique):

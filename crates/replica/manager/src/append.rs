@@ -228,11 +228,7 @@ impl Replica {
     ) -> Result<Appended, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
-        let validated = self.validate(records, &settings, options, wall, inspector).map_err(|refusal| {
-            debug!("{}: refused a batch: {}", self.name, refusal.message);
-            self.count_invalid(&refusal);
-            ProduceRefusal::of_batch(refusal, self.view().log_start)
-        })?;
+        let (validated, unless_stored) = self.inspect(records, &settings, options, wall, inspector)?;
         let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
         let mut facts = BatchInfo::from(validated.header());
         if self.is_offline() {
@@ -252,8 +248,13 @@ impl Replica {
             if log_end.is_some_and(|end| end != owned.partition.log_end()) {
                 return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
-            let admitted = owned.admit(&facts, options, client, now)?;
-            let (log_append_time, wakeup, new_records) = match admitted {
+            let admitted = owned.admit(&facts, options, client, now);
+            if let Some(refusal) = unless_stored
+                && !may_be_stored(&admitted)
+            {
+                return Err(refusal);
+            }
+            let (log_append_time, wakeup, new_records) = match admitted? {
                 Admitted::Append { base_offset, leader_epoch } => {
                     facts.base_offset = base_offset;
                     facts.last_offset += base_offset - validated.header().base_offset;
@@ -434,6 +435,35 @@ impl Replica {
         })
     }
 
+    /// Validates a batch. If only the inspector refuses an idempotent batch, returns both.
+    ///
+    /// The log may have that batch from a time with other schemas or rules. Its retry is a duplicate then.
+    fn inspect(
+        &self,
+        records: &Bytes,
+        settings: &TopicConfig,
+        options: &AppendOptions<'_>,
+        wall: Millis,
+        inspector: Option<&mut (dyn Inspector + '_)>,
+    ) -> Result<(Validated, Option<ProduceRefusal>), ProduceRefusal> {
+        let is_inspected = inspector.is_some();
+        let refusal = match self.validate(records, settings, options, wall, inspector) {
+            Ok(validated) => return Ok((validated, None)),
+            Err(refusal) => refusal,
+        };
+        debug!("{}: refused a batch: {}", self.name, refusal.message);
+        self.count_invalid(&refusal);
+        let refusal = ProduceRefusal::of_batch(refusal, self.view().log_start);
+        if is_inspected
+            && refusal.code != ErrorCode::OPERATION_NOT_ATTEMPTED
+            && BatchHeader::parse(records).is_ok_and(|header| header.has_producer_id())
+            && let Ok(validated) = self.validate(records, settings, options, wall, None)
+        {
+            return Ok((validated, Some(refusal)));
+        }
+        Err(refusal)
+    }
+
     /// Validates a batch, whose timestamps may also follow the machine's clock. After a suspend, that clock
     /// is right before other nodes confirm it, and clients do not retry `INVALID_TIMESTAMP`.
     fn validate(
@@ -482,6 +512,16 @@ impl Replica {
                 false => usize::MAX,
             },
             ..ProduceRules::new(&self.name, options.version, now)
+        }
+    }
+}
+
+/// True if the log has the batch, or if only a retry can tell.
+fn may_be_stored(admitted: &Result<Admitted, ProduceRefusal>) -> bool {
+    match admitted {
+        Ok(admitted) => matches!(admitted, Admitted::Duplicate { .. }),
+        Err(refusal) => {
+            matches!(refusal.code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS)
         }
     }
 }

@@ -85,6 +85,11 @@ impl<'a> Validation<'a> {
         self.findings.are_final.then_some(&self.findings)
     }
 
+    /// True if the last pass has ended at a limit of work or memory, although it could take long.
+    pub fn is_too_large(&self) -> bool {
+        self.stop == Some(Stop::TooMuchWork) && self.budget.may_take_long
+    }
+
     /// Checks a record, and counts it. An error means that the record was not counted.
     #[inline]
     fn check(&mut self, record: &RecordView<'_>) -> Result<(), Stop> {
@@ -205,10 +210,9 @@ impl Inspector for Validation<'_> {
         let (code, message) = match self.stop {
             Some(Stop::CatchUp) => (ErrorCode::OPERATION_NOT_ATTEMPTED, "the batch waits for the registry"),
             Some(Stop::NoCopy) => (ErrorCode::NOT_ENOUGH_REPLICAS, "the schemas cannot be read"),
-            Some(Stop::TooMuchWork) if refuses || !self.budget.may_take_long => (
-                ErrorCode::MESSAGE_TOO_LARGE,
-                "the check of schemas needs too much work: send smaller batches",
-            ),
+            Some(Stop::TooMuchWork) if refuses || !self.budget.may_take_long => {
+                (ErrorCode::MESSAGE_TOO_LARGE, "the check of schemas needs too much work")
+            }
             Some(Stop::TooMuchWork) | None => {
                 self.findings.are_final = true;
                 return if refuses { self.findings.verdict() } else { Ok(()) };

@@ -17,7 +17,7 @@ use ottla_config::{Creator, SchemaValidation};
 use ottla_metrics::Counter;
 use ottla_records::validate::Inspector;
 use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
-use ottla_schemas_core::{Freshness, Validation};
+use ottla_schemas_core::{Findings, Freshness, Validation};
 use ottla_types::{ErrorCode, TopicId, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -34,6 +34,9 @@ const SHORT_WAIT: Duration = Duration::from_millis(500);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 /// Time between two searches for topics that are no longer checked.
 const SWEEP_PAUSE: Duration = Duration::from_secs(2);
+
+const TOO_LARGE: &str =
+    "The batch is too large for the check of its schemas. Send smaller batches, or smaller records";
 
 /// Appends a batch, and shows its records to an inspector.
 type Append<'a> = dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal> + 'a;
@@ -80,7 +83,12 @@ impl Validator {
         let name = &replica.name().topic;
         let mut validation = Validation::new(registry.as_deref(), freshness, name, rules, batch_bytes);
         let mut result = append(&mut validation);
-        if let Some(findings) = validation.findings() {
+        // A batch that fails for another reason comes again. A stored one passes, whatever its records are.
+        let has_decided = |findings: &&Findings| match &result {
+            Ok(_) => !rules.refuses || findings.listed.is_empty(),
+            Err(refusal) => refusal.code == ErrorCode::INVALID_RECORD,
+        };
+        if let Some(findings) = validation.findings().filter(has_decided) {
             topic.count(findings);
             if let Some((_, first)) = findings.listed.first()
                 && topic.warning.warns(parts.clock.ticks())
@@ -91,6 +99,12 @@ impl Validator {
         } else if let Err(refusal) = &mut result {
             match (refusal.code, waited) {
                 (ErrorCode::OPERATION_NOT_ATTEMPTED, _) => topic.waits(parts.clock.ticks()),
+                (ErrorCode::MESSAGE_TOO_LARGE, _) if rules.refuses && validation.is_too_large() => {
+                    if topic.warning.warns(parts.clock.ticks()) {
+                        warn!("The topic {name} has refused a batch from {client}. {TOO_LARGE}");
+                    }
+                    refusal.message = Some(TOO_LARGE.to_owned());
+                }
                 (ErrorCode::NOT_ENOUGH_REPLICAS, Some(Err(reason))) => {
                     refusal.message = Some(format!("The broker cannot check the records' schemas. {reason}"));
                 }
