@@ -14,6 +14,7 @@ from harness.clients.rdkafka import (
     create_topic,
     produce,
     producer,
+    repeated,
     until_stable,
     values,
 )
@@ -116,6 +117,26 @@ def refusal(call) -> KafkaError:
     with pytest.raises(KafkaException) as refused:
         call()
     return refused.value.args[0]
+
+
+@pytest.mark.long
+def test_fails_two_transactions_when_one_record_is_invalid(broker, topic, unique):
+    """librdkafka keeps its epoch after INVALID_RECORD, but skips the sequence number of the refused record."""
+    name = topic(config={"cleanup.policy": "compact"})
+    client = transactional(broker.bootstrap, unique("txn"))
+
+    def transact(key: str | None) -> int:
+        client.begin_transaction()
+        client.produce(name, "value", key)
+        try:
+            repeated(lambda: client.commit_transaction(settings.PATIENCE))
+        except KafkaException as failure:
+            repeated(lambda: client.abort_transaction(settings.PATIENCE))
+            return failure.args[0].code()
+        return 0
+
+    codes = [transact(key) for key in ("first", None, "second", "third")]
+    assert codes == [0, KafkaError.INVALID_RECORD, KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER, 0]
 
 
 @pytest.mark.parametrize("method", ["send_offsets", "commit", "abort"])
