@@ -40,10 +40,10 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-pub use crate::{local::LocalRegistry, rights::User, validation::Validator};
 use crate::{
     catch_up::Rounds, counts::Counts, follow::LoadedCopy, http::BodyMemory, link::Link, validation::Checks,
 };
+pub use crate::{local::LocalRegistry, rights::User, validation::Validator};
 
 const TOPIC: &str = SchemaRegistryConfig::TOPIC;
 
