@@ -94,8 +94,7 @@ impl Change {
             true => make.await.inspect_err(|fault| {
                 // Some brokers may have destroyed their part before the error.
                 if asked.is_some() {
-                    let text = format!("{}: {}", self.title, fault.text);
-                    audit(request, "console_change_failed", "Failed in the console", &text);
+                    audit_failure(request, &self.title, fault);
                 }
             }),
             false if request.text("confirm").is_empty() => Err(PageError::invalid(
@@ -162,6 +161,11 @@ pub(crate) fn needs_preview(request: &Request, name: &str) -> bool {
     let is_confirmed =
         request.is_post && request.given("preview").is_none() && request.text("confirm") == name;
     request.may_change() && !is_confirmed
+}
+
+/// Logs a change that has failed, and may still have taken effect.
+pub(crate) fn audit_failure(request: &Request, title: &str, fault: &PageError) {
+    audit(request, "console_change_failed", "Failed in the console", &format!("{title}: {}", fault.text));
 }
 
 /// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.

@@ -11,6 +11,7 @@ use super::{
     too_large,
 };
 use crate::{
+    change::audit_failure,
     html::url,
     request::{PageError, Result},
 };
@@ -252,8 +253,9 @@ impl Registry<'_> {
         self.check_references(subject, draft).await?;
         let answer = self.ask(&subject.versions_path(), Some(draft.body())).await;
         answer.and_then(|body| parse(&body)).map(|Registered { id }| id).map_err(|mut fault| {
-            if matches!(fault.status, StatusCode::GATEWAY_TIMEOUT | StatusCode::PAYLOAD_TOO_LARGE) {
+            if fault.status.is_server_error() || fault.status == StatusCode::PAYLOAD_TOO_LARGE {
                 fault.text += " The schema may or may not be registered.";
+                audit_failure(self.request, &format!("Register a schema in {}", subject.name), &fault);
             }
             fault
         })
