@@ -21,6 +21,11 @@ class Page(NamedTuple):
         """Returns the page without its tags."""
         return html.unescape(re.sub("<[^>]*>", "", self.source))
 
+    @property
+    def offsets(self) -> list[int]:
+        """Returns the offsets in a list of records, in ascending order."""
+        return sorted(map(int, re.findall(r'<td class="n"><a [^>]*>(\d+)</a>', self.source)))
+
 
 class Visitor:
     """Sends its requests from the address `source`, which ACLs can name."""
@@ -49,4 +54,4 @@ class Visitor:
         """Returns the offsets on the first page of a list or a search."""
         page = self.get("/topics/records", topic=topic, **query)
         assert page.status == 200, page.text
-        return sorted(map(int, re.findall(r'<td class="n"><a [^>]*>(\d+)</a>', page.source)))
+        return page.offsets

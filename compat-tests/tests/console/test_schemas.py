@@ -208,7 +208,9 @@ def test_gives_a_user_only_the_rights_of_its_topics(node, api, unique):
     allow(node, "all", alias)
     allow(node, "read", mine)
     page = until("the ACLs", lambda: (it := eve.get("/topics/records", topic=mine)).status == 200 and it.text)
-    assert '{"open":1}' in page and "classified" not in page and f"Schema {hidden['id']} not found" in page
+    assert '{"open":1}' in page and "classified" not in page and "Some values are not decoded" in page
+    for offset, name in enumerate((hidden["id"], hidden["guid"]), 1):
+        assert f"Schema {name} not found" in eve.record(mine, offset).text
     assert f"{mine}-value" in eve.get("/schemas").text and secret not in eve.get("/schemas").text
     assert [eve.get("/schemas/find", id=hidden[it]).status for it in ("id", "guid")] == [404, 404]
     change = record("Mine", "open", "more")

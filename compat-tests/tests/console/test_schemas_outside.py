@@ -1,10 +1,13 @@
 """An outside registry may need a login and a CA. It may also be hostile, or be missing."""
 
+import html
 import json
+import re
 import ssl
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Event, Thread
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
@@ -16,6 +19,9 @@ from harness.clients.visitor import Visitor
 from harness.nodes.broker import Broker
 from harness.nodes.certificates import CA
 from harness.waiting import until
+from harness.wire import dead_letters, idle_members
+from harness.wire.groups import Client
+from harness.wire.share import REJECT, RELEASE, ShareGroup, ack
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-outside")]
 
@@ -40,6 +46,10 @@ class Handler(BaseHTTPRequestHandler):
                 self.wfile.write(b" " * 65536)
             self.wfile.write(data)
 
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.do_GET()
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
@@ -61,7 +71,11 @@ def server(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory, server):
-    made = Broker(tmp_path_factory.mktemp("outside"), browser.address() | server.properties)
+    """Gets its login from a variable, as from a Secret in Kubernetes."""
+    properties = browser.address() | server.properties | idle_members.SHARE_CONFIG
+    variable = "KAFKA_OTTLA_CONSOLE_SCHEMA_REGISTRY_USER_INFO=" + properties.pop(KEY + "user.info")
+    made = Broker(tmp_path_factory.mktemp("outside"), properties)
+    made.prefix = ("env", variable)
     yield made.start()
     made.kill()
     assert "panicked at" not in made.log and PASSWORD not in made.log
@@ -88,10 +102,84 @@ def test_asks_once_when_many_records_have_the_same_schema(broker, server, ids):
 
 
 @pytest.mark.long
-def test_limits_lookups_when_each_record_has_another_id(broker, server, ids):
+@pytest.mark.parametrize("start", ["newest", "oldest"])
+def test_finds_each_match_when_each_record_has_another_id(broker, server, ids, start):
     name, server.answer = ids(*range(1, 46)), lambda _: record("R", "n")
-    page = Visitor(broker).get("/topics/records", topic=name, where="n = 1").text
-    assert len(server.paths) == page.count('{"n":1}') == 20 and "at most 20 schemas" in page
+    query, found = {"topic": name, "where": "n = 1", "from": start}, []
+    while query:
+        page = Visitor(broker).get("/topics/records", **query)
+        assert page.status == 200 and "not decoded" not in page.text
+        found += page.offsets
+        step = re.search('href="([^"]*)">Continue', page.source)
+        query = step and dict(parse_qsl(urlsplit(html.unescape(step[1])).query))
+    assert sorted(found) == list(range(45))
+
+
+@pytest.mark.long
+def test_exports_each_match_when_lookups_use_up_the_time(broker, server, ids):
+    name, server.answer = ids(*range(1, 26)), lambda _: Event().wait(0.3) or record("R", "n")
+    query, found = {"topic": name, "where": "n = 1"}, []
+    while query:
+        lines = [json.loads(it) for it in Visitor(broker).get("/topics/export", **query).source.splitlines()]
+        query = "next" in lines[-1] and dict(parse_qsl(urlsplit(lines.pop()["next"]).query))
+        found += [it["offset"] for it in lines]
+    assert found == list(range(25))
+
+
+@pytest.mark.long
+def test_limits_lookups_when_binary_values_look_like_ids(broker, server, ids):
+    name, server.answer = ids(*range(1, 46)), lambda _: (404, {"message": "Schema not found."})
+    assert "Some values are not decoded" in Visitor(broker).get("/topics/records", topic=name).text
+    assert len(server.paths) == 20
+
+
+@pytest.mark.long
+def test_decodes_a_record_when_its_two_schemas_exceed_the_cache(broker, server, unique):
+    name = create(broker, unique("large"))
+    large = json.dumps(json.loads(record("R", "n")["schema"]) | {"doc": "x" * 75_000})
+    write(broker, name, [{"key": b"\0\0\0\0\1\2", "value": b"\0\0\0\0\2\4"}])
+    server.answer, server.paths = lambda _: {"schema": large}, []
+    assert '{"n":1} {"n":2}' in Visitor(broker).get("/topics/records", topic=name).text and len(server.paths) == 2
+
+
+@pytest.mark.long
+def test_names_the_limit_when_a_value_is_too_large_to_decode(broker, server, unique):
+    name, server.answer = create(broker, unique("large")), lambda _: record("R", "n")
+    write(
+        broker,
+        name,
+        [{"value": b"\0\0\0\0\1" + bytes((1 << 20) + 1)}],
+        **{"compression.type": "gzip", "message.max.bytes": 2 << 20},
+    )
+    assert "Not decoded. The console decodes up to" in Visitor(broker).record(name).text
+
+
+@pytest.mark.long
+def test_decodes_blocking_key_and_dead_letters_when_jobs_fail(broker, server, unique):
+    name, visitor, server.answer = unique("jobs"), Visitor(broker), lambda _: record("R", "n")
+    client = Client(broker)
+    client.create(name, 1)
+    config = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "60000", dead_letters.COPY: "true"}
+    group = ShareGroup(client, name, config | {"ottla.share.key.order.enable": "true"})
+    letters = dead_letters.create(group, f"dlq.{name}")
+    write(broker, name, [{"key": b"\0\0\0\0\1" + key, "value": b"\0\0\0\0\2\6"} for key in (b"\2", b"\4", b"\4")])
+    worker = group.consumer(name)
+    worker.take()
+    assert worker.acknowledge(ack(0, 0, REJECT), ack(1, 1, RELEASE)) == 0
+    until("the key", lambda: 'The key {"n":2} holds back' in visitor.get("/groups/show", group=name).text)
+    dead_letters.letters(broker, letters, 1)
+    assert f'{name}-0{{"n":1}}{{"n":3}}' in visitor.get("/topics/resend", group=name).text
+    worker.connection.close()
+    worker.member.leave()
+
+
+def test_logs_a_registration_when_its_outcome_is_unknown(broker, server):
+    for subject, answer in [("refused", (409, {"message": "Incompatible."})), ("lost", (504, b"")), ("odd", b"<p>")]:
+        server.answer = lambda _, answer=answer: answer
+        page = Visitor(broker).post("/schemas/register", subject=subject, schema='"int"')
+        assert ("may or may not be registered" in page.text) == (subject != "refused")
+    logged = lambda: re.findall('Failed in the console: "Register a schema in (\\w+)', broker.log)
+    until("the audit lines", lambda: logged() == ["lost", "odd"])
 
 
 @pytest.mark.parametrize(
@@ -103,10 +191,11 @@ def test_limits_lookups_when_each_record_has_another_id(broker, server, ids):
         ((302, {}), "status 302"),
         ((403, {"message": PASSWORD}), "refuses the console's login"),
         ((500, {"message": f"<img> {LOGIN}"}), "has failed. <img> Basic [hidden]"),
+        ((500, b'{"message": "%s"}' % LOGIN.replace("Y", r"\u0059").encode()), "has failed. Basic [hidden]"),
         ({"schema": "{"}, "cannot be parsed"),
         ({"schema": "{}", "schemaType": "<img>"}, "The format <img> is not known"),
     ],
-    ids=["html", "deep", "endless", "redirect", "login", "echo", "schema", "format"],
+    ids=["html", "deep", "endless", "redirect", "login", "echo", "escaped-echo", "schema", "format"],
 )
 def test_shows_bytes_and_reason_when_the_answer_is_hostile(broker, server, ids, answer, reason):
     name, server.answer, visitor = ids(1, 1), lambda _: answer, Visitor(broker)

@@ -98,8 +98,7 @@ impl<'a> Reader<'a> {
             // A record that is too large may be the wanted one.
             if record.is_none_or(|record| wanted.matches(&record, &texts)) {
                 has_dropped |= rows.len() == kept && rows.pop_front().is_some();
-                let content = record
-                    .map(|record| Part::BOTH.map(|part| show::Preview::of(texts.or_bytes(part, &record))));
+                let content = record.map(|record| texts.previews(&record));
                 rows.push_back(Row { partition, offset, timestamp, content, fate });
             }
             bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < kept)

@@ -10,7 +10,7 @@ use std::{cell::Cell, time::Duration};
 
 pub(crate) use api::{Draft, Reference, Use, Verdict, Version};
 use axum::http::StatusCode;
-pub(crate) use cache::{Cache, Key};
+pub(crate) use cache::Cache;
 use futures::FutureExt as _;
 use ottla_config::SchemaRegistryConfig;
 use ottla_schemas_manager::{LocalRegistry, User};
@@ -88,6 +88,11 @@ impl<'a> Registry<'a> {
         format!("{}://{address}", if *has_tls { "https" } else { "http" })
     }
 
+    /// True if the registry answers, but the page's time may not suffice for a further lookup.
+    pub(crate) fn is_short_of_time(&self) -> bool {
+        !self.time_left.get().is_zero() && self.time_left.get() < GET_TIMEOUT
+    }
+
     fn max_bytes(&self) -> usize {
         self.request.shared.memory.schema_limit()
     }
@@ -106,7 +111,32 @@ impl<'a> Registry<'a> {
         match answer.map_err(|_| too_slow())?? {
             (_, body) if body.len() > self.max_bytes() => Err(too_large(self.max_bytes())),
             (200, body) => Ok(body),
-            (status, body) => Err(refusal(status, &body)),
+            (status, body) => Err(self.refusal(status, &body)),
+        }
+    }
+
+    /// Returns the error for a response that is no success.
+    fn refusal(&self, status: u16, body: &[u8]) -> PageError {
+        #[derive(Deserialize)]
+        struct Refusal {
+            message: String,
+        }
+        let Ok(Refusal { mut message }) = parse(body) else {
+            return unavailable(format!(
+                "The schema registry has answered with the status {status}. Check \
+                 ottla.console.schema.registry.url."
+            ));
+        };
+        // The error of a proxy may repeat the request's headers.
+        if let Transport::Outside(outside) = &self.transport
+            && let Some(login) = outside.encoded_login()
+        {
+            message = message.replace(&login, "[hidden]");
+        }
+        let text = format!("{message:.MAX_MESSAGE$}");
+        match StatusCode::from_u16(status) {
+            Ok(status) if status.is_client_error() => PageError { status, text },
+            _ => unavailable(format!("The schema registry has failed. {text}")),
         }
     }
 
@@ -148,24 +178,4 @@ fn too_large(limit: usize) -> PageError {
     let limit = crate::html::size(limit as u64);
     let text = format!("The schema registry has sent more than the console takes: {limit}. Use a client.");
     PageError { status: StatusCode::PAYLOAD_TOO_LARGE, text }
-}
-
-/// Returns the error for a response that is no success.
-fn refusal(status: u16, body: &[u8]) -> PageError {
-    #[derive(Deserialize)]
-    struct Refusal {
-        message: String,
-    }
-    match (StatusCode::from_u16(status), parse(body)) {
-        (Ok(status), Ok(Refusal { message })) if status.is_client_error() => {
-            PageError { status, text: format!("{message:.MAX_MESSAGE$}") }
-        }
-        (_, Ok(Refusal { message })) => {
-            unavailable(format!("The schema registry has failed. {message:.MAX_MESSAGE$}"))
-        }
-        (_, Err(_)) => unavailable(format!(
-            "The schema registry has answered with the status {status}. Check \
-             ottla.console.schema.registry.url."
-        )),
-    }
 }

@@ -30,12 +30,14 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
     }
     let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(EXPORT_MS);
+    let has_time =
+        || clock.ticks() < end && !decoder.as_ref().is_some_and(|it| it.registry.is_short_of_time());
     let mut file = File::new(file_limit(request.shared.memory.record_limit));
     let mut left = Vec::new();
     for reader in readers(&chosen, selection(request, &chosen).await?, false) {
         let partition = reader.source.partition;
         let mut offsets = reader.left();
-        while !offsets.is_empty() && !file.is_full && clock.ticks() < end {
+        while !offsets.is_empty() && !file.is_full && has_time() {
             let mut bytes = 0;
             let mut add = |item: &Item<'_>| {
                 let texts = Texts::of(decoder.as_ref(), item.record);

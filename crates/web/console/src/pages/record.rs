@@ -23,7 +23,14 @@ const HEADERS_ROOM: usize = 128 << 10;
 
 /// Returns a partition of the request's topic.
 pub(super) async fn source(request: &Request, partition: i32) -> Result<Source<'_>> {
-    let topic = request.text("topic");
+    source_in(request, request.text("topic"), partition).await
+}
+
+pub(super) async fn source_in<'a>(
+    request: &'a Request,
+    topic: &'a str,
+    partition: i32,
+) -> Result<Source<'a>> {
     let at = TopicPartition::new(topic, partition);
     let leaders = cluster::leaders([&cluster::topic(request.client(), topic).await?]);
     let leader = *leaders

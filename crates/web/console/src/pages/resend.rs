@@ -7,7 +7,8 @@ use super::record;
 use crate::{
     change::Change,
     html,
-    records::show::Preview,
+    records::{Part, show::Preview},
+    registry,
     request::{PageError, Reply, Request, Result},
 };
 
@@ -129,8 +130,17 @@ struct Survey {
     topic: String,
     ends: String,
     count: Count,
-    /// The partition, the offset and further cells of the first dead letters.
-    rows: Vec<(i32, i64, Markup)>,
+    /// The first dead letters.
+    rows: Vec<Row>,
+}
+
+struct Row {
+    partition: i32,
+    offset: i64,
+    target: String,
+    /// The key and the value, or else the offset that has them in the target.
+    content: Result<[Preview; 2], i64>,
+    has_schema: bool,
 }
 
 async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
@@ -140,17 +150,35 @@ async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
     let count = letters
         .count(COUNTED_BYTES, &mut |partition, letter, origin| {
             if rows.len() < LISTED {
-                let cells = html! {
-                    td.tight { (origin.topic) "-" (origin.partition) }
-                    @if origin.copy.is_some() { td.short { (Preview::of(letter.key)) } td.long { (Preview::of(letter.value)) } }
-                    @else { td.hint colspan="2" { "from offset " (origin.offset) " there" } }
-                };
-                rows.push((partition, letter.offset, cells));
+                let content = origin.copy.as_ref().map(|_| [letter.key, letter.value].map(Preview::of));
+                rows.push(Row {
+                    partition,
+                    offset: letter.offset,
+                    target: format!("{}-{}", origin.topic, origin.partition),
+                    content: content.ok_or(origin.offset),
+                    has_schema: Part::BOTH.iter().any(|part| part.envelope(letter).is_some()),
+                });
             }
         })
         .await?;
+    if !request.is_post && registry::exists(&request.shared.parts) {
+        decode(request, letters.topic(), &mut rows).await;
+    }
     let ends = letters.ends().iter().map(i64::to_string).collect::<Vec<_>>().join("_");
     Ok(Survey { topic: letters.topic().into(), ends, count, rows })
+}
+
+/// Reads the rows with schemas again, because a count cannot wait for the registry. Late rows stay bytes.
+async fn decode(request: &Request, topic: &str, rows: &mut [Row]) {
+    let stops = stops_after(request, COUNT_MS);
+    for row in rows.iter_mut().filter(|row| row.has_schema && row.content.is_ok()) {
+        if !stops()
+            && let Ok(source) = record::source_in(request, topic, row.partition).await
+            && let Ok(content) = source.previews(row.offset).await
+        {
+            row.content = Ok(content);
+        }
+    }
 }
 
 fn stops_after(request: &Request, ms: i64) -> impl Fn() -> bool {
@@ -164,14 +192,18 @@ fn access<'a>(request: &'a Request, stops: &'a dyn Fn() -> bool) -> Access<'a> {
     Access { client: request.client(), fetcher: request.fetcher(), record_limit, stops }
 }
 
-fn table(topic: &str, rows: &[(i32, i64, Markup)], picked: &[&str]) -> Markup {
+fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Markup {
     let lines = html! {
-        @for (row, (partition, offset, cells)) in rows.iter().enumerate() {
+        @for (row, Row { partition, offset, target, content, .. }) in rows.iter().enumerate() {
             @let id = format!("{partition}:{offset}");
             tr {
                 td { input type="checkbox" name={ "pick" (row) } value=(id) checked[picked.contains(&&*id)] aria-label={ "Select " (id) }; }
                 td { a href=(html::record_url(topic, *partition, *offset)) { (id) } }
-                (cells)
+                td.tight { (target) }
+                @match content {
+                    Ok([key, value]) => { td.short { (key) } td.long { (value) } }
+                    Err(offset) => { td.hint colspan="2" { "from offset " (offset) " there" } }
+                }
             }
         }
     };

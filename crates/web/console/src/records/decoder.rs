@@ -3,12 +3,7 @@
 //! A read must not wait while it holds a batch. So it ends at a record with an unknown schema, lets the
 //! decoder load that schema, and begins there again.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-    hash::BuildHasher as _,
-    sync::Arc,
-};
+use std::{cell::RefCell, collections::BTreeMap, hash::BuildHasher as _, sync::Arc};
 
 use axum::http::StatusCode;
 use futures::FutureExt as _;
@@ -16,15 +11,21 @@ use ottla_records::RecordView;
 use ottla_schema_format::envelope::{Envelope, KEY_HEADER, SchemaId, VALUE_HEADER};
 use tokio::{sync::Mutex, time::Instant};
 
+use super::show::Preview;
 use crate::{
-    registry::{Key, MAX_MESSAGE, Registry, Schema, id_text},
+    html,
+    registry::{MAX_MESSAGE, Registry, Schema, id_text},
     request::Request,
 };
 
-/// Maximum number of schemas that a page looks up for keys, and for values. Further records stay bytes.
-const MAX_LOOKUPS: usize = 20;
+/// Maximum number of failed lookups of a page, for keys and for values. Further unknown ids stay bytes.
+///
+/// Binary data can look as if each record had another id.
+const MAX_FAILURES: usize = 20;
 /// Bytes of a window that one microsecond of decoding counts. A tiny record can need much work.
 const BYTES_PER_MICROSECOND: usize = 128;
+
+const CROWDED: &str = "Other schemas use the console's memory. Try again.";
 
 /// The key or the value of a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,15 +73,16 @@ pub(crate) struct Decoded {
 /// The ids of a record's key and value, if they must be looked up.
 pub(super) type Unknown = [Option<SchemaId>; 2];
 
-/// Decodes records of the request's topic. It must run on the thread for records.
+/// Decodes records of one topic. It must run on the thread for records.
 pub(crate) struct Decoder<'a> {
     request: &'a Request,
+    topic: &'a str,
     pub registry: Registry<'a>,
     began: Instant,
     /// The first parts of the keys in the cache.
     scopes: [u64; 2],
-    lookups: [Cell<usize>; 2],
-    failed: RefCell<BTreeMap<Key, String>>,
+    /// The reasons of the failed lookups for keys, and for values.
+    failed: RefCell<[BTreeMap<SchemaId, String>; 2]>,
     /// The first reason why a key, and a value, was not decoded.
     faults: RefCell<[Option<String>; 2]>,
     /// The partitions of a page mostly lack the same schema.
@@ -88,18 +90,21 @@ pub(crate) struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Returns `None` if the console has no registry.
+    /// Returns a decoder for the request's topic, or `None` if the console has no registry.
     pub(crate) fn of(request: &'a Request) -> Option<Self> {
+        Self::of_topic(request, request.text("topic"))
+    }
+
+    pub(super) fn of_topic(request: &'a Request, topic: &'a str) -> Option<Self> {
         let scope = |part: Part| {
-            let subject = part.subject(request.text("topic"));
-            request.shared.tokens.hash_one((&request.user, request.remote.address.ip(), subject))
+            request.shared.tokens.hash_one((&request.user, request.remote.address.ip(), part.subject(topic)))
         };
         Some(Self {
             request,
+            topic,
             registry: Registry::of(request)?,
             began: Instant::now(),
             scopes: Part::BOTH.map(scope),
-            lookups: Default::default(),
             failed: RefCell::default(),
             faults: RefCell::default(),
             turn: Mutex::new(()),
@@ -113,11 +118,12 @@ impl<'a> Decoder<'a> {
         if let Some(schema) = cache.get(&key, self.began) {
             return Some(Ok(schema));
         }
-        Some(Err(match self.failed.borrow().get(&key) {
+        let failed = &self.failed.borrow()[part as usize];
+        Some(Err(match failed.get(&id) {
             Some(reason) => reason.clone(),
             None if cache.is_silent(self.began) => "The schema registry does not answer in time.".into(),
-            None if self.lookups[part as usize].get() >= MAX_LOOKUPS => {
-                format!("One page looks up at most {MAX_LOOKUPS} schemas. Load it again, or open the record.")
+            None if failed.len() >= MAX_FAILURES => {
+                format!("{MAX_FAILURES} lookups have failed, so this page makes no more. Open the record.")
             }
             None => return None,
         }))
@@ -134,19 +140,18 @@ impl<'a> Decoder<'a> {
         let _turn = self.turn.lock().await;
         for part in [Part::Value, Part::Key] {
             let Some(id) = ids[part as usize].filter(|id| self.schema(part, *id).is_none()) else { continue };
-            let subject = part.subject(self.request.text("topic"));
+            let subject = part.subject(self.topic);
             let loading = async { self.registry.parse(&self.registry.by_id(id, &subject).await?).await };
             let loaded = loading.boxed_local().await;
-            self.lookups[part as usize].update(|count| count + 1);
-            let key = (self.scopes[part as usize], id);
             let mut cache = self.request.shared.schemas.lock();
             match loaded {
-                Ok(schema) => cache.insert(key, schema),
+                Ok(schema) => cache.insert((self.scopes[part as usize], id), schema),
                 Err(fault) => {
                     if fault.status == StatusCode::GATEWAY_TIMEOUT {
                         cache.note_silence();
                     }
-                    self.failed.borrow_mut().insert(key, format!("{:.MAX_MESSAGE$}", fault.text));
+                    self.failed.borrow_mut()[part as usize]
+                        .insert(id, format!("{:.MAX_MESSAGE$}", fault.text));
                 }
             }
         }
@@ -154,9 +159,13 @@ impl<'a> Decoder<'a> {
 
     /// Returns a part as JSON, or the reason why it stays bytes.
     pub(crate) fn decode(&self, part: Part, data: &Envelope<'_>) -> Result<Decoded, String> {
-        let schema = self.schema(part, data.id).unwrap_or_else(|| Err("The schema is not loaded.".into()));
+        let schema = self.schema(part, data.id).unwrap_or_else(|| Err(CROWDED.into()));
         let decoded = schema.and_then(|schema| {
-            let decoded = schema.decode(data, self.request.shared.memory.schema_limit());
+            let limit = self.request.shared.memory.schema_limit();
+            if data.payload.len() > limit {
+                return Err(format!("The console decodes up to {}. Use a client.", html::size(limit as u64)));
+            }
+            let decoded = schema.decode(data, limit);
             decoded.map_err(|why| format!("The bytes do not fit the schema {}. {why}", id_text(data.id)))
         });
         if let Err(reason) = &decoded {
@@ -191,6 +200,11 @@ impl Texts {
     /// Returns the JSON of a part, or else its bytes.
     pub(crate) fn or_bytes<'r>(&'r self, part: Part, record: &RecordView<'r>) -> Option<&'r [u8]> {
         self.json[part as usize].as_deref().map(str::as_bytes).or(part.of(record))
+    }
+
+    /// Returns the key and the value as lists show them.
+    pub(super) fn previews(&self, record: &RecordView<'_>) -> [Preview; 2] {
+        Part::BOTH.map(|part| Preview::of(self.or_bytes(part, record)))
     }
 }
 

@@ -7,7 +7,7 @@ use ottla_codec::messages::fetch_response::PartitionData;
 use ottla_records::RecordView;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::Decoder;
+use super::{Decoder, Texts, show::Preview};
 use crate::{
     html,
     request::{PageError, Request, Result},
@@ -23,6 +23,8 @@ const MAX_EARLIER_BYTES: usize = 256 << 20;
 const RECORD_COST: usize = 32;
 /// Longest wait for records that must come from the bucket, in milliseconds.
 const REMOTE_WAIT_MS: i32 = 2500;
+/// Number of attempts to have both schemas of a record in the cache. Afterwards, the record stays bytes.
+const MAX_LOADS: usize = 4;
 
 /// The outcome of a record's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,9 +66,11 @@ impl Item<'_> {
 
 type Each<'a> = dyn FnMut(&Item<'_>) -> bool + 'a;
 
-/// All functions but `first` must run on the thread for records.
+/// All functions but `previews` must run on the thread for records.
 impl Source<'_> {
     /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
+    ///
+    /// The read also ends before the second record that needs a lookup, so the caller can watch its time.
     pub(crate) async fn each(&self, offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
         // The high watermark of a new leader can be below the end that its predecessor has told (KIP-207).
         self.scan(offsets, each).await?.ok_or_else(|| PageError::busy("The leader has changed. Try again."))
@@ -74,17 +78,23 @@ impl Source<'_> {
 
     /// Same as [`each`](Self::each), but returns `None` if the partition ends first.
     async fn scan(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<Option<i64>> {
+        let mut loads = 0;
         loop {
             let mut unknown = None;
             let mut each = |item: &Item<'_>| {
-                let both = self.decoder.zip(item.record);
+                let may_wait = loads < MAX_LOADS || item.offset > offsets.start;
+                let both = if may_wait { self.decoder.zip(item.record) } else { None };
                 unknown = both
                     .and_then(|(decoder, record)| Some((decoder, decoder.unknown(&record)?, item.offset)));
                 unknown.is_none() && each(item)
             };
             let reached = self.scan_bytes(offsets.clone(), &mut each).await?;
             let Some((decoder, ids, offset)) = unknown else { return Ok(reached) };
+            if loads > 0 && offset > offsets.start {
+                return Ok(Some(offset));
+            }
             decoder.load(ids).await;
+            loads += 1;
             offsets.start = offset;
         }
     }
@@ -121,18 +131,16 @@ impl Source<'_> {
         Ok(Some(offsets.start.min(offsets.end)))
     }
 
-    /// Same as [`next`](Self::next), for a page on any thread. The result must be small.
-    pub(crate) async fn first<T: Send + 'static>(
-        &self,
-        from: i64,
-        read: impl Fn(&RecordView<'_>, Fate) -> T + Send + 'static,
-    ) -> Result<Option<T>> {
+    /// Returns the key and the value at an offset as lists show them, for a page on any thread.
+    pub(crate) async fn previews(&self, offset: i64) -> Result<[Preview; 2]> {
         let Self { request, partition, leader, .. } = *self;
         let topic = self.topic.to_owned();
-        let next = async move |request: &Request| {
-            Source { request, topic: &topic, partition, leader, decoder: None }.next(from, read).await
+        let read = async move |request: &Request| {
+            let decoder = Decoder::of_topic(request, &topic);
+            let source = Source { request, topic: &topic, partition, leader, decoder: decoder.as_ref() };
+            source.at(offset, |record| Texts::of(source.decoder, Some(*record)).previews(record)).await
         };
-        request.with_records(next).await
+        request.with_records(read).await
     }
 
     /// Returns the first record from an offset on, as `read` converts it.

@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 const MIN_BYTES: usize = 1 << 20;
 
 /// A secret hash of the user, its address and the subject; and the id. So no user gets another one's schema.
-pub(crate) type Key = (u64, SchemaId);
+type Key = (u64, SchemaId);
 
 pub(crate) struct Cache {
     schemas: BTreeMap<Key, (Instant, Arc<Schema>)>,
@@ -38,9 +38,12 @@ impl Cache {
         self.schemas.get(key).filter(|(loaded, _)| at < *loaded + LIFETIME).map(|(_, schema)| schema.clone())
     }
 
-    /// Adds a schema, and drops the oldest ones for it. One schema alone may exceed the limit.
+    /// Adds a schema, and drops the oldest ones for it.
+    ///
+    /// Two schemas alone may exceed the limit, because the key and the value of a record need one each.
     pub(crate) fn insert(&mut self, key: Key, schema: Schema) {
         while self.bytes() + schema.bytes > self.max_bytes
+            && self.schemas.len() > 1
             && let Some((&oldest, _)) = self.schemas.iter().min_by_key(|(_, (loaded, _))| *loaded)
         {
             self.schemas.remove(&oldest);
@@ -70,7 +73,7 @@ mod tests {
             Vec::from_iter((0..4).filter(|id| cache.get(&key(*id), Instant::now()).is_some()))
         };
         for (id, bytes, expected) in
-            [(2, 400_000, &[2][..]), (1, 400_000, &[1, 2]), (0, 400_000, &[0, 1]), (3, 2_000_000, &[3])]
+            [(2, 400_000, &[2][..]), (1, 400_000, &[1, 2]), (0, 400_000, &[0, 1]), (3, 2_000_000, &[0, 3])]
         {
             let mut schema = Schema::parse("AVRO", "\"int\"", &[]).unwrap();
             schema.bytes = bytes;

@@ -24,9 +24,14 @@ impl Outside {
         http::url(&self.config.address)
     }
 
+    /// Returns the login as the header `Authorization` has it.
+    pub(super) fn encoded_login(&self) -> Option<String> {
+        self.config.login.as_ref().map(|login| BASE64_STANDARD.encode(&login.0))
+    }
+
     /// Sends a GET, or a POST with `body`. Returns the status and the body, and follows no redirect.
     pub(super) async fn ask(&self, path: &str, body: Option<String>, limit: usize) -> Result<(u16, Vec<u8>)> {
-        let OutsideRegistry { address, login, tls } = &self.config;
+        let OutsideRegistry { address, tls, .. } = &self.config;
         let failed =
             |why| unavailable(format!("The schema registry at {} cannot be asked: {why}.", self.url()));
         // The caller's limits are shorter.
@@ -39,8 +44,7 @@ impl Outside {
             }
             None => client.get(self.url() + path),
         };
-        let secrets = login.as_ref().map(|login| [BASE64_STANDARD.encode(&login.0), login.0.clone()]);
-        if let Some([encoded, _]) = &secrets {
+        if let Some(encoded) = self.encoded_login() {
             request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
         }
         let failed = |error| failed(http::describe(error));
@@ -58,12 +62,6 @@ impl Outside {
                 return Err(too_large(limit));
             }
             body.extend_from_slice(&chunk);
-        }
-        // The error of a proxy may repeat the request's headers.
-        if status != 200 {
-            for secret in secrets.iter().flatten() {
-                body = String::from_utf8_lossy(&body).replace(secret, "[hidden]").into();
-            }
         }
         Ok((status, body))
     }

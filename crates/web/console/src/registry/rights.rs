@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use ottla_schemas_core::{Denied, Operation, Resource, Response, Rights as _, context_of, qualify, topic_of};
 use serde::Deserialize;
 
-use super::{Registry, Transport, refusal};
+use super::{Registry, Transport};
 use crate::request::{PageError, Result};
 
 /// Maximum bytes of the name of a subject or a reference. A longer one is refused.
@@ -43,7 +43,7 @@ impl Registry<'_> {
         }
         let denied = Denied { operation, topic: Some(topic_of(subject).into()) };
         self.user.log_denial("console", &denied);
-        Err(refusal(403, Response::forbidden(denied).body.as_bytes()))
+        Err(self.refusal(403, Response::forbidden(denied).body.as_bytes()))
     }
 
     pub(super) fn require_writing(&self, subject: &Subject) -> Result<()> {

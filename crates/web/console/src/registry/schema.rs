@@ -70,14 +70,19 @@ pub(crate) struct Schema {
 
 impl Schema {
     pub(super) fn parse(format: &str, text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+        let mut bytes = BASE_BYTES;
         let converter: Box<dyn Converter> = match format {
             "AVRO" => Box::new(Avro::parse(text, references)?),
-            "JSON" => Box::new(JsonSchema::parse(text, references)?),
+            "JSON" => {
+                let schema = JsonSchema::parse(text, references)?;
+                bytes += schema.pattern_bytes();
+                Box::new(schema)
+            }
             "PROTOBUF" => Box::new(Protobuf::parse(text, references)?),
             _ => return Err(Invalid(format!("The format {format:.40} is not known."))),
         };
         let texts = text.len() + references.iter().map(|it| it.text.len()).sum::<usize>();
-        Ok(Self { converter, has_messages: format == "PROTOBUF", bytes: BASE_BYTES + BYTES_PER_BYTE * texts })
+        Ok(Self { converter, has_messages: format == "PROTOBUF", bytes: bytes + BYTES_PER_BYTE * texts })
     }
 
     /// Returns a key or value as JSON. With Protobuf, it also returns the name of the message.
@@ -86,9 +91,6 @@ impl Schema {
         data: &Envelope<'_>,
         max: usize,
     ) -> Result<(String, Option<String>), Invalid> {
-        if data.payload.len() > max {
-            return Err(Invalid(format!("The console decodes up to {}.", html::size(max as u64))));
-        }
         if !self.has_messages {
             return Ok((self.converter.to_json(&[], data.payload, max)?, None));
         }

@@ -6,7 +6,7 @@ use ottla_report::Queue;
 use super::Facts;
 use crate::{
     html::{self, count, number},
-    records::{Source, show::Preview},
+    records::Source,
     request::Request,
 };
 
@@ -49,7 +49,7 @@ async fn blocking_key(request: &Request, facts: &Facts, queues: &[&Queue]) -> Op
         leader: position.leader,
         decoder: None,
     };
-    let key = source.first(head.offset, |record, _| Preview::of(record.key)).await.ok()??;
+    let [key, _] = source.previews(head.offset).await.ok()?;
     Some(html! {
         p {
             "The key " (key) " holds back " (count(head.waiting, "record")) " behind "
