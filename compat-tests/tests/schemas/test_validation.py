@@ -1,6 +1,8 @@
 """Brokers check the records of a topic against their schemas."""
 
 import json
+import os
+import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -187,7 +189,7 @@ def test_names_the_remedy_when_a_batch_is_too_large(new_broker):
 
 
 @pytest.mark.long
-def test_needs_the_memory_of_one_check_when_many_are_large(new_broker, memory_limit):
+def test_needs_little_memory_when_many_checks_are_large(new_broker, memory_limit):
     broker = new_broker(address())
     limit = memory_limit(broker, 256)
     rdkafka.create_topic(broker.start().bootstrap, "json", config=PAYLOADS)
@@ -196,18 +198,31 @@ def test_needs_the_memory_of_one_check_when_many_are_large(new_broker, memory_li
     number = Api(broker).register("json-value", {"schemaType": "JSON", "schema": json.dumps(schema)})
     value = framed(number, json.dumps({"errors": [1001] * 3900, "values": [{"": 0}] * 42_000}).encode())
 
-    def peak_after(producers: int) -> int:
-        def attack(_) -> str:
-            with Connection(broker) as connection:
-                return write(connection, "json", value)["ErrorMessage"]
-
-        with ThreadPoolExecutor(producers) as pool:
-            assert all("too large to search" in reason for reason in pool.map(attack, range(producers)))
-        return memory(broker)["VmHWM"]
+    def attack(_) -> str:
+        with Connection(broker) as connection:
+            return write(connection, "json", value)["ErrorMessage"]
 
     idle = memory(broker)["VmHWM"]
-    alone, together = peak_after(1) - idle, peak_after(16) - idle
-    assert alone > 25 << 20 and together < 1.5 * alone and limit.kills == 0
+    with ThreadPoolExecutor(16) as pool:
+        assert all("at /errors/0" in reason for reason in pool.map(attack, range(16)))
+    workers = min(8, len(os.sched_getaffinity(0)))
+    assert memory(broker)["VmHWM"] - idle < (20 + 8 * workers) << 20 and limit.kills == 0
+
+
+@pytest.mark.long
+def test_keeps_no_memory_when_patterns_are_hostile(new_broker):
+    """An engine with caches gets a new state for nearly each letter of these strings."""
+    broker = new_broker(address() | {"ottla.memory.bytes": str(256 << 20)}).start()
+    rdkafka.create_topic(broker.bootstrap, "json", config=PAYLOADS)
+    schema = {"anyOf": [{"pattern": f"a[ab]{{{16 + i // 16}}}[c-{chr(100 + i % 16)}]"} for i in range(64)]}
+    number = Api(broker).register("json-value", {"schemaType": "JSON", "schema": json.dumps(schema)})
+    idle = memory(broker)["VmHWM"]
+    with Connection(broker) as connection:
+        for seed in range(8):
+            # The spaces raise the limit of work.
+            value = json.dumps("".join(random.Random(seed).choices("ab", k=5000))) + " " * 40_000
+            assert "does not match" in write(connection, "json", framed(number, value.encode()))["ErrorMessage"]
+    assert memory(broker)["VmHWM"] - idle < 16 << 20
 
 
 def test_fails_a_transaction_when_a_record_is_invalid(broker, registry, topic, unique):

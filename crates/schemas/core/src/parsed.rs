@@ -102,7 +102,8 @@ impl Parsed {
 
     /// Returns the estimated memory.
     pub(crate) fn bytes(&self) -> usize {
-        BASE_BYTES + BYTES_PER_BYTE * self.source_bytes
+        let patterns = if let Any::Json(schema) = &self.schema { schema.pattern_bytes() } else { 0 };
+        BASE_BYTES + BYTES_PER_BYTE * self.source_bytes + patterns
     }
 }
 

@@ -22,6 +22,7 @@ use ottla_schema_format::{
 use self::cases::Case;
 use crate::{
     graph::{Graph, Node, Part, Role},
+    pattern::Matcher,
     value::{Kind, shown},
 };
 
@@ -35,6 +36,7 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usi
         policy,
         mode: Mode::Report,
         steps: Steps::new(steps),
+        matcher: Matcher::default(),
         nesting: 0,
         path: String::new(),
         waiting: VecDeque::new(),
@@ -85,6 +87,7 @@ struct Comparer<'a> {
     policy: Policy,
     mode: Mode,
     steps: Steps,
+    matcher: Matcher,
     nesting: usize,
     /// The place in the data, for messages.
     path: String,

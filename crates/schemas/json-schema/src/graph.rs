@@ -3,16 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Deref,
-    sync::OnceLock,
 };
 
 use ottla_schema_format::Invalid;
 use serde_json::Value;
 
-use crate::{
-    pattern::{Pattern, Patterns},
-    value::Kinds,
-};
+use crate::{pattern::Patterns, value::Kinds};
 
 /// Maximum length of a chain of subschemas that apply to the same value. A longer one is refused.
 const MAX_CHAIN: usize = 40;
@@ -101,8 +97,6 @@ pub(crate) struct Node {
     pub(crate) has_default: bool,
     /// The steps that it takes to go through the rules once.
     pub(crate) weight: usize,
-    /// The keywords that can refuse a value of the right type by themselves.
-    pub(crate) checks: usize,
 }
 
 impl Node {
@@ -131,10 +125,6 @@ impl Node {
         let required = self.rules.required.iter().map(|name| BYTES_PER_STEP + name.len());
         let pattern = self.rules.pattern.iter().map(String::len);
         self.weight = 1 + values.chain(required).chain(pattern).sum::<usize>() / BYTES_PER_STEP;
-        let Rules { values, limits, pattern, unique, required, .. } = &self.rules;
-        let plain = [values.is_some(), pattern.is_some(), *unique, !required.is_empty()];
-        let nested = [Role::OneOf, Role::Not, Role::Contains].map(|role| !self.edges(role).is_empty());
-        self.checks = limits.len() + plain.into_iter().chain(nested).filter(|is_used| *is_used).count();
     }
 }
 
@@ -143,7 +133,7 @@ pub(crate) struct Graph {
     pub(crate) nodes: Vec<Node>,
     /// For each node, the node with its meaning. That is another one if it has nothing but a `$ref`.
     meanings: Vec<usize>,
-    patterns: OnceLock<Patterns>,
+    pub(crate) patterns: Patterns,
 }
 
 impl Graph {
@@ -155,20 +145,18 @@ impl Graph {
         for id in 0..nodes.len() {
             follow(&mut nodes, id, MAX_CHAIN, &mut lengths, &mut meanings)?;
         }
-        Ok(Self { nodes, meanings, patterns: OnceLock::new() })
+        let mut texts = nodes.iter().flat_map(|node| {
+            node.edges(Role::Pattern)
+                .iter()
+                .map(|edge| edge.name.as_str())
+                .chain(node.rules.pattern.as_deref())
+        });
+        let patterns = Patterns::new(&mut texts);
+        Ok(Self { nodes, meanings, patterns })
     }
 
     pub(crate) fn part(&self, id: usize) -> Part<'_> {
         Part { graph: self, id: self.meanings[id] }
-    }
-
-    /// Returns a pattern of this schema, unless it cannot be matched. The first call compiles all.
-    pub(crate) fn pattern(&self, text: &str) -> Option<&Pattern> {
-        let mut texts = self.nodes.iter().flat_map(|node| {
-            let of_names = node.edges(Role::Pattern).iter().map(|edge| (edge.name.as_str(), true));
-            of_names.chain(node.rules.pattern.as_deref().map(|text| (text, false)))
-        });
-        self.patterns.get_or_init(|| Patterns::new(&mut texts)).get(text)
     }
 }
 

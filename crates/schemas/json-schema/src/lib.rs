@@ -1,15 +1,13 @@
 //! JSON Schemas and their payloads, for the schema registry.
 //!
 //! `read` turns the documents of any draft into one `graph` without addresses. `compare` works on two such
-//! graphs. boon checks payloads, but has no limits of its own. So `checker` gives it a flat copy of the
-//! graph, and `work` counts the cost of each payload first.
+//! graphs, and `check` on a graph and a `payload`.
 
 mod addresses;
-mod checker;
+mod bounds;
+mod check;
 mod compare;
-mod flat;
 mod graph;
-mod memory;
 mod multiple;
 mod pattern;
 mod payload;
@@ -18,9 +16,6 @@ mod read;
 #[cfg(test)]
 mod tests;
 mod value;
-mod work;
-
-use std::sync::OnceLock;
 
 use ottla_schema_format::{
     Comparison, Form, Invalid, Policy, Referenced, Schema,
@@ -28,7 +23,7 @@ use ottla_schema_format::{
     limits::{MAX_SCHEMA_BYTES, MAX_STEPS},
 };
 
-use crate::{checker::Checker, graph::Graph, memory::Memory};
+use crate::graph::Graph;
 
 /// A JSON Schema of draft 4, 6, 7, 2019-09 or 2020-12. Without a known `$schema`, it is draft 7.
 ///
@@ -38,8 +33,13 @@ pub struct JsonSchema {
     stored: String,
     title: Option<String>,
     graph: Graph,
-    /// The first payload compiles it, because most schemas of a registry never see one.
-    checker: OnceLock<Result<Checker, Invalid>>,
+}
+
+impl JsonSchema {
+    /// Returns the memory of the compiled patterns, which can be large even if the text is short.
+    pub fn pattern_bytes(&self) -> usize {
+        self.graph.patterns.bytes()
+    }
 }
 
 impl std::fmt::Debug for JsonSchema {
@@ -66,7 +66,6 @@ impl Schema for JsonSchema {
             stored,
             title: document.get("title").and_then(Json::as_str).map(str::to_owned),
             graph: read::graph(&document, references)?,
-            checker: OnceLock::new(),
         })
     }
 
@@ -89,10 +88,7 @@ impl Schema for JsonSchema {
     }
 
     fn check(&self, _: &[usize], payload: &[u8]) -> Result<(), Invalid> {
-        let mut memory = Memory::default();
-        let value = payload::parse(payload, &mut memory)?;
-        let checker = self.checker.get_or_init(|| Checker::new(&self.graph));
-        checker.as_ref().map_err(Invalid::clone)?.check(&self.graph, &value, payload.len(), &mut memory)
+        check::check(&self.graph, &payload::parse(payload)?, payload.len())
     }
 
     fn decode(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid> {

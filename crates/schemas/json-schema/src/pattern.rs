@@ -3,9 +3,13 @@
 //! Matching takes linear time, so look-around and backreferences are not available. A pattern that needs
 //! them, or exceeds a limit, is *unchecked*: the schema is accepted, and no payload fails because of it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use regex::{Regex, RegexBuilder};
+use ottla_schema_format::limits::{MAX_STEPS, Steps};
+use regex_automata::nfa::thompson::{
+    Compiler, Config, WhichCaptures,
+    pikevm::{Cache, PikeVM},
+};
 use regex_syntax::{
     ParserBuilder,
     ast::{self, ErrorKind},
@@ -21,25 +25,39 @@ const MAX_NESTING: u32 = 40;
 const MAX_PATTERNS: usize = 64;
 /// Maximum [`Size::states`] of a schema's patterns together. A pattern that does not fit is unchecked.
 const MAX_STATES: usize = 100_000;
-/// Each compiled pattern counts as at least this many states, for its tables and caches.
-const MIN_STATES: usize = 400;
-/// Maximum bytes of a compiled pattern, which is below the limit in boon. A larger one is unchecked.
+/// Maximum bytes of a compiled pattern. A larger one is unchecked.
 const MAX_COMPILED_BYTES: usize = 4 << 20;
+/// The bytes of a compiled pattern besides its states.
+const BASE_BYTES: usize = 1 << 10;
+/// One step prepares a matcher for this many states.
+const STATES_PER_STEP: usize = 64;
 /// One step moves this many positions of a pattern over one byte.
 const POSITIONS_PER_STEP: usize = 8;
 
 pub(crate) struct Pattern {
-    pub(crate) regex: Regex,
+    /// The other engines of the library are faster, but their caches grow with the texts.
+    pub(crate) engine: PikeVM,
     /// The result of [`width`].
     positions: usize,
     /// The bytes after which a match has ended or failed.
     reach: usize,
 }
 
-impl Pattern {
+/// The working memory of one check or comparison: a few words for each state of the patterns in use.
+#[derive(Default)]
+pub(crate) struct Matcher(HashMap<*const Pattern, Cache>);
+
+impl Matcher {
     /// Returns the steps of a match in the worst case.
-    pub(crate) fn steps(&self, text: &str) -> usize {
-        2 + self.positions.saturating_mul(text.len().min(self.reach) + 1) / POSITIONS_PER_STEP
+    pub(crate) fn steps(&self, pattern: &Pattern, text: &str) -> usize {
+        let is_new = !self.0.contains_key(&std::ptr::from_ref(pattern));
+        let states = if is_new { pattern.engine.get_nfa().states().len() } else { 0 };
+        let moves = pattern.positions.saturating_mul(text.len().min(pattern.reach) + 1);
+        2 + states / STATES_PER_STEP + moves / POSITIONS_PER_STEP
+    }
+
+    pub(crate) fn is_match(&mut self, pattern: &Pattern, text: &str) -> bool {
+        pattern.engine.is_match(self.0.entry(pattern).or_insert_with(|| pattern.engine.create_cache()), text)
     }
 }
 
@@ -47,24 +65,24 @@ impl Pattern {
 pub(crate) struct Patterns(HashMap<String, Pattern>);
 
 impl Patterns {
-    /// Compiles patterns. One of `patternProperties` comes with `true`: boon compiles it for each use.
-    pub(crate) fn new(texts: &mut dyn Iterator<Item = (&str, bool)>) -> Self {
-        let mut order = Vec::new();
-        let mut copies = HashMap::new();
-        for (text, is_copied) in texts.filter(|(text, _)| text.len() <= MAX_PATTERN_BYTES) {
-            *copies.entry(text).or_insert_with(|| {
-                order.push(text);
-                1
-            }) += usize::from(is_copied);
-        }
+    /// Compiles patterns. Those beyond its steps are unchecked.
+    pub(crate) fn new(texts: &mut dyn Iterator<Item = &str>) -> Self {
+        let mut known = HashSet::new();
         let mut states_left = MAX_STATES;
-        let compiled = order
-            .into_iter()
+        let mut steps = Steps::new(MAX_STEPS);
+        let compiled = texts
+            .filter(|text| text.len() <= MAX_PATTERN_BYTES && known.insert(*text))
             .take(MAX_PATTERNS)
-            .filter_map(|text| Some((text.to_owned(), compile(text, copies[text], &mut states_left)?)));
+            .filter_map(|text| Some((text.to_owned(), compile(text, &mut states_left, &mut steps)?)));
         Self(compiled.collect())
     }
 
+    /// Returns the memory of the compiled patterns.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.values().map(|pattern| BASE_BYTES + pattern.engine.get_nfa().memory_usage()).sum()
+    }
+
+    /// Returns a pattern, unless it is unchecked.
     pub(crate) fn get(&self, text: &str) -> Option<&Pattern> {
         self.0.get(text)
     }
@@ -79,16 +97,19 @@ pub(crate) fn is_broken(text: &str) -> bool {
         && translate(text).is_some_and(|text| ast::parse::Parser::new().parse(&text).is_err_and(is_fatal))
 }
 
-fn compile(text: &str, copies: usize, states_left: &mut usize) -> Option<Pattern> {
+fn compile(text: &str, states_left: &mut usize, steps: &mut Steps) -> Option<Pattern> {
     let text = translate(text)?;
     let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&text).ok()?;
     let size = Size::of(&tree);
-    *states_left = states_left.checked_sub(size.states.max(MIN_STATES).saturating_mul(copies))?;
+    steps.take(size.states.min(MAX_STATES) + text.len()).ok()?;
+    *states_left = states_left.checked_sub(size.states)?;
     let is_anchored = tree.properties().look_set_prefix().contains(Look::Start);
     let reach = if is_anchored { tree.properties().maximum_len() } else { None };
-    let regex = RegexBuilder::new(&text).size_limit(MAX_COMPILED_BYTES).build().ok()?;
+    // With captures, the memory of a match would grow with the groups times the states.
+    let config = Config::new().which_captures(WhichCaptures::None).nfa_size_limit(Some(MAX_COMPILED_BYTES));
+    let engine = PikeVM::new_from_nfa(Compiler::new().configure(config).build_from_hir(&tree).ok()?).ok()?;
     let positions = width(&tree, &mut if is_anchored { 1 } else { usize::MAX });
-    Some(Pattern { regex, positions, reach: reach.unwrap_or(usize::MAX) })
+    Some(Pattern { engine, positions, reach: reach.unwrap_or(usize::MAX) })
 }
 
 /// Returns the most positions at which a match can be at once. That is few for `^.{1,1000}$`.
@@ -112,8 +133,6 @@ fn width(tree: &Hir, starts: &mut usize) -> usize {
 }
 
 /// Rewrites JavaScript's syntax for the crate regex. Returns `None` where dialects disagree.
-///
-/// boon would do part of this, but parses the whole pattern again for each `\d`.
 fn translate(text: &str) -> Option<String> {
     const SPACES: &str = r"\t-\r \xA0\x{FEFF}\x{2028}\x{2029}\p{Zs}";
     const SHORT_CLASSES: [&str; 6] = [r"\d", r"\D", r"\w", r"\W", r"\s", r"\S"];
@@ -138,7 +157,6 @@ fn translate(text: &str) -> Option<String> {
             '[' if in_class || rest.starts_with(']') || rest.starts_with("^]") => return None,
             '&' | '-' | '~' if in_class && rest.starts_with(char) => return None,
             '-' if in_class && SHORT_CLASSES.iter().any(|class| rest.starts_with(class)) => out += r"\-",
-            // The memory of a match grows with the capturing groups times the states.
             '(' if !in_class => {
                 chars = group_content(rest)?.chars();
                 out += "(?:";

@@ -1,16 +1,162 @@
-//! The text of a payload.
+//! The text of a payload, and its values.
+
+use std::{borrow::Cow, fmt};
 
 use ottla_schema_format::{Invalid, limits::MAX_DEPTH};
-use serde_json::Value;
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::{Number, Value};
 
-use crate::memory::Memory;
+use crate::{
+    graph::BYTES_PER_STEP,
+    value::{Kind, float, normal},
+};
 
-/// Maximum bytes of memory for a parsed payload, apart from its strings. A larger one is refused.
-const MAX_PARSED_BYTES: usize = 32 << 20;
-/// The memory of a value, with the spare room of its array or object.
-const VALUE_BYTES: usize = 2 * size_of::<Value>();
-/// The memory of the smallest `BTreeMap`, which has room for eleven members.
-const OBJECT_BYTES: usize = 11 * (size_of::<String>() + size_of::<Value>());
+/// Maximum number of values and keys in a payload. One with more is refused, which bounds its memory.
+pub(crate) const MAX_VALUES: usize = 200_000;
+
+/// A value of a payload, in 24 bytes. serde_json's own value takes over 600 bytes for each object.
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) enum Item<'a> {
+    Null,
+    Bool(bool),
+    Number(Number),
+    String(Cow<'a, str>),
+    Array(Box<[Self]>),
+    /// Keys with their values, in the order of the keys. A repeated key has its last value.
+    Object(Box<[[Self; 2]]>),
+}
+
+impl Item<'_> {
+    pub(crate) fn kind(&self) -> Kind {
+        match self {
+            Self::Null => Kind::Null,
+            Self::Bool(_) => Kind::Boolean,
+            Self::Number(number) if float(number).fract() == 0.0 => Kind::Integer,
+            Self::Number(_) => Kind::Fraction,
+            Self::String(_) => Kind::String,
+            Self::Array(_) => Kind::Array,
+            Self::Object(_) => Kind::Object,
+        }
+    }
+
+    /// Returns the text of a string. Other values have an empty one.
+    pub(crate) fn text(&self) -> &str {
+        if let Self::String(text) = self { text } else { "" }
+    }
+
+    /// Returns the number of items or members.
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Array(items) => items.len(),
+            Self::Object(members) => members.len(),
+            _ => 0,
+        }
+    }
+
+    /// Returns the number that bounds apply to.
+    pub(crate) fn measure(&self) -> f64 {
+        match self {
+            Self::Number(number) => float(number),
+            Self::String(text) => text.chars().count() as f64,
+            _ => self.len() as f64,
+        }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
+        let Self::Object(members) = self else { return None };
+        members.binary_search_by(|[key, _]| key.text().cmp(name)).ok().map(|at| &members[at][1])
+    }
+
+    /// Compares this with a schema's value. The work depends only on the size of that one.
+    pub(crate) fn equals(&self, other: &Value) -> bool {
+        match (self, other) {
+            (Self::Null, Value::Null) => true,
+            (Self::Bool(own), Value::Bool(other)) => own == other,
+            (Self::Number(own), Value::Number(other)) => own == other,
+            (Self::String(own), Value::String(other)) => own == other,
+            (Self::Array(own), Value::Array(other)) => {
+                own.len() == other.len() && own.iter().zip(other).all(|(own, other)| own.equals(other))
+            }
+            (Self::Object(own), Value::Object(other)) => {
+                own.len() == other.len()
+                    && other.iter().all(|(name, other)| self.get(name).is_some_and(|own| own.equals(other)))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the steps of one pass over the whole value.
+    pub(crate) fn steps(&self) -> usize {
+        1 + match self {
+            Self::Array(items) => items.iter().map(Self::steps).sum(),
+            Self::Object(members) => members.as_flattened().iter().map(Self::steps).sum(),
+            _ => self.text().len() / BYTES_PER_STEP,
+        }
+    }
+}
+
+impl<'a> Deserialize<'a> for Item<'a> {
+    fn deserialize<D: Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Builder)
+    }
+}
+
+struct Builder;
+
+impl<'a> Visitor<'a> for Builder {
+    type Value = Item<'a>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Item<'a>, E> {
+        Ok(Item::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Item<'a>, E> {
+        Ok(Item::Bool(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Item<'a>, E> {
+        Ok(Item::Number(value.into()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Item<'a>, E> {
+        Ok(Item::Number(value.into()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Item<'a>, E> {
+        Ok(normal(value).map_or(Item::Null, Item::Number))
+    }
+
+    fn visit_borrowed_str<E>(self, text: &'a str) -> Result<Item<'a>, E> {
+        Ok(Item::String(text.into()))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Item<'a>, E> {
+        Ok(Item::String(text.to_owned().into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut from: A) -> Result<Item<'a>, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = from.next_element()? {
+            items.push(item);
+        }
+        Ok(Item::Array(items.into()))
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut from: A) -> Result<Item<'a>, A::Error> {
+        let mut members: Vec<[Item<'a>; 2]> = Vec::new();
+        while let Some(member) = from.next_entry::<Item<'a>, Item<'a>>()? {
+            members.push(member.into());
+        }
+        members.reverse();
+        members.sort_by(|a, b| a[0].text().cmp(b[0].text()));
+        members.dedup_by(|a, b| a[0] == b[0]);
+        Ok(Item::Object(members.into()))
+    }
+}
 
 /// Calls `each` for each byte, and tells it whether the byte is outside of all strings.
 fn scan(text: &[u8], mut each: impl FnMut(u8, bool)) {
@@ -23,28 +169,29 @@ fn scan(text: &[u8], mut each: impl FnMut(u8, bool)) {
     }
 }
 
-/// Parses a payload, if its depth and its memory are within the limits.
-pub(crate) fn parse(payload: &[u8], memory: &mut Memory) -> Result<Value, Invalid> {
+/// Parses a payload, if its depth and its size are within the limits.
+pub(crate) fn parse(payload: &[u8]) -> Result<Item<'_>, Invalid> {
     let mut depth = 0_usize;
     let mut deepest = 0;
-    let mut bytes = 0;
+    let mut values = 0;
     scan(payload, |byte, is_outside| match byte {
         b'[' | b'{' if is_outside => {
             depth += 1;
             deepest = deepest.max(depth);
-            bytes += if byte == b'{' { OBJECT_BYTES } else { 2 * VALUE_BYTES };
+            values += 1;
         }
         b']' | b'}' if is_outside => depth = depth.saturating_sub(1),
-        b',' | b':' if is_outside => bytes += VALUE_BYTES,
+        b',' | b':' if is_outside => values += 1,
         _ => {}
     });
     if deepest > MAX_DEPTH {
         return Err(Invalid(format!("The payload is nested deeper than {MAX_DEPTH} levels.")));
     }
-    if bytes > MAX_PARSED_BYTES {
-        return Err(Invalid("The payload has too many values. Split it into several records.".into()));
+    if values > MAX_VALUES {
+        return Err(Invalid(format!(
+            "The payload has too many values: over {MAX_VALUES} with its keys. Split it into several records."
+        )));
     }
-    memory.reserve(bytes + payload.len());
     serde_json::from_slice(payload)
         .map_err(|error| Invalid(format!("The payload is no valid JSON: {error}.")))
 }

@@ -69,6 +69,15 @@ pub(crate) fn float(number: &Number) -> f64 {
     number.as_f64().unwrap_or_default()
 }
 
+/// Returns a finite double as a number. 1.0 and 1 are the same value, so they must be equal and print alike.
+pub(crate) fn normal(number: f64) -> Option<Number> {
+    if number.fract() == 0.0 && number.abs() < 9e18 {
+        Some((number as i64).into())
+    } else {
+        Number::from_f64(number)
+    }
+}
+
 /// Converts a schema's value. A number beyond the range of a double becomes the largest double.
 pub(crate) fn of_json(json: &Json) -> Value {
     match json {
@@ -76,11 +85,10 @@ pub(crate) fn of_json(json: &Json) -> Value {
         Json::Bool(value) => Value::Bool(*value),
         Json::Number(text) => {
             let largest = if text.starts_with('-') { f64::MIN } else { f64::MAX };
-            let number = text.parse::<Number>().map_or(largest.into(), Value::Number);
-            // 1.0 and 1 are the same value, so they must print alike.
-            match number.as_f64() {
-                Some(n) if number.is_f64() && n.fract() == 0.0 && n.abs() < 9e18 => (n as i64).into(),
-                _ => number,
+            match text.parse::<Number>() {
+                Ok(number) if number.is_f64() => normal(float(&number)).into(),
+                Ok(number) => number.into(),
+                Err(_) => largest.into(),
             }
         }
         Json::String(text) => Value::String(text.clone()),

@@ -7,47 +7,11 @@ use super::{
     cases::{Case, Constant},
 };
 use crate::{
+    bounds::{Bound, bounds, broken, sign},
     graph::{BYTES_PER_STEP, Part},
     multiple::is_multiple,
     value::{Kind, shown},
 };
-
-/// A lower bound. An upper bound is a lower bound of the negative. Of two bounds, the greater is the tighter.
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
-struct Bound {
-    number: f64,
-    is_exclusive: bool,
-}
-
-impl Bound {
-    fn of(keyword: &str, number: f64) -> Self {
-        Self { number: number * sign(keyword), is_exclusive: keyword.starts_with("exclusive") }
-    }
-
-    fn inclusive(number: f64) -> Self {
-        Self { number, is_exclusive: false }
-    }
-
-    fn tighter(self, other: Self) -> Self {
-        if other > self { other } else { self }
-    }
-}
-
-fn sign(keyword: &str) -> f64 {
-    if keyword.starts_with("max") || keyword == "exclusiveMaximum" { -1.0 } else { 1.0 }
-}
-
-/// Returns the bounds that a subschema sets for a kind: of the number itself, or of the length.
-fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
-    let keywords: &[&str] = match kind {
-        Kind::Null | Kind::Boolean => &[],
-        Kind::Integer | Kind::Fraction => &["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"],
-        Kind::String => &["minLength", "maxLength"],
-        Kind::Array => &["minItems", "maxItems"],
-        Kind::Object => &["minProperties", "maxProperties"],
-    };
-    keywords.iter().filter_map(move |keyword| Some((*keyword, *part.rules.limits.get(keyword)?)))
-}
 
 /// Returns the number that bounds apply to.
 fn measure(value: &Value) -> f64 {
@@ -154,9 +118,9 @@ impl<'a> Comparer<'a> {
     /// Matches a pattern of `owner`. Returns `None` if the pattern is unchecked.
     pub(super) fn matches(&mut self, owner: Part<'a>, pattern: &str, text: &str) -> Outcome<Option<bool>> {
         self.take(1 + pattern.len() / BYTES_PER_STEP)?;
-        let Some(pattern) = owner.graph.pattern(pattern) else { return Ok(None) };
-        self.take(pattern.steps(text))?;
-        Ok(Some(pattern.regex.is_match(text)))
+        let Some(pattern) = owner.graph.patterns.get(pattern) else { return Ok(None) };
+        self.take(self.matcher.steps(pattern, text))?;
+        Ok(Some(self.matcher.is_match(pattern, text)))
     }
 
     /// True if one of `parts` refuses the value by a keyword without subschemas.
@@ -166,12 +130,10 @@ impl<'a> Comparer<'a> {
         for &part in parts {
             let rules = &part.node().rules;
             self.take(1 + 2 * rules.limits.len() + text.len() / BYTES_PER_STEP)?;
-            let is_beyond =
-                |(keyword, n)| Bound::inclusive(measure(value) * sign(keyword)) < Bound::of(keyword, n);
             let divisor = rules.limits.get("multipleOf");
             if !rules.kinds.has(kind)
                 || rules.values.as_ref().is_some_and(|values| !values.contains_key(text))
-                || bounds(part, kind).any(is_beyond)
+                || broken(part, kind, measure(value)).is_some()
                 || divisor.zip(value.as_f64()).is_some_and(|(divisor, number)| !is_multiple(number, *divisor))
             {
                 return Ok(true);

@@ -2,11 +2,11 @@
 
 use ottla_schema_format::{
     Referenced,
-    limits::{MAX_DEPTH, MAX_FINDINGS, MAX_SCHEMA_BYTES, MAX_STEPS},
+    limits::{MAX_DEPTH, MAX_FINDINGS, MAX_SCHEMA_BYTES, MAX_STEPS, count_steps},
 };
 
 use super::{size::sized, *};
-use crate::compare::compare;
+use crate::{compare::compare, payload::MAX_VALUES};
 
 /// Returns a schema of `count` definitions and `last`. In `link`, `NEXT` refers to the following one.
 fn chain(count: usize, link: &str, last: &str) -> String {
@@ -54,9 +54,9 @@ fn refuses_references_that_never_reach_an_inner_value() {
 
 #[test]
 fn refuses_payload_when_its_check_is_exponential() {
-    for keyword in ["allOf", "anyOf", "oneOf"] {
+    for (keyword, payload) in [("allOf", "1"), ("anyOf", "0"), ("oneOf", "0")] {
         let doubling = schema(&chain(18, &format!("{{'{keyword}':[NEXT,NEXT,NEXT,NEXT]}}"), "{'minimum':1}"));
-        assert_refused(&doubling, "0", "too much work");
+        assert_refused(&doubling, payload, "too much work");
         assert_eq!(doubling.reads(&doubling, Policy::Strict), Comparison::default());
     }
     let twice = schema("{'items':{'$ref':'#'},'contains':{'$ref':'#'}}");
@@ -107,29 +107,44 @@ fn stays_within_the_stack_when_payloads_are_deep() {
 }
 
 #[test]
-fn refuses_unique_items_when_their_hashes_collide() {
+fn finds_repeated_items_when_they_differ_only_in_nesting_or_last_digits() {
     let unique = schema("{'uniqueItems':true}");
     assert_eq!(check(&unique, &format!("[{}]", list(10_000, |index| index.to_string()))), Ok(()));
     let shapes = |index: usize| format!("[{}]", list(12, |bit| ["0", "[0]"][index >> bit & 1].into()));
-    assert_refused(&unique, &format!("[{}]", list(4_000, shapes)), "too much work");
     let close =
         |index: usize| format!("[{},{}]", u64::MAX - index as u64 % 100, u64::MAX - index as u64 / 100);
-    assert_refused(&unique, &format!("[{}]", list(4_000, close)), "too much work");
+    for (items, again) in [(list(4_000, shapes), shapes(7)), (list(4_000, close), close(7))] {
+        assert_eq!(check(&unique, &format!("[{items}]")), Ok(()));
+        assert_refused(&unique, &format!("[{items},{again}]"), "item 4000 repeats");
+    }
 }
 
 #[test]
 fn refuses_payload_when_it_needs_too_much_memory() {
-    assert_refused(&schema("true"), &format!("[{}1]", "{'':0},".repeat(50_000)), "too many values");
-    // Each error of boon has its whole path.
+    let objects = |count| format!("[{}1]", "{'':0},".repeat(count));
+    assert_eq!(check(&schema("true"), &objects(MAX_VALUES / 3)), Ok(()));
+    assert_refused(&schema("true"), &objects(MAX_VALUES / 3 + 1), "too many values");
+    assert_eq!(size_of::<crate::payload::Item<'_>>(), 24);
+}
+
+/// boon collects each of these failures, with its whole path.
+#[test]
+fn names_the_first_failure_when_a_payload_has_very_many() {
     let parsed = schema("{'type':'array','items':{'$ref':'#'}}");
-    assert_refused(&parsed, &nested("[", &list(9_000, |_| "0".into()), "]", 60), "too large to search");
+    assert_refused(&parsed, &nested("[", &list(9_000, |_| "0".into()), "]", 60), "/0/0: want array");
+    let bounds = "{'minimum':5,'maximum':0,'exclusiveMinimum':5,'exclusiveMaximum':0,'multipleOf':2}";
+    let parsed = schema(&format!("{{'anyOf':[{}]}}", list(10, |_| format!("{{'items':{bounds}}}"))));
+    let payload = format!("[{}]", list(4_001, |_| "1001".into()));
+    let ((), steps) =
+        count_steps(|| assert_refused(&parsed, &payload, "at /0: \"maximum\" is 0, but got 1001"));
+    assert!(steps < 50_000, "{steps}");
 }
 
 #[test]
-fn refuses_payload_when_boon_would_keep_too_many_errors() {
-    let bounds = "{'minimum':5,'maximum':0,'exclusiveMinimum':5,'exclusiveMaximum':0,'multipleOf':2}";
-    let parsed = schema(&format!("{{'anyOf':[{}]}}", list(10, |_| format!("{{'items':{bounds}}}"))));
-    assert_refused(&parsed, &format!("[{}]", list(4_001, |_| "1001".into())), "more than 200000 checks");
+fn counts_memory_and_steps_when_a_short_pattern_is_large() {
+    let (parsed, steps) = count_steps(|| schema("{'pattern':'^a{20000}'}"));
+    assert!(parsed.pattern_bytes() > 20_000 * 8 && steps > 20_000);
+    assert_eq!(schema("{}").pattern_bytes(), 0);
 }
 
 #[test]
@@ -148,9 +163,9 @@ fn refuses_payload_when_a_match_takes_too_long() {
 fn captures_nothing_when_a_pattern_has_many_groups() {
     let pattern = format!("^{}(?<name>b)[(]a{{40000}}", "()".repeat(900));
     let parsed = schema(&format!("{{'pattern':'{pattern}'}}"));
-    let regex = &parsed.graph.pattern(&pattern).unwrap().regex;
-    assert_eq!(regex.captures_len(), 1);
-    assert!(regex.as_str().ends_with("(?:)(?:b)[(]a{40000}"));
+    let engine = &parsed.graph.patterns.get(&pattern).unwrap().engine;
+    assert_eq!(engine.get_nfa().group_info().slot_len(), 0);
+    assert!(engine.create_cache().memory_usage() < 2 << 20);
 }
 
 #[test]
@@ -173,11 +188,11 @@ fn leaves_patterns_unchecked_when_they_are_too_costly() {
     assert_eq!(check(&different, &last("'-'")), Ok(()));
     assert_refused(&items(&|_| "{'pattern':'^a$'}".into()), &last("'-'"), "does not match");
     let copied = items(&|_| "{'patternProperties':{'^a$':false}}".into());
-    assert_eq!(check(&copied, "[{'a':1}]"), Ok(()));
+    assert_refused(&copied, "[{'a':1}]", "no value");
 }
 
 #[test]
-fn compares_but_checks_no_payload_when_a_schema_is_huge() {
+fn compares_and_checks_when_a_schema_is_huge() {
     let wide = |kind| {
         schema(&format!(
             "{{'properties':{{{}}}}}",
@@ -186,7 +201,8 @@ fn compares_but_checks_no_payload_when_a_schema_is_huge() {
     };
     let integers = wide("integer");
     let numbers = wide("number");
-    assert_refused(&integers, "{}", "more than 5000 subschemas");
+    assert_eq!(check(&numbers, "{'5000':0.5}"), Ok(()));
+    assert_refused(&integers, "{'5000':0.5}", "/5000: want integer");
     assert_eq!(numbers.reads(&integers, Policy::Strict), Comparison::default());
     assert_eq!(integers.reads(&numbers, Policy::Strict).problems.len(), MAX_FINDINGS);
 }

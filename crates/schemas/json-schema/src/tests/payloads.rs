@@ -65,11 +65,22 @@ fn accepts_prices_that_boon_alone_refuses() {
         ("{'multipleOf':0.05}", "0.15", "0.16"),
         ("{'not':{'multipleOf':0.05}}", "0.16", "0.15"),
         ("{'multipleOf':0.2}", "1e300", "0.3"),
-        // Only its factor 0.05 is checked.
+        ("{'multipleOf':0.15}", "-0.45", "0.05"),
+        ("{'multipleOf':3}", "9007199254740993", "9007199254740992"),
+        ("{'multipleOf':10}", "18446744073709551610", "18446744073709551615"),
         ("{'multipleOf':0.15}", "0.45", "0.46"),
         ("{'not':{'multipleOf':0.15},'type':'number'}", "0.05", "null"),
         ("{'multipleOf':0.25}", "0.75", "0.3"),
         ("{'multipleOf':1e-8}", "0.00000007", "0.000000007"),
+    ]);
+}
+
+#[test]
+fn takes_values_as_equal_when_only_their_spelling_differs() {
+    separates(&[
+        ("{'uniqueItems':true}", "[1,true,'1',[1]]", "[1,1.0]"),
+        ("{'uniqueItems':true}", "[{'a':1},{'a':2}]", r"[{'a':0,'b':2},{'b':2,'\u0061':-0.0}]"),
+        ("{'const':{'a':[1],'b':2}}", "{'b':1,'a':[1e0],'b':2}", "{'b':2,'a':[1],'b':1}"),
     ]);
 }
 
@@ -112,6 +123,8 @@ fn refuses_no_valid_payload_when_a_pattern_is_unchecked() {
         ("{'pattern':'^(?!test)','maxLength':4}", "'test'", "'tests'"),
         (r"{'pattern':'(a)\\1','type':'string'}", "'b'", "1"),
         ("{'not':{'pattern':'(?=a)'},'type':'string'}", "'b'", "1"),
+        ("{'not':{'not':{'pattern':'(?=a)'}},'type':'string'}", "'a'", "1"),
+        ("{'not':{'anyOf':[{'pattern':'(?=a)','not':{}},{'maxLength':1}]}}", "'ab'", "'a'"),
         ("{'oneOf':[{'type':'string','pattern':'^(?=a)'},{'type':'string','pattern':'^(?!a)'}]}", "'b'", "1"),
         ("{'if':{'items':{'pattern':'(?=a)'}},'then':false,'type':'array'}", "['b']", "1"),
         ("{'patternProperties':{'^(?!a)':{},'^c':false},'additionalProperties':false}", "{'b':1}", "{'c':1}"),

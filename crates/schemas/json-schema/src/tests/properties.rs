@@ -122,6 +122,7 @@ proptest! {
         }
     }
 
+    /// The random schemas avoid the known differences: decimal divisors, and `dependencies` in later drafts.
     #[test]
     fn check_agrees_with_boon_on_the_written_schema(seed: u64) {
         let mut random = Random::new(seed);

@@ -1,0 +1,45 @@
+//! The keywords that bound a number or a length.
+
+use crate::{graph::Part, value::Kind};
+
+/// A lower bound. An upper bound is a lower bound of the negative. Of two bounds, the greater is the tighter.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(crate) struct Bound {
+    pub(crate) number: f64,
+    pub(crate) is_exclusive: bool,
+}
+
+impl Bound {
+    pub(crate) fn of(keyword: &str, number: f64) -> Self {
+        Self { number: number * sign(keyword), is_exclusive: keyword.starts_with("exclusive") }
+    }
+
+    pub(crate) fn inclusive(number: f64) -> Self {
+        Self { number, is_exclusive: false }
+    }
+
+    pub(crate) fn tighter(self, other: Self) -> Self {
+        if other > self { other } else { self }
+    }
+}
+
+pub(crate) fn sign(keyword: &str) -> f64 {
+    if keyword.starts_with("max") || keyword == "exclusiveMaximum" { -1.0 } else { 1.0 }
+}
+
+/// Returns the bounds that a subschema sets for a kind: of the number itself, or of the length.
+pub(crate) fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
+    let keywords: &[&str] = match kind {
+        Kind::Null | Kind::Boolean => &[],
+        Kind::Integer | Kind::Fraction => &["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"],
+        Kind::String => &["minLength", "maxLength"],
+        Kind::Array => &["minItems", "maxItems"],
+        Kind::Object => &["minProperties", "maxProperties"],
+    };
+    keywords.iter().filter_map(move |keyword| Some((*keyword, *part.rules.limits.get(keyword)?)))
+}
+
+/// Returns a bound of a subschema that this number or length is beyond.
+pub(crate) fn broken(part: Part<'_>, kind: Kind, measure: f64) -> Option<(&'static str, f64)> {
+    bounds(part, kind).find(|(keyword, n)| Bound::inclusive(measure * sign(keyword)) < Bound::of(keyword, *n))
+}

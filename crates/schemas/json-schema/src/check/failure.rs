@@ -1,0 +1,109 @@
+//! The reason why a value does not fit. Only the one that ends the check becomes a text.
+
+use ottla_schema_format::Invalid;
+use serde_json::Number;
+
+use super::{MAX_NESTING, Outcome};
+use crate::{
+    graph::Role,
+    value::{Kind, Kinds, shown},
+};
+
+pub(super) struct Failure<'a> {
+    rule: Rule<'a>,
+    /// The way to the value, from the inside out.
+    pub(super) path: Vec<Segment<'a>>,
+}
+
+pub(super) enum Segment<'a> {
+    Index(usize),
+    Name(&'a str),
+}
+
+/// A keyword or a limit. Where it has both, the schema's part precedes the payload's.
+pub(super) enum Rule<'a> {
+    Work,
+    Nesting,
+    Type(Kinds, Kind),
+    Values,
+    Bound(&'static str, f64, f64),
+    Multiple(f64, &'a Number),
+    Pattern(&'a str),
+    Unique(usize),
+    Contains(&'static str, f64, f64),
+    Required(&'a str),
+    Name(&'a str),
+    Other(Role, &'a str),
+    Not,
+    OneOf(usize, usize),
+}
+
+impl<'a> Rule<'a> {
+    pub(super) fn broken(self) -> Outcome<'a> {
+        Err(Box::new(Failure { rule: self, path: Vec::new() }))
+    }
+
+    fn text(&self) -> String {
+        match *self {
+            Self::Work => {
+                "The check of this payload needs too much work. Simplify the payload or the schema".into()
+            }
+            Self::Nesting => {
+                format!(
+                    "The payload is nested too deeply: over {MAX_NESTING} subschemas apply within each other"
+                )
+            }
+            Self::Type(Kinds::NONE, _) => "the schema allows no value here".into(),
+            Self::Type(kinds, got) => {
+                let is_implied = |kind| kind == Kind::Integer && kinds.has(Kind::Fraction);
+                let wanted = Kind::ALL.into_iter().filter(|kind| kinds.has(*kind) && !is_implied(*kind));
+                format!(
+                    "want {}, but got {}",
+                    wanted.map(Kind::name).collect::<Vec<_>>().join(" or "),
+                    got.name()
+                )
+            }
+            Self::Values => "\"enum\" or \"const\" does not have this value".into(),
+            Self::Bound(keyword, bound, got) => format!("\"{keyword}\" is {bound}, but got {got}"),
+            Self::Multiple(divisor, got) => format!("{got} is no multiple of {divisor}"),
+            Self::Pattern(pattern) => format!("the string does not match the pattern '{}'", shown(pattern)),
+            Self::Unique(index) => {
+                format!("the items must be unique, but item {index} repeats an earlier one")
+            }
+            Self::Contains(side, bound, got) => {
+                format!("{side} {bound} items must fit \"contains\", but {got} do")
+            }
+            Self::Required(name) => format!("missing properties '{}'", shown(name)),
+            Self::Name(name) => format!("the name '{}' does not fit \"propertyNames\"", shown(name)),
+            Self::Other(role, name) => format!("{} '{}' not allowed", role.keyword(), shown(name)),
+            Self::Not => "the value fits the schema in \"not\"".into(),
+            Self::OneOf(a, b) => format!("the value fits both the branches {a} and {b} of \"oneOf\""),
+        }
+    }
+}
+
+impl Failure<'_> {
+    /// True if the check has ended without a verdict.
+    pub(super) fn is_limit(&self) -> bool {
+        matches!(self.rule, Rule::Work | Rule::Nesting)
+    }
+
+    /// True if the value itself has the wrong type.
+    pub(super) fn is_other_type(&self) -> bool {
+        matches!(self.rule, Rule::Type(..)) && self.path.is_empty()
+    }
+
+    pub(super) fn explain(&self) -> Invalid {
+        let rule = self.rule.text();
+        if self.is_limit() {
+            return Invalid(format!("{rule}."));
+        }
+        let segments = self.path.iter().rev().map(|segment| match segment {
+            Segment::Index(index) => format!("/{index}"),
+            Segment::Name(name) => format!("/{}", shown(name).replace('~', "~0").replace('/', "~1")),
+        });
+        let path = shown(&segments.collect::<String>());
+        let place = if path.is_empty() { "its top level" } else { &path };
+        Invalid(format!("The payload does not fit the schema at {place}: {rule}."))
+    }
+}

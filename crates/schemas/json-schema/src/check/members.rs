@@ -1,0 +1,140 @@
+//! Checks the items of arrays and the members of objects.
+
+use std::collections::HashSet;
+
+use super::{
+    Check, Outcome, Verdict,
+    failure::{Rule, Segment},
+};
+use crate::{
+    graph::{BYTES_PER_STEP, Part, Role},
+    payload::Item,
+    value::Kinds,
+};
+
+impl<'a> Check {
+    /// Applies all subschemas to an array or an object. `role` is its keyword `unevaluated…`.
+    pub(super) fn with_rest(
+        &mut self,
+        part: Part<'a>,
+        role: Role,
+        value: &'a Item<'a>,
+        seen: &mut [bool],
+    ) -> Outcome<'a> {
+        let Some(rest) = part.child(role) else { return self.evaluate(part, value, seen) };
+        // The keyword does not see the results of outer subschemas.
+        self.take(value.len())?;
+        let mut own = vec![false; value.len()];
+        let guesses = self.guesses;
+        self.evaluate(part, value, &mut own)?;
+        seen.fill(true);
+        if self.guesses != guesses {
+            return Ok(());
+        }
+        (0..own.len()).filter(|index| !own[*index]).try_for_each(|index| match value {
+            Item::Array(items) => self.within(rest, Segment::Index(index), &items[index]),
+            Item::Object(members) => self.other_member(rest, role, &members[index]),
+            _ => Ok(()),
+        })
+    }
+
+    fn evaluate(&mut self, part: Part<'a>, value: &'a Item<'a>, seen: &mut [bool]) -> Outcome<'a> {
+        if part.in_place().len() < part.edges.len() {
+            self.take(value.len())?;
+            match value {
+                Item::Array(items) => self.array(part, items, seen)?,
+                Item::Object(members) => self.object(part, members, seen)?,
+                _ => {}
+            }
+        }
+        self.in_place(part, value, seen)
+    }
+
+    fn within(&mut self, part: Part<'a>, segment: Segment<'a>, value: &'a Item<'a>) -> Outcome<'a> {
+        self.visit(part, value, &mut []).map_err(|mut failure| {
+            failure.path.push(segment);
+            failure
+        })
+    }
+
+    fn array(&mut self, part: Part<'a>, items: &'a [Item<'a>], seen: &mut [bool]) -> Outcome<'a> {
+        for (index, item) in items.iter().enumerate() {
+            let Some(inner) = part.item(index) else { break };
+            self.within(inner, Segment::Index(index), item)?;
+            mark(seen, index);
+        }
+        let Some(wanted) = part.child(Role::Contains) else { return Ok(()) };
+        let mut sure = 0.0;
+        let mut possible = 0.0;
+        for (index, item) in items.iter().enumerate() {
+            match self.attempt(wanted, item, &mut [])? {
+                Verdict::Fits => sure += 1.0,
+                Verdict::MayFit => {}
+                Verdict::Fails(_) => continue,
+            }
+            possible += 1.0;
+            mark(seen, index);
+        }
+        let limit = |keyword| part.rules.limits.get(keyword).copied();
+        match (limit("minContains").unwrap_or(1.0), limit("maxContains")) {
+            (least, _) if possible < least => Rule::Contains("at least", least, possible).broken(),
+            (_, Some(most)) if sure > most => Rule::Contains("at most", most, sure).broken(),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn unique(&mut self, items: &[Item<'_>]) -> Outcome<'a> {
+        self.take(items.iter().map(Item::steps).sum())?;
+        let mut earlier = HashSet::with_capacity(items.len());
+        let repeated = items.iter().position(|item| !earlier.insert(item));
+        repeated.map_or(Ok(()), |index| Rule::Unique(index).broken())
+    }
+
+    fn object(&mut self, part: Part<'a>, members: &'a [[Item<'a>; 2]], seen: &mut [bool]) -> Outcome<'a> {
+        let other = part.child(Role::Additional);
+        let names = part.child(Role::Names);
+        let patterns = part.edges(Role::Pattern);
+        for (index, member @ [key, value]) in members.iter().enumerate() {
+            let name = key.text();
+            self.take(name.len() / BYTES_PER_STEP)?;
+            if let Some(names) = names
+                && matches!(self.attempt(names, key, &mut [])?, Verdict::Fails(_))
+            {
+                return Rule::Name(name).broken();
+            }
+            let mut is_known = false;
+            if let Some(edge) = part.named(Role::Property, name) {
+                self.within(part.at(edge), Segment::Name(name), value)?;
+                is_known = true;
+            }
+            for edge in patterns {
+                let matches = self.matches(part, &edge.name, name)?;
+                if matches == Some(true) {
+                    self.within(part.at(edge), Segment::Name(name), value)?;
+                }
+                is_known |= matches != Some(false);
+            }
+            match other {
+                _ if is_known => {}
+                Some(other) => self.other_member(other, Role::Additional, member)?,
+                None => continue,
+            }
+            mark(seen, index);
+        }
+        Ok(())
+    }
+
+    /// Checks a member that only the keyword of `role` describes.
+    fn other_member(&mut self, part: Part<'a>, role: Role, [key, value]: &'a [Item<'a>; 2]) -> Outcome<'a> {
+        if part.rules.kinds == Kinds::NONE {
+            return Rule::Other(role, key.text()).broken();
+        }
+        self.within(part, Segment::Name(key.text()), value)
+    }
+}
+
+fn mark(seen: &mut [bool], index: usize) {
+    if let Some(seen) = seen.get_mut(index) {
+        *seen = true;
+    }
+}
