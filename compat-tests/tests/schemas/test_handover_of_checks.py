@@ -5,7 +5,7 @@ from confluent_kafka import KafkaError
 
 from harness.clients import rdkafka
 from harness.clients.registry import Api, address, record
-from harness.nodes.view import TOPIC_CONFIGS
+from harness.nodes.view import BROKER_CONFIGS, TOPIC_CONFIGS, config_by
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
@@ -31,7 +31,7 @@ RETRIED = KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.UNKNOWN_TOPIC_OR_PART,
 
 
 def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
-    """Kafka ignores the keys, and keeps them."""
+    """Kafka ignores the keys and the notes of the ids, and keeps them."""
     broker = new_broker(ONE_PARTITION | address(), target="ottla").start()
     name, client = rdkafka.create_topic(broker.bootstrap, "checked", config=KEYS), Client(broker)
     good = b"\0" + Api(broker).register("Order", record("Order")).to_bytes(4)
@@ -46,6 +46,8 @@ def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
 
     assert codes() == [0, KafkaError.INVALID_RECORD]
 
+    note = config_by(broker, BROKER_CONFIGS, "", "ottla.schema.ids.in.")
+
     hand_over(broker, client, "kafka")
     assert codes() == [0, 0]
     with Connection(broker) as connection:
@@ -53,5 +55,6 @@ def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
     assert described["ErrorCode"] == 0
 
     hand_over(broker, client, "ottla")
+    assert note and config_by(broker, BROKER_CONFIGS, "", "ottla.schema.ids.in.") == note
     assert codes() == [0, KafkaError.INVALID_RECORD]
     assert [it.value() for it in rdkafka.read_all(broker.bootstrap, name)] == [good, good, b"plain", good]

@@ -188,7 +188,7 @@ fn replace(
     let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
     let current = state.image.configs.get(&resource);
     let mut changes = Vec::with_capacity(wanted.configs.len());
-    for config in &wanted.configs {
+    for config in wanted.configs.iter().filter(|config| !schema_ids::is_note(&config.name)) {
         let value = config.value.as_deref().unwrap_or_default().to_owned();
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let written = before != Some(value.as_str()) || resource.kind == ResourceType::BROKER;

@@ -20,8 +20,8 @@ use ottla_codec::{
     },
 };
 use ottla_config::{
-    ConfigEntry, ConfigSynonym, Layers, Settings, describe_broker, describe_broker_default,
-    describe_client_metrics, describe_group, describe_topic,
+    ConfigEntry, ConfigSynonym, Layers, SchemaRegistryConfig, Settings, describe_broker,
+    describe_broker_default, describe_client_metrics, describe_group, describe_topic,
 };
 use ottla_controller_core::check_topic_name;
 use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType, restored};
@@ -164,11 +164,13 @@ impl Handler for DescribeConfigs {
     }
 }
 
-/// Describes the dynamic defaults. Unknown keys count as secrets, but the notes of a restore must not: tools
+/// Describes the dynamic defaults. Unknown keys count as secrets, but Ottla's own notes must not: tools
 /// before Kafka 4.0 write all defaults back with each change, and refuse that if they cannot read one.
 fn defaults_with_notes(layers: &Layers, defaults: &ConfigValues) -> Vec<ConfigEntry> {
     let is_note = |key: &str| {
-        [restored::AT, restored::EARLIEST_UNTIL].contains(&key) || key.starts_with(restored::GUARDS)
+        [restored::AT, restored::EARLIEST_UNTIL].contains(&key)
+            || key.starts_with(restored::GUARDS)
+            || key.starts_with(SchemaRegistryConfig::ID_NOTES)
     };
     let mut entries = describe_broker_default(layers);
     for note in entries.iter_mut().filter(|entry| is_note(&entry.name)) {

@@ -37,7 +37,7 @@ impl Service {
             ErrorCode::NONE => Ok(()),
             ErrorCode::INVALID_CONFIG => Err(WriteError::Conflict),
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(WriteError::Refused(
-                "It may not note its ids. Allow AlterConfigs on the cluster for the brokers' principal"
+                "It may not note its ids. Upgrade the controllers, and allow ClusterAction for the brokers"
                     .into(),
             )),
             code => Err(WriteError::Failed(format!(

@@ -8,7 +8,7 @@ use ottla_types::ApiError;
 
 use super::invalid_config;
 
-/// True if the key is a note. It stays when AlterConfigs omits it, because clients cannot read its value.
+/// True if the key is a note. AlterConfigs changes none, because tools omit them or write old values back.
 pub(super) fn is_note(key: &str) -> bool {
     key.starts_with(SchemaRegistryConfig::ID_NOTES)
 }
