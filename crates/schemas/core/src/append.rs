@@ -29,9 +29,9 @@ pub struct Append {
     /// Keys and values of [`Notes`](crate::Notes), which the driver stores before the records. The controller
     /// refuses a note whose first number does not grow. That is a conflict, too.
     pub notes: Vec<(String, String)>,
-    /// True if the records skip an id that another node may be about to store. The driver waits for that.
-    pub may_overtake: bool,
-    /// At least one record, unless there are notes.
+    /// A noted id that another node may be about to store. The driver first waits a few seconds for that.
+    pub awaited_id: Option<i32>,
+    /// At least one record, unless there are notes or an awaited id.
     pub records: Vec<Record>,
     /// The answer once the batch is committed. With `None`, the driver catches up and decides again.
     pub response: Option<Response>,

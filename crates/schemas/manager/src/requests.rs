@@ -11,7 +11,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use crate::{Service, TOPIC, follow::LoadedCopy, rights::User, write::WriteError};
+use crate::{Service, TOPIC, follow::LoadedCopy, link::QUICK_TIMEOUT, rights::User, write::WriteError};
 
 /// Time after which a request makes no further attempt, and gets the status 503. Most elections are shorter.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -70,6 +70,7 @@ impl Service {
     async fn answer_slowly(&self, call: &Arc<Call>) -> Result<Response, Response> {
         let deadline = Instant::now() + PATIENCE;
         let mut turn = None;
+        let mut awaited = None;
         loop {
             let (copy, decision) = self.decide_when_current(call, deadline).await?;
             let append = match decision {
@@ -83,7 +84,12 @@ impl Service {
                 turn = Some(timeout_at(deadline, self.writer.lock()).await.map_err(|_| busy())?);
                 continue;
             }
-            let reason = match self.write_for(&call.user, &copy, &append).await {
+            let written = if self.sees_newer_record(&append, &mut awaited).await {
+                Err(WriteError::Conflict)
+            } else {
+                self.write_for(&call.user, &copy, &append).await
+            };
+            let reason = match written {
                 Ok(()) => match append.response {
                     Some(response) => return Ok(response),
                     None => continue,
@@ -107,9 +113,19 @@ impl Service {
         }
     }
 
+    /// Gives another node time to store the id that it has noted. True if the log has grown meanwhile.
+    ///
+    /// `awaited` has the id and the end of its time. So changes of other contexts do not prolong the wait.
+    async fn sees_newer_record(&self, append: &Append, awaited: &mut Option<(i32, Instant)>) -> bool {
+        let Some(id) = append.awaited_id else { return false };
+        awaited.take_if(|(other, _)| *other != id);
+        let (_, end) = *awaited.get_or_insert((id, Instant::now() + QUICK_TIMEOUT));
+        matches!(timeout_at(end, self.reach(self.place(), append.expected_offset + 1)).await, Ok(Ok(())))
+    }
+
     /// Stores a user's change, and logs it.
     async fn write_for(&self, user: &User, copy: &LoadedCopy, change: &Append) -> Result<(), WriteError> {
-        if change.response.is_none() {
+        if change.response.is_none() || change.records.is_empty() {
             return self.write(copy, change).await;
         }
         let mut line = AuditLine { user, change, outcome: Some("May have changed the schema registry") };

@@ -50,9 +50,6 @@ impl Service {
         if copy.topic != place.topic || copy.position.next != append.expected_offset {
             return Err(WriteError::Conflict);
         }
-        if append.may_overtake && self.reach(place, append.expected_offset + 1).await.is_ok() {
-            return Err(WriteError::Conflict);
-        }
         if !append.notes.is_empty() {
             self.store_notes(&append.notes).await?;
         }

@@ -159,7 +159,14 @@ impl Call<'_> {
             }
             None => self.imported_content(draft)?,
         };
-        self.store(&Version::new(subject, number, id, content), "import", notes)
+        let append = self.store(&Version::new(subject, number, id, content), "import", notes)?;
+        let Some(awaited) = append.awaited_id else { return Ok(append) };
+        // A mark would bar all lower ids, and so end a migration for good.
+        let refusal = not_permitted(&format!(
+            "The schema with the id {awaited} is missing, because its write has failed or is lost. Send that \
+             schema again first. To give it up, register a new schema in this context without IMPORT mode."
+        ));
+        Ok(Append { records: Vec::new(), warnings: Vec::new(), response: Some(refusal), ..append })
     }
 
     /// Keeps the sent text if possible, because its GUID may be in records.

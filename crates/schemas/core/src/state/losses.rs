@@ -25,10 +25,11 @@ impl State {
         let now = self.versions.context(context).map_or_else(Note::default, |ids| Note {
             highest: ids.highest,
             mark: ids.mark.max(0),
-            count: ids.count_above(ids.mark.max(0)),
+            // An import may have the id 0.
+            count: ids.count_above(if ids.mark > 0 { ids.mark } else { -1 }),
             ..Note::default()
         });
-        if now.mark >= noted.highest {
+        if now.mark > 0 && now.mark >= noted.highest {
             return Finding::Whole(now);
         }
         // A later mark would lie above all noted ids, and each permanent deletion above a mark writes one.
@@ -68,11 +69,11 @@ impl State {
         }
         let noted = Note::of(notes, context);
         let Finding::Whole(now) = self.compare(context, &noted) else {
-            return Err(Append { may_overtake: true, ..self.skip(context, &noted) }.into());
+            let awaited_id = noted.last.as_ref().map(|(id, _)| *id);
+            return Err(Append { awaited_id, ..self.skip(context, &noted) }.into());
         };
         let last = Some((id, note::fingerprint(content)));
-        let new =
-            Note { highest: now.highest.max(id), count: now.count + usize::from(id > now.mark), last, ..now };
+        let new = Note { highest: now.highest.max(id), count: now.count + 1, last, ..now };
         Ok(Some(new.after(&noted, context)))
     }
 
@@ -126,8 +127,12 @@ impl State {
             let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
             differs.then(|| now.after(&noted, context))
         });
-        let floor = Some(self.floor()).filter(|floor| *floor > note::skipped(notes));
-        let notes: Vec<_> = renewed.chain(floor.map(|it| (note::SKIPPED.into(), it.to_string()))).collect();
+        // The other notes copy this number. With a lower one, they would seem older than a restore.
+        let notes = if self.floor() > note::skipped(notes) {
+            vec![(note::SKIPPED.into(), self.floor().to_string())]
+        } else {
+            renewed.collect()
+        };
         (!notes.is_empty()).then(|| Append { notes, ..self.own_append(Vec::new(), "note the ids".into()) })
     }
 

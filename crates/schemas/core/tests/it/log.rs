@@ -132,7 +132,7 @@ impl Node {
         assert_eq!(append.expected_offset, self.log.end);
         assert!(!append.audit.contains('\n') && store_notes(&mut self.notes, &append));
         if append.records.is_empty() {
-            return assert!(!append.notes.is_empty());
+            return assert!(!append.notes.is_empty() || append.awaited_id.is_some());
         }
         let bytes = append.records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, Vec::len));
         assert!(bytes.sum::<usize>() <= MAX_APPEND_BYTES);

@@ -6,6 +6,7 @@
 //! - `COMPACT` compacts the whole log, drops its tombstones, and loads it anew.
 //! - `UPKEEP` appends the registry's own records.
 //! - `LOSE OFFSET...` removes records, and loads the log anew. `NOTES` prints the notes.
+//! - `FORGET` deletes all notes.
 //! - `RESTORE NUMBER` notes how many ids all restores have skipped.
 //! - `SKIPPED` prints the number of skipped records.
 //!
@@ -101,6 +102,7 @@ impl Runner for Script {
                 node.registry = Registry::new(settings(), node.log.load());
             }
             "NOTES" => response = format!("{:?}", node.notes),
+            "FORGET" => node.notes.clear(),
             "RESTORE" => drop(node.notes.insert(SKIPPED.into(), rest.into())),
             "SKIPPED" => response = node.registry.stats().skipped_records.to_string(),
             method => response = self.send(method, rest, context)?,
