@@ -223,6 +223,6 @@ impl<'a> Check {
                 }
             }
         }
-        reason.filter(|_| sure.is_none() && !may_fit).map_or(Ok(()), Err)
+        if sure.is_some() || may_fit { Ok(()) } else { reason.map_or(Ok(()), Err) }
     }
 }

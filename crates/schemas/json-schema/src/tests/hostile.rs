@@ -107,7 +107,7 @@ fn stays_within_the_stack_when_payloads_are_deep() {
 }
 
 #[test]
-fn finds_repeated_items_when_they_differ_only_in_nesting_or_last_digits() {
+fn finds_the_repeated_item_when_all_items_are_similar() {
     let unique = schema("{'uniqueItems':true}");
     assert_eq!(check(&unique, &format!("[{}]", list(10_000, |index| index.to_string()))), Ok(()));
     let shapes = |index: usize| format!("[{}]", list(12, |bit| ["0", "[0]"][index >> bit & 1].into()));
