@@ -66,7 +66,7 @@ impl Call<'_> {
             (true, Some(id)) => self.import(subject, versions, &draft, id, notes)?,
             (false, Some(_)) => {
                 return Err(not_permitted(&format!(
-                    "Subject '{subject}' takes an 'id' only in IMPORT mode."
+                    "Subject '{subject}' takes an 'id' only in IMPORT mode. Set that with PUT /mode."
                 )));
             }
             (true, None) => {

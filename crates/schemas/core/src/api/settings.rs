@@ -160,8 +160,7 @@ impl Call<'_> {
         if mode == IMPORT {
             self.require_cluster()?;
             if !self.query.force && self.mode(scope) != IMPORT && self.has_live_versions(scope) {
-                let message =
-                    "IMPORT mode is refused, because versions exist. Delete them, or set force=true.";
+                let message = "IMPORT mode is refused, because versions exist. Add ?force=true to the URL.";
                 return Err(Code::NotPermitted.says(message));
             }
         }
