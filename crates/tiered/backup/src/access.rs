@@ -2,6 +2,8 @@
 //!
 //! Another broker may write the metadata. So this node reads the object that a restore would read.
 
+pub(crate) mod schema_ids;
+
 use std::{
     sync::{
         Arc,
@@ -26,6 +28,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use self::schema_ids::NotedIds;
 use crate::contents;
 
 /// Longest wait for the backup. Then the client gets an error, before its usual timeout of 30 s.
@@ -33,15 +36,17 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Pause after the first look at the bucket. Each further pause is longer by this time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// ACLs and users, with the offset of the metadata that has them.
+/// ACLs, users and schema ids, with the offset of the metadata that has them.
 struct Access {
     offset: Offset,
     security: Arc<Security>,
+    schema_ids: NotedIds,
 }
 
 impl Access {
     fn of(image: &Image) -> Self {
-        Self { offset: image.position.offset, security: Arc::clone(&image.security) }
+        let security = Arc::clone(&image.security);
+        Self { offset: image.position.offset, security, schema_ids: NotedIds::of(image) }
     }
 
     /// True if this stored state is the `wanted` one or a later one. `newest` is this node's offset.
@@ -59,7 +64,7 @@ pub(crate) fn admits_the_same(one: &Security, other: &Security) -> bool {
     std::ptr::eq(one, other) || (one.acls == other.acls && one.scram == other.scram)
 }
 
-/// Confirms changes of ACLs and users. It makes no request before the first change.
+/// Confirms changes of ACLs and users, and ids of schemas. It makes no request before the first change.
 pub struct AccessBackup {
     config: Arc<BrokerConfig>,
     image: Arc<ImageCell>,
@@ -119,24 +124,13 @@ impl AccessBackup {
         let is_enough =
             |stored: &Access| stored.includes(&wanted, changed_after, self.image.get().position.offset);
         let mut reader = self.reader.lock().await;
-        let reader = match &mut *reader {
-            Some(reader) => reader,
-            empty => empty.insert(Reader::open(&self.config)?),
-        };
+        let reader = Reader::opened(&mut reader, &self.config)?;
         if reader.last.as_ref().is_some_and(|(_, stored)| stored.offset >= wanted.offset && is_enough(stored))
         {
             return Ok(());
         }
-        let mut pause = PAUSE;
-        loop {
-            *why = match reader.newest(incarnation).await {
-                Ok(Some(stored)) if is_enough(stored) => return Ok(()),
-                Ok(_) => format!("the leader of {REMOTE_METADATA_TOPIC}-0 has not stored it. Check its log"),
-                Err(why) => why,
-            };
-            sleep(pause).await;
-            pause += PAUSE;
-        }
+        reader.until(incarnation, &is_enough, why).await;
+        Ok(())
     }
 }
 
@@ -155,11 +149,38 @@ struct Reader {
 }
 
 impl Reader {
+    /// Returns the reader in `slot`, which is opened at its first use.
+    fn opened<'a>(slot: &'a mut Option<Self>, config: &BrokerConfig) -> Result<&'a mut Self, String> {
+        match slot {
+            Some(reader) => Ok(reader),
+            empty => Ok(empty.insert(Self::open(config)?)),
+        }
+    }
+
     fn open(config: &BrokerConfig) -> Result<Self, String> {
         let store = config.remote.store.as_ref();
         let store = store.ok_or("this controller has no ottla.remote.storage.url. Ask a broker")?;
         let bucket = block_in_place(|| Bucket::open(store)).map_err(|error| error.to_string())?;
         Ok(Self { bucket: bucket.read_only(), last: None })
+    }
+
+    /// Reads the bucket until its state is enough. Keeps the latest obstacle in `why`.
+    async fn until(
+        &mut self,
+        incarnation: TopicId,
+        is_enough: &(dyn Fn(&Access) -> bool + Sync),
+        why: &mut String,
+    ) {
+        let mut pause = PAUSE;
+        loop {
+            *why = match self.newest(incarnation).await {
+                Ok(Some(stored)) if is_enough(stored) => return,
+                Ok(_) => format!("the leader of {REMOTE_METADATA_TOPIC}-0 has not stored it. Check its log"),
+                Err(why) => why,
+            };
+            sleep(pause).await;
+            pause += PAUSE;
+        }
     }
 
     /// Returns the newest stored state. The writer has stored its other copy before.
@@ -186,7 +207,8 @@ mod tests {
 
     fn access(offset: Offset, user: &str) -> Access {
         let scram = [((user.to_owned(), 1), Default::default())].into();
-        Access { offset, security: Arc::new(Security { scram, ..Security::default() }) }
+        let security = Arc::new(Security { scram, ..Security::default() });
+        Access { offset, security, schema_ids: NotedIds::default() }
     }
 
     #[test]

@@ -10,11 +10,10 @@ use ottla_tiered_manager::guards;
 use ottla_types::Millis;
 
 use super::{Plan, UnknownGroups};
+use crate::access::schema_ids::SKIPPED_BY_RESTORE;
 
 /// Maximum number of characters in a note. Further ones go to the next, because a record's text has 32 kB.
 const PIECE_CHARS: usize = 8000;
-/// Number of schema ids that a restore skips. The old cluster may have given them after its last backup.
-const SKIPPED_SCHEMA_IDS: i64 = 1_000_000;
 
 impl Plan {
     /// Returns the notes. The time is the last one, so an image with the time has all of them.
@@ -38,8 +37,8 @@ impl Plan {
             || notes.keys().any(|key| key.starts_with(SchemaRegistryConfig::ID_NOTES));
         let noted = notes.get(SchemaRegistryConfig::SKIPPED_IDS).and_then(|it| it.parse::<i64>().ok());
         // An earlier restore may have begun with the same backup. Only its claim tells of it.
-        let by_claims = i64::from(self.backup.generation) * SKIPPED_SCHEMA_IDS;
-        has_registry.then(|| noted.unwrap_or(0).saturating_add(SKIPPED_SCHEMA_IDS).max(by_claims))
+        let by_claims = i64::from(self.backup.generation) * SKIPPED_BY_RESTORE;
+        has_registry.then(|| noted.unwrap_or(0).saturating_add(SKIPPED_BY_RESTORE).max(by_claims))
     }
 
     /// Returns the wall clock at which the restored positions of absent groups expire.

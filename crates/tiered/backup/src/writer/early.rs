@@ -1,4 +1,4 @@
-//! Stores the changes that cannot wait for the next round: first commits, ACLs and users.
+//! Stores changes that cannot wait for the next round: first commits, ACLs, users, and jumps of schema ids.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -9,7 +9,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 
 use super::{BackupParts, Memory, RETRY, Round, led};
-use crate::{access::admits_the_same, health::Outcome};
+use crate::{
+    access::{admits_the_same, schema_ids::NotedIds},
+    health::Outcome,
+};
 
 /// Shortest time between two early writes. Changes within it share the next one.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -26,6 +29,8 @@ pub(super) struct Urgent {
     has_topics: [bool; 3],
     /// The leader epoch of the metadata's writer. The previous writer may have missed a change.
     writer_epoch: Option<LeaderEpoch>,
+    /// A schema whose id is far above the stored ones waits for the backup.
+    schema_ids: NotedIds,
 }
 
 impl Urgent {
@@ -35,6 +40,7 @@ impl Urgent {
             security: Arc::clone(&image.security),
             has_topics: topics.map(|it| image.topic(it).is_some()),
             writer_epoch: image.partition(REMOTE_METADATA_TOPIC, 0).map(|first| first.leader_epoch),
+            schema_ids: NotedIds::of(image).steps(),
         }
     }
 
@@ -43,6 +49,12 @@ impl Urgent {
         !Arc::ptr_eq(&self.security, &now.security)
             || self.has_topics != now.has_topics
             || self.writer_epoch != now.writer_epoch
+            || self.schema_ids != now.schema_ids
+    }
+
+    /// True if `image` has a change that a client may wait for.
+    fn is_awaited(&self, image: &Image) -> bool {
+        !admits_the_same(&self.security, &image.security) || self.schema_ids != NotedIds::of(image).steps()
     }
 }
 
@@ -84,9 +96,8 @@ pub(super) async fn store_until_round(
         drop(waiting);
         sleep_until(next_round.min(Instant::now() + PAUSE)).await;
         if is_flood {
-            // A client waits for each change of access, so such a change ends the pause.
-            let has_new_access = images.until(|image| !admits_the_same(&seen.security, &image.security));
-            let _ = timeout_at(next_round.min(Instant::now() + LONG_PAUSE), has_new_access).await;
+            let is_awaited = images.until(|image| seen.is_awaited(image));
+            let _ = timeout_at(next_round.min(Instant::now() + LONG_PAUSE), is_awaited).await;
         }
     }
 }
