@@ -6,9 +6,11 @@ import pytest
 
 from harness import restores, settings, tiering
 from harness.clients import rdkafka
-from harness.clients.registry import TOPIC, Api, address, enable, record, switch_off, switch_on
+from harness.clients.registry import TOPIC, Answer, Api, address, enable, record, switch_off, switch_on
 from harness.disks.machines import QUICK
 from harness.nodes import view
+from harness.stores import s3
+from harness.stores.proxy import Fault
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
@@ -20,6 +22,7 @@ BROKER_RESOURCE, UNCLEAN, INVALID_TOPIC = 4, 1, 17
 COMPACT = {"cleanup.policy": "compact"}
 CONTEXTS = ("", ":.team:")
 LOSS = "the topic has lost ids"
+FAR = 5_000_000
 
 
 class Ids:
@@ -44,6 +47,30 @@ def import_error(node, schema_id: int) -> tuple[int, int]:
     api, body = Api(node), record("Imported") | {"id": schema_id}
     api.ok("PUT", "/mode/imported", {"mode": "IMPORT"})
     return api.answered("POST", "/subjects/imported/versions?force=true", body).error
+
+
+def send_import(node, context: str, schema_id: int) -> Answer:
+    """Imports a new schema with this id, in one attempt."""
+    api, subject = Api(node), f"{context}I{schema_id}"
+    api.ok("PUT", f"/mode/{subject}", {"mode": "IMPORT"})
+    return api.call("POST", f"/subjects/{subject}/versions", record(f"I{schema_id}") | {"id": schema_id})
+
+
+def start_with_one_backup(new_broker, store: dict[str, str]):
+    """Returns a broker with a registry, whose next regular backup is an hour away."""
+    hourly = restores.BACKUPS | {"ottla.remote.backup.interval.ms": "3600000"}
+    broker = new_broker(store | hourly | restores.with_metrics() | address()).start()
+    tiering.offloaded(broker, "input")
+    until("the first backup", lambda: restores.metric(broker, "ottla_backup_timestamp_seconds"))
+    return broker
+
+
+def lose_and_restore(broker) -> None:
+    """Loses the disk without a last backup, and starts the restored broker."""
+    broker.kill()
+    shutil.rmtree(broker.data)
+    restores.restore(broker, "--offsets", "newest")
+    broker.start()
 
 
 def create_topic(node, replicas: list[int], config: dict[str, str]) -> None:
@@ -137,7 +164,7 @@ def test_gives_no_id_twice_when_one_backup_is_restored_twice(new_broker, tmp_pat
     # A taken-over registry may be far beyond the distance of a restore.
     api = Api(broker)
     api.ok("PUT", "/mode/:.team:high", {"mode": "IMPORT"})
-    api.register(":.team:high", record("High") | {"id": 5_000_000})
+    api.register(":.team:high", record("High") | {"id": FAR})
     restores.until_compacted_backed_up(broker)
     restores.until_backed_up(broker)
     broker.kill()
@@ -146,16 +173,49 @@ def test_gives_no_id_twice_when_one_backup_is_restored_twice(new_broker, tmp_pat
     ids.add(broker.start(), *CONTEXTS, ":.late:")
 
     for _ in range(2):
-        broker.kill()
-        shutil.rmtree(broker.data)
-        restores.restore(broker, "--offsets", "newest")
-        assert Api(broker.start()).get("/subjects") == [":.team:R1", ":.team:high", "R0"]
+        lose_and_restore(broker)
+        assert Api(broker).get("/subjects") == [":.team:R1", ":.team:high", "R0"]
         first, second = (ids.add(broker, *CONTEXTS, ":.late:") for _ in range(2))
         assert second == [number + 1 for number in first]
         assert import_error(broker, 2) == (422, 42205)
     assert "the cluster was restored" in broker.log
     broker.kill()
     assert ids.add(broker.start(), "") == [second[0] + 1], "the ids move only once"
+
+
+@pytest.mark.long
+def test_continues_above_an_import_when_lost_right_after_it(new_broker, tmp_path):
+    broker, ids = start_with_one_backup(new_broker, tiering.properties(tmp_path / "store")), Ids()
+    ids.add(broker, "")
+    highest = 0
+    for _ in range(2):
+        highest += FAR
+        until("the import", lambda wanted=highest: send_import(broker, "", wanted).status == 200)
+        lose_and_restore(broker)
+        assert ids.add(broker, "")[0] > highest
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_refuses_only_far_ids_when_the_store_is_down(new_broker, proxy, unique):
+    broker = start_with_one_backup(new_broker, tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")))
+    ids, team = Ids(), ":.team:"
+    with proxy.faulty(Fault.REFUSE):
+        assert ids.add(broker, *CONTEXTS) == [1, 1]
+        assert send_import(broker, team, 100_000).status == 200
+        for _ in range(2):
+            refused = send_import(broker, team, FAR)
+            assert refused.error == (503, 50003) and "is not backed up" in refused.body["message"]
+        assert f"{team}I{FAR}" not in Api(broker).get("/subjects")
+        assert ids.add(broker, "") == [2]
+    until("the import", lambda: send_import(broker, team, FAR).status == 200)
+    with proxy.faulty(Fault.REFUSE):
+        assert [send_import(broker, team, FAR + step).status for step in (1, 2, 100_000)] == [200] * 3
+
+    lose_and_restore(broker)
+    with proxy.faulty(Fault.REFUSE):
+        assert min(ids.add(broker, "", ":.late:")) > 1_000_000
+    assert ids.add(broker, team)[0] > FAR + 100_000
 
 
 @pytest.mark.long

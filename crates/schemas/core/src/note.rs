@@ -73,7 +73,8 @@ impl fmt::Display for Note {
     }
 }
 
-fn key(context: &str) -> String {
+/// Returns the key of a context's note.
+pub(crate) fn key(context: &str) -> String {
     format!("{OF_CONTEXT}{context}")
 }
 

@@ -101,6 +101,7 @@ impl Service {
                     sleep(PAUSE).await;
                     reason
                 }
+                Err(WriteError::NotBackedUp(reason)) => return Err(unavailable(&reason)),
                 Err(WriteError::Refused(reason)) => return Err(self.refuse(&reason)),
                 Err(WriteError::Unknown(reason)) => {
                     let advice = "The change may or may not be stored. Repeat the request";

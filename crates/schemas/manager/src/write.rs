@@ -34,6 +34,8 @@ pub(crate) enum WriteError {
     Conflict,
     /// The change is not stored, and a later attempt may succeed.
     Failed(String),
+    /// The change is not stored, because the backup lacks its id. The wait for that has used up its time.
+    NotBackedUp(String),
     /// The change is not stored, and only an operator can mend the cause.
     Refused(String),
     /// The change may be stored, now or later.
@@ -52,6 +54,14 @@ impl Service {
         }
         if !append.notes.is_empty() {
             self.store_notes(&append.notes).await?;
+        }
+        if let (Some(confirm), Some((key, id))) = (&self.parts.confirm_id, &append.new_id) {
+            confirm(key.clone(), *id).await.map_err(|why| {
+                WriteError::NotBackedUp(format!(
+                    "The schema is not stored. Its id {id} is not backed up, so a restore could give it \
+                     again. Repeat the request until it succeeds. Reason: {why}"
+                ))
+            })?;
         }
         if !append.records.is_empty() {
             self.append(place, copy, append).await?;
