@@ -10,7 +10,7 @@ import pytest
 
 from harness import recipes, settings
 from harness.checks import metrics
-from harness.clients.registry import CONTENT_TYPE, TOPIC, record
+from harness.clients.registry import CONTENT_TYPE, TOPIC, Api, address, record
 from harness.waiting import until
 from harness.wire import raw, requests
 from harness.wire.connection import Connection
@@ -116,3 +116,18 @@ def test_counts_and_audits_when_a_schema_is_registered(broker, registry, unique)
     assert [name for name, _ in after if "schema_registry" in name and f"`{name}" not in manual] == []
     (line,) = until("the audit line", lambda: [line for line in broker.log.splitlines() if subject in line])
     assert line.endswith('Asked by "User:ANONYMOUS" at 127.0.0.1 (ottla.audit)')
+
+
+@pytest.mark.long
+def test_survives_when_references_would_exceed_the_memory(new_broker, memory_limit):
+    """Nested arrays take far more memory than their text, and a parse holds all references at once."""
+    broker = new_broker(address())
+    limit, api = memory_limit(broker, 256), Api(broker.start())
+    arrays = ",".join(["[" * 40 + "]" * 40] * 2500)
+    fixed = lambda name: {"schema": f'{{"type": "fixed", "size": 1, "name": "{name}", "note": [{arrays}]}}'}
+    names = [f"F{number}" for number in range(18)]
+    for name in names:
+        api.register(name, fixed(name))
+    references = [{"name": name, "subject": name, "version": 1} for name in names]
+    answer = api.call("POST", "/subjects/all/versions", fixed("All") | {"references": references})
+    assert answer.error == (422, 42209) and "more memory" in answer.body["message"] and limit.kills == 0

@@ -51,6 +51,8 @@ impl Json {
                 while !take_end(rest) {
                     items.push(Self::take(rest, depth_left - 1)?);
                 }
+                // With their spare room, nested arrays would take 64 times the size of their text.
+                items.shrink_to_fit();
                 Self::Array(items)
             }
             Some(b'{') => {
@@ -145,7 +147,7 @@ fn keys_and_values(text: &str) -> Option<Vec<&str>> {
 }
 
 fn without_repetitions(all: Vec<(String, Json)>) -> Vec<(String, Json)> {
-    let mut members: Vec<(String, Json)> = Vec::new();
+    let mut members: Vec<(String, Json)> = Vec::with_capacity(all.len());
     let mut places = HashMap::new();
     for (key, value) in all {
         let place = *places.entry(key.clone()).or_insert(members.len());
@@ -219,6 +221,13 @@ mod tests {
             " { \"b\" : [ 1.50 , 1e400 , null ] , \"a\" : true , \"c\" : 1, \"c\": \"\\u001f\\u00f6\" } ";
         let printed = Json::parse(text).unwrap().to_string();
         assert_eq!(printed, r#"{"b":[1.50,1e400,null],"a":true,"c":"\u001Fö"}"#);
+    }
+
+    #[test]
+    fn keeps_no_spare_room_when_containers_are_small() {
+        let Ok(Json::Array(items)) = Json::parse(r#"[{"":0}]"#) else { panic!("an array") };
+        let Json::Object(members) = &items[0] else { panic!("an object") };
+        assert_eq!((items.capacity(), members.capacity()), (1, 1));
     }
 
     #[test]

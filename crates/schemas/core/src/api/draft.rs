@@ -21,6 +21,13 @@ use crate::{
     version::{Fingerprints, Version},
 };
 
+/// A draft with its references may have this fraction of the state's limit. A larger one is refused.
+///
+/// A parse can take about 100 times the size of its texts, outside the budget.
+const SOURCES_PER_STATE: usize = 32;
+/// Bytes of a draft with its references that each node accepts, even with little memory.
+const MIN_SOURCE_LIMIT: usize = 128 << 10;
+
 /// The schema in a request.
 pub(super) struct Draft<'a> {
     pub(super) context: &'a str,
@@ -107,8 +114,15 @@ impl Call<'_> {
         if let Some(parsed) = draft.parsed.get() {
             return Ok(parsed);
         }
-        let parsed = self.source(draft.context, &draft.sent).and_then(|source| source.parse());
-        let parsed = parsed.map_err(invalid_schema)?;
+        let source = self.source(draft.context, &draft.sent).map_err(invalid_schema)?;
+        let max = MIN_SOURCE_LIMIT.max(self.registry.settings.max_state_bytes / SOURCES_PER_STATE);
+        if source.bytes() > max {
+            return Err(Code::TooLarge.says(&format!(
+                "The schema and its references exceed this node's limit of {max} bytes. Make them smaller, \
+                 or give the node more memory."
+            )));
+        }
+        let parsed = source.parse().map_err(invalid_schema)?;
         Ok(draft.parsed.get_or_init(|| parsed))
     }
 

@@ -39,9 +39,11 @@ impl Call<'_> {
             false => &|versions, found| found.extend_from_slice(versions),
         };
         let listed = self.scan(&self.query.subject_prefix, pick).filter(|it| self.query.lists(it.is_deleted));
+        // The state has a shared schema once, and the list has it for each version.
+        let max = MAX_LIST_BYTES.min(self.registry.settings.max_state_bytes.saturating_mul(2));
         let mut body = String::from("[");
         for version in self.query.page(listed) {
-            if body.len() > MAX_LIST_BYTES {
+            if body.len() > max {
                 return Err(Code::TooLarge.says("The list is too long. Read it with 'offset' and 'limit'."));
             }
             if body.len() > 1 {

@@ -175,6 +175,26 @@ fn refuses_additions_when_the_registry_is_full() {
 }
 
 #[test]
+fn refuses_a_schema_when_its_parse_could_exhaust_the_node() {
+    let node = &mut Node::new(Settings { max_state_bytes: 16_000_000, ..settings() });
+    assert_error(&register(node, "a", &documented(500_001), &[]), 42209, "limit of 500000 bytes");
+    assert_eq!(register(node, "a", &documented(300_000), &[]).status, 200);
+    assert_eq!(register(node, "b", "\"R\"", &[reference("a")]).status, 200);
+    let large = format!(r#"{{"type":"array","items":"R","note":"{}"}}"#, "x".repeat(300_000));
+    assert_error(&register(node, "c", &large, &[reference("a")]), 42209, "more memory");
+}
+
+#[test]
+fn refuses_a_list_when_shared_schemas_outgrow_the_node() {
+    let node = &mut Node::new(Settings { max_state_bytes: 15_000, ..settings() });
+    for subject in ["a", "b", "c", "d", "e"] {
+        store(node, subject, 1, &documented(10_000), &[]);
+    }
+    assert_error(&node.send("GET", "/schemas", ""), 42209, "'limit'");
+    assert_eq!(node.send("GET", "/schemas?limit=2", "").status, 200);
+}
+
+#[test]
 fn moves_ids_in_one_batch_when_contexts_are_at_their_limit() {
     let node = &mut Node::new(settings());
     for context in 0..1000 {
