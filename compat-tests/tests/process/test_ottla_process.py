@@ -263,6 +263,12 @@ def test_check_config(new_broker):
     assert not broker.data.exists()
 
 
+@pytest.mark.parametrize("address", ["8081", ":8081", "http://localhost:8081"])
+def test_refuses_the_registrys_address_when_it_is_malformed(new_broker, address):
+    done = ottla(str(new_broker({"ottla.schema.registry.address": address}).config), "--check-config")
+    assert done.returncode == 1 and "HOST:PORT" in done.stderr, done.stderr
+
+
 def test_a_missing_file(tmp_path):
     done = ottla(str(tmp_path / "nowhere.properties"))
     assert done.returncode == 1 and "nowhere.properties" in done.stdout + done.stderr

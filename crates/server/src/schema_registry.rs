@@ -35,9 +35,7 @@ pub(crate) fn files_left(memory: usize, files: usize) -> usize {
 pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>> {
     let Some(address) = &config.schema_registry.address else { return Ok(None) };
     let listener = TcpListener::bind(address).await;
-    listener.map(Some).with_context(|| {
-        format!("Cannot listen on ottla.schema.registry.address={address} (use HOST:PORT, with a free port)")
-    })
+    listener.map(Some).with_context(|| format!("Cannot listen on ottla.schema.registry.address={address}"))
 }
 
 /// Starts the registry, and shows its metrics. Without a listener, it only checks the batches of producers.

@@ -82,7 +82,7 @@ impl Endpoint {
 }
 
 /// Parses `host:port`. IPv6 addresses may have brackets. The host may be empty.
-fn parse_host_port(text: &str) -> Option<(String, u16)> {
+pub(crate) fn parse_host_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = match host.strip_prefix('[') {
         Some(inside) => inside.strip_suffix(']')?,

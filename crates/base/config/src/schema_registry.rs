@@ -1,14 +1,12 @@
 //! The typed configuration of the schema registry.
 
-use crate::{fields::fields, reader::Reader};
+use crate::{fields::fields, listeners::parse_host_port, reader::Reader, rule::Rule};
 
 fields! {
     /// `ottla.schema.registry.*`.
     SchemaRegistryConfig(from: Reader<'_>) {
         /// Host and port. `None` if this node has no registry. Only brokers have one.
-        address: Option<String> = {
-            if from.has_role("broker") { text(from, "ottla.schema.registry.address") } else { None }
-        };
+        address: Option<String> = { address(from) };
         has_tls: bool = "ottla.schema.registry.ssl.enable";
         /// `ottla.schema.registry.login.listener`.
         login_listener: Option<String> = { text(from, "ottla.schema.registry.login.listener") };
@@ -32,6 +30,16 @@ impl SchemaRegistryConfig {
     pub fn is_on(&self) -> bool {
         self.address.is_some()
     }
+}
+
+fn address(from: &mut Reader<'_>) -> Option<String> {
+    const KEY: &str = "ottla.schema.registry.address";
+    let address = text(from, KEY).filter(|_| from.has_role("broker"))?;
+    if parse_host_port(&address).is_none_or(|(host, _)| host.is_empty()) {
+        let problem = format!("{address} is not a host with a port");
+        from.rules.push(Rule::new(KEY, problem, "write it as HOST:PORT, such as 0.0.0.0:8081"));
+    }
+    Some(address)
 }
 
 fn text(from: &Reader<'_>, key: &str) -> Option<String> {
