@@ -46,6 +46,17 @@ pub(super) fn invalid_schema(reason: Invalid) -> Response {
     Code::InvalidSchema.says(&format!("Invalid schema. {reason}"))
 }
 
+/// Adds a hint if the sender has probably left `schemaType` out by mistake.
+fn with_hint(reason: Invalid, sent: &Content) -> Invalid {
+    let has_other_format = ["syntax", "message ", r#""object""#].iter().any(|word| sent.text.contains(word));
+    match sent.format == AVRO && has_other_format {
+        true => {
+            Invalid(format!("{reason} It was read as Avro. Otherwise set schemaType to PROTOBUF or JSON."))
+        }
+        false => reason,
+    }
+}
+
 fn sorted(references: &[Reference]) -> Vec<&Reference> {
     let mut sorted = Vec::from_iter(references);
     sorted.sort();
@@ -122,7 +133,7 @@ impl Call<'_> {
                  or give the node more memory."
             )));
         }
-        let parsed = source.parse().map_err(invalid_schema)?;
+        let parsed = source.parse().map_err(|reason| invalid_schema(with_hint(reason, &draft.sent)))?;
         Ok(draft.parsed.get_or_init(|| parsed))
     }
 
