@@ -37,6 +37,7 @@ impl<'a> Envelope<'a> {
     /// Splits a key or value. `header` is the value of its last [`KEY_HEADER`] or [`VALUE_HEADER`].
     ///
     /// A header wins over a prefix, as in the deserializers. Returns `None` if there is no valid id.
+    #[inline]
     pub fn split(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Self> {
         let (id, rest) = match header.unwrap_or(data).split_first()? {
             (0, rest) => {
@@ -55,6 +56,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// Returns the indexes of a Protobuf message, and its payload. `None` if the indexes are malformed.
+    #[inline]
     pub fn message<'r>(&self, room: &'r mut Indexes) -> Option<(&'r [usize], &'a [u8])> {
         let mut rest = self.in_header.unwrap_or(self.payload);
         let count = take_varint(&mut rest)?;
@@ -68,6 +70,7 @@ impl<'a> Envelope<'a> {
 }
 
 /// Takes a zigzag varint of 32 bits. `None` if it is negative, too long, or cut.
+#[inline]
 fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
     let last = bytes.iter().take(5).position(|byte| *byte < 0x80)?;
     let (varint, rest) = bytes.split_at(last + 1);

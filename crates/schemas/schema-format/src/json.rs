@@ -137,13 +137,33 @@ fn keys_and_values(text: &str) -> Option<Vec<&str>> {
         if let Some(last) = parts.len().checked_sub(1) {
             rest = rest.strip_prefix([':', ','][last % 2])?.trim_start_matches(WHITE_SPACE);
         }
-        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
-        values.next()?.ok()?;
-        let (value, after) = rest.split_at_checked(values.byte_offset())?;
+        let (value, after) = rest.split_at_checked(plain_string_len(rest).or_else(|| value_len(rest))?)?;
         parts.push(value);
         rest = after.trim_start_matches(WHITE_SPACE);
     }
     parts.len().is_multiple_of(2).then_some(parts)
+}
+
+/// Returns the bytes of the value at the start of a text.
+fn value_len(text: &str) -> Option<usize> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    Some(values.byte_offset())
+}
+
+/// Returns the bytes of the string at the start of a text, if it has only the most common escapes.
+///
+/// A stored schema has a quote in every few bytes. serde_json took a fifth of a load to skip them.
+fn plain_string_len(text: &str) -> Option<usize> {
+    let mut bytes = text.strip_prefix('"')?.bytes();
+    loop {
+        match bytes.next()? {
+            b'"' => return Some(text.len() - bytes.len()),
+            b'\\' if !matches!(bytes.next()?, b'"' | b'\\' | b'n') => return None,
+            ..b' ' => return None,
+            _ => {}
+        }
+    }
 }
 
 fn without_repetitions(all: Vec<(String, Json)>) -> Vec<(String, Json)> {
@@ -259,6 +279,11 @@ mod tests {
                 let printed = Json::parse(&text).ok().map(|json| json.to_string());
                 prop_assert_eq!(printed.as_deref().map(value), serde_json::from_str(&text).ok());
             }
+        }
+
+        #[test]
+        fn ends_a_plain_string_where_the_library_does(text in r#""(\\|"|n|u|ö|\t){0,8}"#) {
+            prop_assert!(plain_string_len(&text).is_none_or(|len| value_len(&text) == Some(len)));
         }
 
         #[test]
