@@ -5,9 +5,11 @@ import io
 import json
 import os
 import resource
+import signal
 import time
 from collections import Counter
 from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import fastavro
@@ -95,7 +97,7 @@ def _has_registry(node: Single) -> bool:
 
 
 def _look_up(run: Run, node: Single, api: Api, ids: int) -> None:
-    """The clients take turns, so each lookup wakes the broker."""
+    """If the clients take turns, each lookup wakes the broker. Otherwise it finds all their requests waiting."""
     with ExitStack() as stack:
         links = [stack.enter_context(closing(api.connect())) for _ in range(run.scaled(5000))]
 
@@ -106,7 +108,24 @@ def _look_up(run: Run, node: Single, api: Api, ids: int) -> None:
             return (node.cpu() - before) / rounds / len(links)
 
         ask(1)
-        run.record(f"lookup by id with {len(links)} clients: CPU, us", ask(10) * 1e6)
+        run.record(f"lookup by id, {len(links)} clients in turn: CPU, us", ask(10) * 1e6)
+        before = node.cpu()
+        for _ in range(10):
+            _ask_at_once(node, links, ids)
+        run.record(
+            f"lookup by id, {len(links)} clients at once: CPU, us", (node.cpu() - before) / 10 / len(links) * 1e6
+        )
+
+
+def _ask_at_once(node: Single, links: list[HTTPConnection], ids: int) -> None:
+    """Python is slower than the broker, so the broker pauses while the requests are sent."""
+    os.kill(node.broker.pid, signal.SIGSTOP)
+    for number, link in enumerate(links):
+        link.request("GET", f"/schemas/ids/{number % ids + 1}")
+    os.kill(node.broker.pid, signal.SIGCONT)
+    for link in links:
+        response = link.getresponse()
+        assert response.status == 200 and response.read()
 
 
 def checks(run: Run) -> None:
