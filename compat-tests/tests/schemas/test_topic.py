@@ -114,11 +114,19 @@ def test_refuses_changes_when_the_topic_has_two_partitions(new_broker):
     assert "several partitions" in until("the refusal", lambda: refusal(api))
 
 
-@pytest.mark.parametrize(
-    ("key", "wrong", "right"),
-    [("cleanup.policy", "compact,delete", "compact"), ("unclean.leader.election.enable", "true", "false")],
-)
-def test_refuses_changes_when_the_topic_can_lose_schemas(broker, registry, unique, key, wrong, right):
+def test_refuses_retention_when_it_could_delete_schemas(new_broker):
+    broker, retention = new_broker().start(), {"cleanup.policy": "compact,delete"}
+    rdkafka.create_topic(broker.bootstrap, TOPIC, config=retention)
+    api = switch_on(broker)
+    assert "Set cleanup.policy=compact" in until("the refusal", lambda: refusal(api))
+    view.configure(broker, TOPIC_RESOURCE, TOPIC, {"cleanup.policy": "compact"})
+    api.register("known", record("Known"))
+    with pytest.raises(AssertionError, match="retention would delete them"):
+        view.configure(broker, TOPIC_RESOURCE, TOPIC, retention)
+
+
+def test_refuses_changes_when_elections_may_be_unclean(broker, registry, unique):
+    key, wrong, right = "unclean.leader.election.enable", "true", "false"
     known = registry.register("known", record("Known"))
     view.configure(broker, TOPIC_RESOURCE, TOPIC, {key: wrong})
     assert f"Set {key}={right}" in refusal(registry, subject := unique("refused"))

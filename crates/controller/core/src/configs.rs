@@ -230,6 +230,7 @@ fn set(
             min_isr_changed = true;
         }
         cordons::check_level(state, resource, setting)?;
+        schema_ids::check_policy(state, resource, setting)?;
         let name: Arc<str> = setting.name.as_str().into();
         match setting.value.as_deref() {
             Some(value) => drop(changed.insert(name, value.into())),
