@@ -34,7 +34,10 @@ impl SchemaRegistryConfig {
 
 fn address(from: &mut Reader<'_>) -> Option<String> {
     const KEY: &str = "ottla.schema.registry.address";
-    let address = text(from, KEY).filter(|_| from.has_role("broker"))?;
+    if !from.has_role("broker") {
+        return None;
+    }
+    let address = text(from, KEY)?;
     if parse_host_port(&address).is_none_or(|(host, _)| host.is_empty()) {
         let problem = format!("{address} is not a host with a port");
         from.rules.push(Rule::new(KEY, problem, "write it as HOST:PORT, such as 0.0.0.0:8081"));
