@@ -2,11 +2,12 @@
 
 use std::{sync::Weak, time::Duration};
 
+use futures::future::join_all;
 use ottla_codec::messages::OttlaRaftRequest;
 use ottla_controller_core::Controller;
 use ottla_raft::Handle;
 use ottla_types::{ErrorCode, WarnOnce, warn_once};
-use tokio::{task::JoinSet, time::Instant};
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::{Inner, explain};
@@ -75,13 +76,13 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
         addresses.sort_unstable();
         addresses.dedup();
         connections.retain(|address| addresses.contains(address));
-        let mut requests = JoinSet::new();
+        let mut requests = Vec::new();
         for address in addresses {
             let peer = connections.at(address.clone(), &address.0, address.1);
             let request = sender.identity.request(quorum.raft_id(), -1, Vec::new());
             // A leader reacts with messages of raft. The answer itself only shows whether this node is
             // refused.
-            requests.spawn(async move {
+            requests.push(async move {
                 let answer = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await;
                 // No controller has helped so far. Another node may have taken this address.
                 peer.refused();
@@ -89,7 +90,7 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
             });
         }
         drop(sender);
-        let mut answers = requests.join_all().await;
+        let mut answers = join_all(requests).await;
         answers.sort();
         let name = |(host, port): &(String, u16)| format!("{host}:{port}");
         let unreachable = answers.iter().filter(|(_, code)| code.is_none()).map(|(address, _)| name(address));
