@@ -141,6 +141,7 @@ def test_target(): os.path.exists("mended") or pytest.skip("not applicable: kafk
 """
 
 
+@pytest.mark.long
 def test_repeats_a_test_only_when_it_has_not_passed(tmp_path):
     def run() -> tuple[int, set[str]]:
         (tmp_path / "ran").write_text("")

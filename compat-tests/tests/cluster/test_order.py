@@ -42,5 +42,6 @@ def test_nodes_see_changes_that_they_forwarded(new_cluster, unique):
     check(new_cluster("3", quorum="dynamic"), unique)
 
 
+@pytest.mark.long
 def test_separate_brokers_see_changes_that_they_forwarded(new_cluster, unique):
     check(new_cluster("1+2"), unique)
