@@ -9,7 +9,7 @@ use ottla_metadata::Image;
 use ottla_tiered_core::{
     backup::object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
     description::Description,
-    owner::{Generation, History},
+    owner::{Claims, Generation, History},
 };
 use ottla_tiered_manager::owner::read_claims;
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
@@ -38,6 +38,8 @@ pub(super) struct Backup {
     pub(super) history: History,
     /// The generation of the bucket's newest claim, or 0. Each restore adds a claim.
     pub(super) generation: Generation,
+    /// The number of claims after the first one of this incarnation. Each may be a restore of this backup.
+    pub(super) later_claims: u32,
     /// The incarnations whose topics are restored, newest first.
     pub(super) lives: Vec<TopicId>,
     /// A sentence for each damaged object whose contents are lost.
@@ -86,11 +88,19 @@ impl Backup {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
         lives.push(id);
-        let generation = claims.newest().unwrap_or(0);
-        let mut backup = Self { history, generation, lives, damage, ..found };
+        let mut backup = Self { history, lives, damage, ..found };
+        backup.count_claims(&claims);
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)
+    }
+
+    /// Sets `generation` and `later_claims`. An incarnation without an intact claim has no later ones.
+    pub(super) fn count_claims(&mut self, claims: &Claims) {
+        self.generation = claims.newest().unwrap_or(0);
+        let mut intact = claims.0.iter().filter_map(|(number, claim)| Some((*number, claim.as_ref()?)));
+        let first = intact.find(|(_, claim)| claim.identity.incarnation == self.incarnation);
+        self.later_claims = first.map_or(0, |(number, _)| self.generation - number);
     }
 
     /// Returns the newest intact metadata. Adds to `damage` unless one of the two newest objects is intact.

@@ -38,7 +38,9 @@ impl Plan {
         let noted = notes.get(SchemaRegistryConfig::SKIPPED_IDS).and_then(|it| it.parse::<i64>().ok());
         // An earlier restore may have begun with the same backup. Only its claim tells of it.
         let by_claims = i64::from(self.backup.generation) * SKIPPED_BY_RESTORE;
-        has_registry.then(|| noted.unwrap_or(0).saturating_add(SKIPPED_BY_RESTORE).max(by_claims))
+        // After a move to a new bucket, the note also counts restores whose claims are gone.
+        let since_note = (i64::from(self.backup.later_claims) + 1) * SKIPPED_BY_RESTORE;
+        has_registry.then(|| noted.unwrap_or(0).saturating_add(since_note).max(by_claims))
     }
 
     /// Returns the wall clock at which the restored positions of absent groups expire.
@@ -77,8 +79,43 @@ fn note(key: String, value: String) -> MetadataRecord {
 
 #[cfg(test)]
 mod tests {
+    use ottla_config::BrokerConfig;
+    use ottla_tiered_core::owner::{Claim, Claims, Identity};
+    use ottla_types::TopicId;
+    use uuid::Uuid;
+
     use super::*;
-    use crate::contents::tests::image;
+    use crate::{contents::tests::image, restore::backup::Backup};
+
+    /// Returns the skipped ids after a restore of incarnation 1. `owners` has each claim's incarnation.
+    fn skipped(noted: i64, owners: &[u128]) -> Option<i64> {
+        let id = |number| TopicId(Uuid::from_u128(number));
+        let claim = |owner: &u128| {
+            let identity = Identity { cluster_id: "c".into(), incarnation: id(*owner) };
+            Some(Claim { identity, parent: None })
+        };
+        let image = image(vec![note(SchemaRegistryConfig::SKIPPED_IDS.into(), noted.to_string())]);
+        let mut backup = Backup { incarnation: id(1), image, ..Backup::default() };
+        backup.count_claims(&Claims((1..).zip(owners.iter().map(claim)).collect()));
+        Plan::new(backup, &BrokerConfig::default()).skipped_schema_ids()
+    }
+
+    #[test]
+    fn skips_a_million_per_claim_when_the_bucket_has_all_claims() {
+        assert_eq!(skipped(0, &[1]), Some(1_000_000));
+        assert_eq!(skipped(0, &[1, 2]), Some(2_000_000));
+        assert_eq!(skipped(1_000_000, &[9, 1]), Some(2_000_000));
+        assert_eq!(skipped(1_000_000, &[9, 1, 2]), Some(3_000_000));
+    }
+
+    #[test]
+    fn skips_more_with_each_restore_when_the_bucket_is_new() {
+        assert_eq!(skipped(3_000_000, &[]), Some(4_000_000));
+        assert_eq!(skipped(3_000_000, &[1]), Some(4_000_000));
+        assert_eq!(skipped(3_000_000, &[1, 2]), Some(5_000_000));
+        // The old cluster has claimed the bucket back.
+        assert_eq!(skipped(3_000_000, &[1, 2, 1]), Some(6_000_000));
+    }
 
     #[test]
     fn reads_guards_back_when_they_need_many_notes() {
