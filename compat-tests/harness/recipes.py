@@ -12,10 +12,10 @@ from harness.nodes.restarts import start_again
 
 
 def recipe(title: str, page: str = "recipes.md") -> list[str]:
-    """Returns the commands of a section."""
+    """Returns the commands of a section. A backslash continues a command on the next line."""
     text = (settings.CHECKOUT / "docs" / page).read_text()
     section = re.search(rf"^#+ {title}\n(.*?)(?:^#|\Z)", text, re.M | re.S)
-    return re.findall(r"^    (\S.*)$", section[1], re.MULTILINE)
+    return re.findall(r"^    (\S.*)$", section[1].replace("\\\n", ""), re.MULTILINE)
 
 
 def shell(cluster, line: str, binary=settings.OTTLA_BIN) -> list[str]:

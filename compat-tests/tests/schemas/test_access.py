@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
+from harness import recipes
 from harness.clients import rdkafka
 from harness.clients.registry import Api, address, basic, enable, record
 from harness.nodes import acls, sasl
@@ -80,9 +81,20 @@ def test_gives_a_user_the_rights_of_its_topics(cluster):
         allow_eve(cluster, operation, "orders")
         eve.ok(*change)
     assert eve.answered("PUT", "/config", {"compatibility": "NONE"}).error[0] == 403
-    assert eve.answered("POST", "/subjects/shop.Buyer/versions", record("Buyer")).error[0] == 403
-    allow_eve(cluster, "write", "subject:shop.Buyer")
-    eve.register("shop.Buyer", record("Buyer"))
+
+
+def test_needs_the_acl_of_the_manual_for_other_subjects(cluster, tmp_path):
+    eve, subject = as_user(cluster, "eve"), "com.example.Buyer"
+    status = lambda name: eve.answered("POST", f"/subjects/{name}/versions", record("Buyer")).status
+    assert status(subject) == 403
+    login = sasl.java("PLAIN", "node", USERS["node"]).replace("SASL_PLAINTEXT", "SASL_SSL")
+    trust = "".join(f"{key}={value}\n" for key, value in trust_store(cluster.ca).items())
+    (tmp_path / "admin.properties").write_text(login + trust)
+    (line,) = recipes.recipe("Logins and permissions", "schemas.md")
+    line = line.replace("kafka-acls.sh", "ottla kafka-acls").replace("User:ann", "User:eve")
+    recipes.run(cluster, line.replace("admin.properties", str(tmp_path / "admin.properties")))
+    until("the ACL on node 1", lambda: status(subject) == 200)
+    assert status("org.example.Buyer") == 403
 
 
 def test_ends_a_login_when_its_scram_password_changes(cluster):

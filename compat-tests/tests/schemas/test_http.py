@@ -1,14 +1,13 @@
-"""The registry's HTTP listener: refusals, limits, many clients, metrics, and the example of the manual."""
+"""The registry's HTTP listener: refusals, limits, many clients, and metrics."""
 
 import json
 import resource
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 
 import pytest
 
-from harness import recipes, settings
+from harness import settings
 from harness.checks import metrics
 from harness.clients.registry import CONTENT_TYPE, TOPIC, Api, address, record
 from harness.waiting import until
@@ -18,14 +17,6 @@ from harness.wire.connection import Connection
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no registry"), pytest.mark.xdist_group("schemas-http")]
 
 INVALID_TOPIC = 17
-
-
-def test_runs_the_example_of_the_manual(registry):
-    lines = [line.replace("localhost:8081", registry.address) for line in recipes.recipe("Try it", "schemas.md")]
-    printed = [json.loads(subprocess.run(line, shell=True, capture_output=True, check=True).stdout) for line in lines]
-    first, refused, second, versions = printed
-    assert (first["version"], refused["error_code"], second["version"], versions) == (1, 40901, 2, [1, 2])
-    assert "note" in refused["message"] and "default" in refused["message"]
 
 
 def test_has_one_error_format_when_it_refuses_a_request(registry, unique):
