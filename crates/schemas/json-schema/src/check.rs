@@ -31,6 +31,8 @@ const VISIT_STEPS: usize = 3;
 const DIVISION_STEPS: usize = 4;
 /// Maximum number of subschemas that are applied within each other. A payload that needs more is refused.
 const MAX_NESTING: usize = 64;
+/// From 2^53 on, different integers round to the same double. A number that rounds to its bound is a guess.
+const FIRST_ROUNDED: f64 = 9_007_199_254_740_992.0;
 
 type Outcome<'a, T = ()> = Result<T, Box<Failure<'a>>>;
 
@@ -122,7 +124,10 @@ impl<'a> Check {
         if !rules.limits.is_empty()
             && let Some((keyword, bound)) = bounds::broken(part, kind, value.measure())
         {
-            return Rule::Bound(keyword, bound, value.measure()).broken();
+            if bound.abs() < FIRST_ROUNDED || bound != value.measure() {
+                return Rule::Bound(keyword, bound, value.measure()).broken();
+            }
+            self.guesses += 1;
         }
         match value {
             Item::Number(number) => {

@@ -75,6 +75,19 @@ fn accepts_prices_that_boon_alone_refuses() {
     ]);
 }
 
+/// Generators describe `int64` and `uint64` with such bounds.
+#[test]
+fn accepts_an_integer_when_it_rounds_to_its_exclusive_bound() {
+    separates(&[
+        ("{'exclusiveMaximum':9223372036854775808}", "9223372036854775807", "9223372036854779000"),
+        ("{'exclusiveMaximum':18446744073709551616}", "18446744073709551615", "2e19"),
+        ("{'exclusiveMinimum':-9223372036854775809}", "-9223372036854775808", "-1e19"),
+        ("{'exclusiveMinimum':9007199254740992}", "9007199254740993", "9007199254740991"),
+        ("{'exclusiveMaximum':9007199254740991}", "9007199254740990", "9007199254740991"),
+        ("{'not':{'exclusiveMaximum':9223372036854775808}}", "9223372036854775808", "1"),
+    ]);
+}
+
 #[test]
 fn takes_values_as_equal_when_only_their_spelling_differs() {
     separates(&[
