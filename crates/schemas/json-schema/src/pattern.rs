@@ -125,6 +125,13 @@ fn width(tree: &Hir, starts: &mut usize) -> usize {
             *starts = starts.saturating_add(max.map_or(usize::MAX, |max| (max - min) as usize));
             positions
         }
+        HirKind::Alternation(_) | HirKind::Repetition(Repetition { max: Some(1), .. }) => {
+            // Each branch can begin only where the whole can.
+            let before = *starts;
+            *starts = before.saturating_add(tree.properties().maximum_len().unwrap_or(usize::MAX));
+            let branches = tree.kind().subs().iter();
+            branches.map(|branch| width(branch, &mut { before })).fold(1, usize::saturating_add)
+        }
         _ => {
             *starts = starts.saturating_add(tree.properties().maximum_len().unwrap_or(usize::MAX));
             Size::of(tree).positions

@@ -149,7 +149,7 @@ fn counts_memory_and_steps_when_a_short_pattern_is_large() {
 
 #[test]
 fn refuses_payload_when_a_match_takes_too_long() {
-    for start in ["", "[ab]*", "^[ab]*", "^[ab]{0,2000}", "^(?:a|ab)*"] {
+    for start in ["", "[ab]*", "^[ab]*", "^[ab]{0,2000}", "^(?:a|ab)*", "^(?:c|[ab]*)", "^(?:[ab]*c?)?"] {
         let parsed = schema(&format!("{{'pattern':'{start}a[ab]{{2000}}c'}}"));
         assert_refused(&parsed, &format!("'{}'", "ab".repeat(5_000)), "too much work");
     }

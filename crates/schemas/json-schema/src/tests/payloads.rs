@@ -131,6 +131,15 @@ fn accepts_long_strings_when_a_pattern_only_counts() {
 }
 
 #[test]
+fn accepts_long_strings_when_the_counted_part_is_optional() {
+    let text = "a".repeat(900);
+    for pattern in ["^$|^.{1,1000}$", "^(none|[a-z]{1,1000})$", "^(.{2,1000})?$"] {
+        let schema = format!("{{'pattern':'{pattern}'}}");
+        separates(&[(&schema, &format!("'{text}'"), &format!("'{text}{text}'"))]);
+    }
+}
+
+#[test]
 fn refuses_no_valid_payload_when_a_pattern_is_unchecked() {
     separates(&[
         ("{'pattern':'^(?!test)','maxLength':4}", "'test'", "'tests'"),
