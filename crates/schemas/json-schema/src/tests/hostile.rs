@@ -120,6 +120,13 @@ fn finds_the_repeated_item_when_all_items_are_similar() {
 }
 
 #[test]
+fn refuses_payload_when_its_items_are_hashed_too_often() {
+    let parsed = schema(&format!("{{'allOf':[{}]}}", list(1_000, |_| "{'uniqueItems':true}".into())));
+    assert_eq!(check(&parsed, "[1]"), Ok(()));
+    assert_refused(&parsed, &format!("[[{}]]", list(500, |_| "1".into())), "too much work");
+}
+
+#[test]
 fn refuses_payload_when_it_needs_too_much_memory() {
     let objects = |count| format!("[{}1]", "{'':0},".repeat(count));
     assert_eq!(check(&schema("true"), &objects(MAX_VALUES / 3)), Ok(()));

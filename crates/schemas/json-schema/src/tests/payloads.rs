@@ -89,6 +89,21 @@ fn accepts_an_integer_when_it_rounds_to_its_exclusive_bound() {
 }
 
 #[test]
+fn counts_characters_when_a_string_is_beyond_ascii() {
+    separates(&[("{'maxLength':2}", "'ö😀'", "'abc'"), ("{'minLength':2}", "'ab'", "'😀'")]);
+}
+
+#[test]
+fn takes_nothing_as_evaluated_when_its_branch_fails() {
+    separates(&[(
+        "{D20,'anyOf':[{'properties':{'a':true,'b':{'const':1}}},{'properties':{'b':true}}],
+          'unevaluatedProperties':false}",
+        "{'a':1,'b':1}",
+        "{'a':1,'b':2}",
+    )]);
+}
+
+#[test]
 fn takes_values_as_equal_when_only_their_spelling_differs() {
     separates(&[
         ("{'uniqueItems':true}", "[1,true,'1',[1]]", "[1,1.0]"),
