@@ -82,6 +82,9 @@ containers:
     env:
       {{- include "ottla.env" . | nindent 6 }}
       - {name: REPLICAS, value: {{ quote .Values.replicas }}}
+      {{- with index .Values.config "ottla.balance.disk.limit.percent" }}
+      - {name: DISK_LIMIT, value: {{ quote . }}}
+      {{- end }}
     resources:
       requests: {cpu: 10m, memory: 64Mi}
       limits: {memory: 512Mi}
