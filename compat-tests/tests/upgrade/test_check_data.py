@@ -156,6 +156,8 @@ def test_finds_zookeeper_its_authorizer_and_old_messages(new_cluster, tmp_path):
         node.write_config()
         node.spawn()
         until("Kafka's start", lambda: "[KafkaServer id=1] started" in node.log, 3 * settings.PATIENCE)
+        # The broker learns of its controller later. librdkafka would wait minutes before it asks again.
+        until("the controller", lambda: "Recorded new ZK controller" in node.log)
         # Each batch gets a segment of its own.
         for topic, old in (("format-0", "0.9.0"), ("format-1", "0.10.2"), ("format-2", "2.8")):
             rdkafka.create_topic(node.bootstrap, topic, 1, {"message.format.version": old, "segment.bytes": "300"})
