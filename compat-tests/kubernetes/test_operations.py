@@ -90,13 +90,12 @@ def test_keeps_all_copies_when_scaled_up_and_down(release, clients):
 
 
 def test_keeps_a_broker_when_the_others_exceed_the_disk_limit(release):
-    limit = "ottla.balance.disk.limit.percent"
     release.deploy(replicas=2, replicationFactor=1, controllers={"count": 1})
     release.admin("kafka-topics", "--create", "--topic", "events", "--partitions", "2")
     with pytest.raises(Failed, match="below the disk limit"):
-        release.deploy(replicas=1, config={limit: 1})
+        release.deploy(replicas=1, config={"ottla.balance.disk.limit.percent": 1})
     assert release.registered() == [0, 1]
-    release.deploy(replicas=1, config={limit: 100})
+    release.deploy(replicas=1)
     assert release.registered() == [0]
 
 
