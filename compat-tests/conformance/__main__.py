@@ -51,8 +51,7 @@ def find_binary(arguments: argparse.Namespace) -> tuple[Path | None, str]:
         return settings.OTTLA_BIN.resolve(), arguments.commit or ""
     build = [settings.CHECKOUT / "scripts" / "build", *(["--dev"] if arguments.short else [])]
     binary = Path(subprocess.check_output(build, text=True).strip())
-    describe = ["git", "-C", settings.CHECKOUT, "describe", "--always", "--dirty"]
-    return binary, subprocess.run(describe, capture_output=True, text=True).stdout.strip()
+    return binary, subprocess.check_output([build[0], "--print-commit"], text=True).strip()
 
 
 def select(catalog: dict[str, bool], patterns: list[str]) -> list[str]:
