@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_replica_core::BatchInfo;
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
-use super::Oracle;
+use super::{Oracle, partition::has_same_sequences};
 use crate::{env::Risk, log::Batch, sharing::QUEUES};
 
 /// Time in ms for which an unanswered request may still take effect. After that, it excuses nothing.
@@ -55,11 +55,10 @@ impl Oracle {
         (base, content): (Offset, u64),
         sent: &BatchInfo,
     ) -> bool {
-        let identity = |it: &BatchInfo| (it.producer_id, it.epoch, it.first_sequence, it.last_sequence);
         let mut batches = self.partitions.get(&tp).into_iter().flat_map(|history| &history.batches);
         self.transactions.may_repeat((sent.producer_id, sent.epoch))
             && batches.any(|it| {
-                it.facts.base_offset == base && it.content != content && identity(&it.facts) == identity(sent)
+                it.facts.base_offset == base && it.content != content && has_same_sequences(&it.facts, sent)
             })
     }
 

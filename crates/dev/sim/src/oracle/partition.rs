@@ -48,6 +48,12 @@ fn at(offset: Offset) -> usize {
     usize::try_from(offset).expect("offsets are not negative")
 }
 
+/// True if two batches have the same producer, epoch and sequences.
+pub(super) fn has_same_sequences(one: &BatchInfo, other: &BatchInfo) -> bool {
+    let identity = |it: &BatchInfo| (it.producer_id, it.epoch, it.first_sequence, it.last_sequence);
+    identity(one) == identity(other)
+}
+
 /// Checks that a leader has the batch that it does not append again. No loss excuses this.
 pub(super) fn duplicate(
     node: NodeId,
@@ -56,8 +62,7 @@ pub(super) fn duplicate(
     sent: &BatchInfo,
     stored: Option<&BatchInfo>,
 ) -> Result<(), Violation> {
-    let identity = |it: &BatchInfo| (it.producer_id, it.epoch, it.first_sequence, it.last_sequence);
-    if stored.map(identity) == Some(identity(sent)) {
+    if stored.is_some_and(|stored| has_same_sequences(stored, sent)) {
         return Ok(());
     }
     let what = format!("{tp:?}: node {node} takes {sent:?} for a duplicate, but has {stored:?} at {offset}");
