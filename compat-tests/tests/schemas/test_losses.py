@@ -1,12 +1,13 @@
 """No id names a second schema, also after `_schemas` has lost records."""
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import restores, settings, tiering
+from harness import owners, restores, settings, tiering
 from harness.clients import rdkafka
-from harness.clients.registry import TOPIC, Answer, Api, address, enable, record, switch_off, switch_on
+from harness.clients.registry import ADDRESS, TOPIC, Answer, Api, address, enable, record, switch_off, switch_on
 from harness.disks.machines import QUICK
 from harness.nodes import view
 from harness.stores import s3
@@ -23,6 +24,7 @@ COMPACT = {"cleanup.policy": "compact"}
 CONTEXTS = ("", ":.team:")
 LOSS = "the topic has lost ids"
 FAR = 5_000_000
+INTERVAL, STORE = "ottla.remote.backup.interval.ms", "ottla.remote.storage.url"
 
 
 class Ids:
@@ -58,18 +60,29 @@ def send_import(node, context: str, schema_id: int) -> Answer:
 
 def start_with_one_backup(new_broker, store: dict[str, str]):
     """Returns a broker with a registry, whose next regular backup is an hour away."""
-    hourly = restores.BACKUPS | {"ottla.remote.backup.interval.ms": "3600000"}
+    hourly = restores.BACKUPS | {INTERVAL: "3600000"}
     broker = new_broker(store | hourly | restores.with_metrics() | address()).start()
     tiering.offloaded(broker, "input")
     until("the first backup", lambda: restores.metric(broker, "ottla_backup_timestamp_seconds"))
     return broker
 
 
-def lose_and_restore(broker) -> None:
+def restart(broker, properties: dict[str, str]):
+    broker.kill()
+    broker.properties |= properties
+    broker.write_config()
+    return broker.start()
+
+
+def import_far(node, context: str, schema_id: int) -> None:
+    until("the import", lambda: send_import(node, context, schema_id).status == 200)
+
+
+def lose_and_restore(broker, *options: str) -> None:
     """Loses the disk without a last backup, and starts the restored broker."""
     broker.kill()
     shutil.rmtree(broker.data)
-    restores.restore(broker, "--offsets", "newest")
+    restores.restore(broker, "--offsets", "newest", *options)
     broker.start()
 
 
@@ -167,10 +180,7 @@ def test_gives_no_id_twice_when_one_backup_is_restored_twice(new_broker, tmp_pat
     api.register(":.team:high", record("High") | {"id": FAR})
     restores.until_compacted_backed_up(broker)
     restores.until_backed_up(broker)
-    broker.kill()
-    broker.properties |= {"ottla.remote.backup.interval.ms": "-1"}
-    broker.write_config()
-    ids.add(broker.start(), *CONTEXTS, ":.late:")
+    ids.add(restart(broker, {INTERVAL: "-1"}), *CONTEXTS, ":.late:")
 
     for _ in range(2):
         lose_and_restore(broker)
@@ -190,32 +200,124 @@ def test_continues_above_an_import_when_lost_right_after_it(new_broker, tmp_path
     highest = 0
     for _ in range(2):
         highest += FAR
-        until("the import", lambda wanted=highest: send_import(broker, "", wanted).status == 200)
+        import_far(broker, "", highest)
         lose_and_restore(broker)
         assert ids.add(broker, "")[0] > highest
 
 
 @pytest.mark.long
+def test_skips_ids_when_only_a_ceiling_shows_the_registry(new_broker, tmp_path):
+    broker, ids = new_broker(tiering.properties(tmp_path / "store") | restores.BACKUPS | restores.with_metrics()), Ids()
+    tiering.offloaded(broker.start(), "input")
+    restores.until_backed_up(broker)
+    assert ids.add(restart(broker, {INTERVAL: "-1"} | address()), "") == [1]
+    restart(broker, {ADDRESS: ""}).kill()
+    shutil.rmtree(broker.data)
+    restores.restore(broker)
+    assert {path.name for path in tmp_path.glob("store/ottla-schema-ids/*")} == {"all-500000", "all-1500000"}
+    switch_on(broker.start())
+    assert ids.add(broker, "")[0] > 1_000_000
+
+
+@pytest.mark.long
+def test_continues_above_an_import_of_a_later_cluster(new_broker, tmp_path):
+    store, ids = tmp_path / "store", Ids()
+    broker = start_with_one_backup(new_broker, tiering.properties(store))
+    (first,) = (path.name for path in (store / "ottla-backup").iterdir())
+    lose_and_restore(broker)
+    contexts = (*CONTEXTS, f":.{'x' * 254}:")
+    for context in contexts:
+        import_far(broker, context, FAR)
+    lose_and_restore(broker, f"--from={first}")
+    assert min(ids.add(broker, *contexts)) > FAR
+    assert ids.add(broker, ":.other:")[0] < FAR, "an import moves only its own context"
+
+
+@pytest.mark.long
+def test_continues_above_an_import_when_metadata_is_damaged(new_broker, tmp_path):
+    store = tmp_path / "store"
+    broker = start_with_one_backup(new_broker, tiering.properties(store))
+    import_far(broker, "", FAR)
+    broker.kill()
+    for path in [*store.glob("ottla-backup/*/metadata*"), *store.glob("ottla-schema-ids/*")]:
+        path.write_bytes(b"damage")
+    lose_and_restore(broker, "--accept-damage")
+    assert Ids().add(broker, "")[0] > FAR
+
+
+@pytest.mark.long
+def test_gives_no_id_twice_when_the_bucket_is_newer_than_the_ids(new_broker, tmp_path):
+    broker, ids = start_with_one_backup(new_broker, tiering.properties(tmp_path / "old")), Ids()
+    for _ in range(2):
+        lose_and_restore(broker)
+        ids.add(broker, "")
+    import_far(broker, ":.team:", FAR)
+    admin = rdkafka.admin(broker.bootstrap)
+    admin.delete_topics(["input"])["input"].result(settings.PATIENCE)
+
+    # Without backups, a restore from the new bucket has no notes.
+    new = tmp_path / "new"
+    assert owners.claim(restart(broker, tiering.properties(new) | {INTERVAL: "-1"})).returncode == 0
+    tiering.offloaded(broker, "moved")
+    until("the ceilings", lambda: len(list(new.glob("ottla-schema-ids/*"))) == 2)
+    for _ in range(2):
+        lose_and_restore(broker)
+        assert ids.add(broker, *CONTEXTS)[1] > FAR
+
+
+@pytest.mark.long
+def test_refuses_far_ids_when_only_other_brokers_have_the_bucket(new_cluster, tmp_path):
+    cluster, ids = new_cluster("1+2", overrides=QUICK), Ids()
+    with_store, without = cluster.brokers
+    with_store.overrides |= tiering.properties(tmp_path / "store")
+    enable(*cluster.brokers)
+    cluster.start()
+    assert ids.add(with_store, "") + ids.add(without, "") == [1, 2]
+    refused = send_import(without, "", FAR)
+    assert refused.error == (503, 50003) and STORE in refused.body["message"] and INTERVAL in refused.body["message"]
+    import_far(with_store, "", FAR)
+    assert ids.add(without, "") == [FAR + 1]
+
+    assert without.terminate() == 0
+    without.overrides |= {INTERVAL: "-1"}
+    without.configure()
+    import_far(without.start(), "", 2 * FAR)
+
+
+@pytest.mark.long
 @pytest.mark.xdist_group("s3")
-def test_refuses_only_far_ids_when_the_store_is_down(new_broker, proxy, unique):
+def test_refuses_only_first_and_far_ids_when_the_store_is_down(new_broker, proxy, unique):
     broker = start_with_one_backup(new_broker, tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")))
     ids, team = Ids(), ":.team:"
+
+    def is_refused(context: str, schema_id: int) -> bool:
+        answer = send_import(broker, context, schema_id)
+        assert f"{context}I{schema_id}" not in Api(broker).get("/subjects")
+        return answer.error == (503, 50003) and "is not backed up" in answer.body["message"]
+
     with proxy.faulty(Fault.REFUSE):
-        assert ids.add(broker, *CONTEXTS) == [1, 1]
+        assert is_refused("", 7)
+    assert ids.add(broker, "") == [1]
+    with proxy.faulty(Fault.REFUSE):
+        assert ids.add(broker, *CONTEXTS) == [2, 1]
         assert send_import(broker, team, 100_000).status == 200
-        for _ in range(2):
-            refused = send_import(broker, team, FAR)
-            assert refused.error == (503, 50003) and "is not backed up" in refused.body["message"]
-        assert f"{team}I{FAR}" not in Api(broker).get("/subjects")
-        assert ids.add(broker, "") == [2]
-    until("the import", lambda: send_import(broker, team, FAR).status == 200)
+        assert is_refused(team, FAR) and is_refused(team, FAR)
+        assert ids.add(broker, *CONTEXTS) == [3, 100_001]
+    with proxy.faulty(Fault.HANG), ThreadPoolExecutor() as pool:
+        waiting, changes = pool.submit(is_refused, team, FAR), 0
+        while not waiting.done():
+            Api(broker).register("near", record("Near"))
+            Api(broker).ok("DELETE", "/subjects/near")
+            changes += 1
+        assert waiting.result() and changes > 5, "other changes go on"
+    import_far(broker, team, FAR)
     with proxy.faulty(Fault.REFUSE):
         assert [send_import(broker, team, FAR + step).status for step in (1, 2, 100_000)] == [200] * 3
 
     lose_and_restore(broker)
     with proxy.faulty(Fault.REFUSE):
         assert min(ids.add(broker, "", ":.late:")) > 1_000_000
-    assert ids.add(broker, team)[0] > FAR + 100_000
+        assert ids.add(broker, team)[0] > FAR + 100_000
 
 
 @pytest.mark.long

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use ottla_backup::{BackupParts, CompactedParts};
+use ottla_backup::{BackupParts, CompactedParts, IdCeilings};
 use ottla_balancer_manager::BalancerParts;
 use ottla_client_metrics::Telemetry;
 use ottla_config::{BrokerConfig, MemoryPart};
@@ -161,7 +161,8 @@ impl BrokerRole {
         let controllers = Controllers::new(controller.clone(), &config, settings::internal_topics(&config));
         let controllers = Arc::new(controllers);
         controllers.create_topic_for(&coordinators.all.state_store);
-        let registry = schema_registry::start(node, &self.parts, controller, registry_port);
+        let ceilings = IdCeilings::new(&config, self.tiering.clone(), image.clone()).map(Arc::new);
+        let registry = schema_registry::start(node, &self.parts, controller, ceilings.clone(), registry_port);
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -239,6 +240,7 @@ impl BrokerRole {
         let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
+        services.extend(ceilings.and_then(IdCeilings::start));
         Serving { role: self, listeners, services, neighbours, registry, _connections: connections }
     }
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
-use ottla_backup::AccessBackup;
+use ottla_backup::IdCeilings;
 use ottla_config::{BrokerConfig, Creator, SchemaRegistryConfig, SchemaValidation};
 use ottla_membership::controller::ActiveController;
 use ottla_records::validate::Inspector;
 use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
 use ottla_router::{OttlaSchemas, SchemaChecks};
-use ottla_schemas_manager::{ConfirmId, RegistryParts, SchemaRegistry, Validator};
+use ottla_schemas_manager::{RegistryParts, SchemaRegistry, StoreCeilings, Validator};
 use tokio::net::TcpListener;
 
 use crate::{broker_role::BrokerParts, node::NodeParts, open_files};
@@ -43,6 +43,7 @@ pub(crate) fn start(
     node: &NodeParts,
     broker: &BrokerParts,
     controller: &ActiveController,
+    ceilings: Option<Arc<IdCeilings>>,
     listener: Option<TcpListener>,
 ) -> SchemaRegistry {
     let config = &node.config;
@@ -59,7 +60,8 @@ pub(crate) fn start(
         controller: controller.clone(),
         peers: node.peers(),
         ask_here: Box::new(move |request| here.clone().answer(request)),
-        confirm_id: confirm_id(node),
+        store_ceilings: ceilings
+            .map(|it| -> StoreCeilings { Box::new(move |notes| it.clone().store_for(notes)) }),
         gate: node.gate(ottla_schemas_manager::site(config), ottla_http::remembering(node.password_check())),
         authorizer: node.applier.authorizer.clone(),
         tls: config
@@ -76,12 +78,6 @@ pub(crate) fn start(
     }
     node.exporter.show(registry.validator());
     registry
-}
-
-/// Returns the wait for the backup of new ids. It has its own reader, so changes of ACLs do not delay it.
-fn confirm_id(node: &NodeParts) -> Option<ConfirmId> {
-    let backup = Arc::new(AccessBackup::new(&node.config, &node.cluster_id, &node.image, None)?);
-    Some(Box::new(move |key, id| backup.clone().confirm_schema_id(key, id)))
 }
 
 /// Returns the registry's checks for Produce. The router does not depend on the crates of the schemas.

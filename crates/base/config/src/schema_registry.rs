@@ -23,8 +23,18 @@ impl SchemaRegistryConfig {
     /// Common beginning of the brokers' dynamic defaults in which the registry notes its ids (ADR 0075).
     /// Each value begins with a number that only grows.
     pub const ID_NOTES: &str = "ottla.schema.ids.";
+    /// Common beginning of the notes of contexts. The context follows, with its dot.
+    pub const CONTEXT_NOTES: &str = "ottla.schema.ids.in";
     /// The note with the number of ids that all restores together have skipped.
     pub const SKIPPED_IDS: &str = "ottla.schema.ids.skipped";
+    /// Maximum size of a context's name in bytes.
+    pub const MAX_CONTEXT_BYTES: usize = 255;
+
+    /// True if a context may have this name. Keys of notes and names of objects contain it.
+    pub fn is_context(name: &str) -> bool {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        name.len() <= Self::MAX_CONTEXT_BYTES && name.bytes().all(is_legal)
+    }
 
     /// True if this node serves the registry.
     pub fn is_on(&self) -> bool {

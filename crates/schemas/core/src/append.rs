@@ -29,9 +29,6 @@ pub struct Append {
     /// Keys and values of [`Notes`](crate::Notes), which the driver stores before the records. The controller
     /// refuses a note whose first number does not grow. That is a conflict, too.
     pub notes: Vec<(String, String)>,
-    /// The id that the records give for the first time, after the key of its note. The driver appends them
-    /// only when a restore would skip that id.
-    pub new_id: Option<(String, i32)>,
     /// A noted id that another node may be about to store. The driver first waits a few seconds for that.
     pub awaited_id: Option<i32>,
     /// At least one record, unless there are notes or an awaited id.

@@ -13,7 +13,7 @@ use crate::{content::Content, subject};
 pub type Notes = BTreeMap<Arc<str>, Arc<str>>;
 
 /// Common beginning of the keys with a [`Note`]. The context follows, with its dot.
-const OF_CONTEXT: &str = "ottla.schema.ids.in";
+const OF_CONTEXT: &str = SchemaRegistryConfig::CONTEXT_NOTES;
 /// Key of the number of ids that all restores together have skipped.
 pub(crate) const SKIPPED: &str = SchemaRegistryConfig::SKIPPED_IDS;
 

@@ -3,6 +3,8 @@
 //! `:.team:orders` is the subject `orders` in the context `.team`. Subjects of the default context have no
 //! prefix. A *scope* of settings is a subject, a context such as `:.team:`, or the empty name for all.
 
+use ottla_config::SchemaRegistryConfig;
+
 use crate::response::{Answer, Code};
 
 /// The context of subjects without a prefix.
@@ -20,8 +22,6 @@ pub(crate) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 pub(crate) const MAX_CONTEXTS: usize = 1000;
 /// Maximum bytes of a new subject's name, without its context. A longer one is refused.
 const MAX_NAME_BYTES: usize = 1024;
-/// Maximum bytes of a new context's name. A longer one is refused.
-const MAX_CONTEXT_BYTES: usize = 255;
 
 /// Returns the context and the name within it.
 pub fn split(subject: &str) -> (&str, &str) {
@@ -57,9 +57,9 @@ pub(crate) fn is_wide(scope: &str) -> bool {
 /// Checks the name of a scope before something is stored in it.
 pub(crate) fn check_scope(scope: &str) -> Answer<()> {
     let (context, name) = split(scope);
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    let rule = if context.len() > MAX_CONTEXT_BYTES || !context.bytes().all(is_legal) {
-        format!("A context has at most {MAX_CONTEXT_BYTES} letters, digits, dots, hyphens and underscores")
+    let rule = if !SchemaRegistryConfig::is_context(context) {
+        let max = SchemaRegistryConfig::MAX_CONTEXT_BYTES;
+        format!("A context has at most {max} letters, digits, dots, hyphens and underscores")
     } else if name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
         format!("A subject has at most {MAX_NAME_BYTES} bytes, and no control characters")
     } else if [ID_MARK, "__GLOBAL", "__EMPTY"].contains(&name)

@@ -53,9 +53,10 @@ const THREADS: usize = 2;
 /// Serves a request as this broker serves those of other nodes.
 pub type AskHere = Box<dyn Fn(OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> + Send + Sync>;
 
-/// Waits until a restore would skip an id, or returns the reason why it may not. The text is the key of the
-/// id's note.
-pub type ConfirmId = Box<dyn Fn(String, i32) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+/// Tells the bucket how far a restore must skip for these new notes, or returns the reason why it cannot.
+/// Each note has a key and a value.
+pub type StoreCeilings =
+    Box<dyn Fn(&[(String, String)]) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Parts of a broker that the registry uses.
 pub struct RegistryParts {
@@ -73,8 +74,8 @@ pub struct RegistryParts {
     pub peers: PeerOptions,
     /// Serves the requests for which this broker is the leader or the coordinator.
     pub ask_here: AskHere,
-    /// `None` without backups.
-    pub confirm_id: Option<ConfirmId>,
+    /// `None` if no restore can follow.
+    pub store_ceilings: Option<StoreCeilings>,
     /// Checks logins.
     pub gate: Arc<Gate>,
     /// `None` if the cluster has no ACLs.

@@ -1,11 +1,11 @@
 //! The steps of a request: the quick answer, catching up, the decision, and the write.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use ottla_schemas_core::{Append, CatchUp, Decision, Request, Response};
 use tokio::{
-    sync::OwnedSemaphorePermit,
+    sync::{MutexGuard, OwnedSemaphorePermit},
     task::spawn_blocking,
     time::{Instant, sleep, timeout_at},
 };
@@ -77,6 +77,7 @@ impl Service {
                 Decision::Respond(response) => return Ok(response),
                 Decision::Append(append) => append,
             };
+            self.await_ceilings(&append, &mut turn, deadline).await?;
             turn = turn.or_else(|| self.writer.try_lock().ok());
             if turn.is_none() {
                 // The change before this one outdates the decision.
@@ -101,7 +102,6 @@ impl Service {
                     sleep(PAUSE).await;
                     reason
                 }
-                Err(WriteError::NotBackedUp(reason)) => return Err(unavailable(&reason)),
                 Err(WriteError::Refused(reason)) => return Err(self.refuse(&reason)),
                 Err(WriteError::Unknown(reason)) => {
                     let advice = "The change may or may not be stored. Repeat the request";
@@ -112,6 +112,32 @@ impl Service {
                 return Err(unavailable(&reason));
             }
         }
+    }
+
+    /// Stores the ceilings of a change. Gives up the writer's `turn` if that needs the bucket.
+    async fn await_ceilings(
+        &self,
+        append: &Append,
+        turn: &mut Option<MutexGuard<'_, ()>>,
+        deadline: Instant,
+    ) -> Result<(), Response> {
+        let mut stores = pin!(self.store_ceilings(append));
+        let stored = match stores.as_mut().now_or_never() {
+            Some(stored) => Ok(stored),
+            None => {
+                *turn = None;
+                timeout_at(deadline, stores).await
+            }
+        };
+        let why = match stored {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(why)) => why,
+            Err(_) => "the store does not answer, or its owner is not confirmed yet. Check the log".into(),
+        };
+        Err(unavailable(&format!(
+            "The change is not stored. An id is not backed up, so a restore could give it again. Repeat the \
+             request until it succeeds. Reason: {why}"
+        )))
     }
 
     /// Gives another node time to store the id that it has noted. True if the log has grown meanwhile.

@@ -10,7 +10,7 @@ use ottla_config::SchemaRegistryConfig;
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchBuilder;
 use ottla_schemas_core::Append;
-use ottla_types::{ErrorCode, OFFSETS_TOPIC};
+use ottla_types::{ErrorCode, OFFSETS_TOPIC, WarnEachMinute};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -34,8 +34,6 @@ pub(crate) enum WriteError {
     Conflict,
     /// The change is not stored, and a later attempt may succeed.
     Failed(String),
-    /// The change is not stored, because the backup lacks its id. The wait for that has used up its time.
-    NotBackedUp(String),
     /// The change is not stored, and only an operator can mend the cause.
     Refused(String),
     /// The change may be stored, now or later.
@@ -43,8 +41,17 @@ pub(crate) enum WriteError {
 }
 
 impl Service {
+    /// Waits until a restore would skip the ids in the notes of a change. Callers wait without the turn of
+    /// the `writer`, so that a slow bucket does not delay other changes.
+    pub(crate) async fn store_ceilings(&self, append: &Append) -> Result<(), String> {
+        match &self.parts.store_ceilings {
+            Some(store) if !append.notes.is_empty() => store(&append.notes).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Stores the notes and records that were decided from `copy`, and waits until they are committed. The
-    /// caller holds the turn of the `writer`.
+    /// caller has stored their ceilings, and holds the turn of the `writer`.
     pub(crate) async fn write(&self, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         self.check_safety().await?;
         let place = self.place();
@@ -54,14 +61,6 @@ impl Service {
         }
         if !append.notes.is_empty() {
             self.store_notes(&append.notes).await?;
-        }
-        if let (Some(confirm), Some((key, id))) = (&self.parts.confirm_id, &append.new_id) {
-            confirm(key.clone(), *id).await.map_err(|why| {
-                WriteError::NotBackedUp(format!(
-                    "The schema is not stored. Its id {id} is not backed up, so a restore could give it \
-                     again. Repeat the request until it succeeds. Reason: {why}"
-                ))
-            })?;
         }
         if !append.records.is_empty() {
             self.append(place, copy, append).await?;
@@ -153,6 +152,7 @@ impl Service {
     async fn write_upkeep(&self) {
         let mut copies = self.copy.subscribe();
         let mut finished = Weak::new();
+        let trouble = WarnEachMinute::default();
         loop {
             let is_new = |copy: &LoadedCopy| Arc::as_ptr(&copy.registry) != finished.as_ptr();
             let waited = copies.wait_for(|copy| copy.as_ref().is_some_and(is_new)).await.map(|it| it.clone());
@@ -162,6 +162,14 @@ impl Service {
                 finished = Arc::downgrade(&copy.registry);
                 continue;
             };
+            if let Err(why) = self.store_ceilings(&append).await {
+                if trouble.warns(self.parts.clock.ticks()) {
+                    warn!("The schema registry cannot note its ids, so it might not notice a loss: {why}");
+                }
+                drop(copy);
+                sleep(UPKEEP_PAUSE).await;
+                continue;
+            }
             let turn = self.writer.lock().await;
             let written = self.write(&copy, &append).await;
             drop((turn, copy));

@@ -88,6 +88,7 @@ fn restore(
     }
     if !args.drill {
         runtime.block_on(plan.store_positions(&bucket, &target))?;
+        runtime.block_on(plan.store_ceilings(&bucket))?;
     }
     let claim = Claim::new(&paths, &ids)?;
     let download = |dirs: &[LogDir]| {

@@ -2,8 +2,6 @@
 //!
 //! Another broker may write the metadata. So this node reads the object that a restore would read.
 
-pub(crate) mod schema_ids;
-
 use std::{
     sync::{
         Arc,
@@ -28,7 +26,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use self::schema_ids::NotedIds;
 use crate::contents;
 
 /// Longest wait for the backup. Then the client gets an error, before its usual timeout of 30 s.
@@ -36,17 +33,15 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Pause after the first look at the bucket. Each further pause is longer by this time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// ACLs, users and schema ids, with the offset of the metadata that has them.
+/// ACLs and users, with the offset of the metadata that has them.
 struct Access {
     offset: Offset,
     security: Arc<Security>,
-    schema_ids: NotedIds,
 }
 
 impl Access {
     fn of(image: &Image) -> Self {
-        let security = Arc::clone(&image.security);
-        Self { offset: image.position.offset, security, schema_ids: NotedIds::of(image) }
+        Self { offset: image.position.offset, security: Arc::clone(&image.security) }
     }
 
     /// True if this stored state is the `wanted` one or a later one. `newest` is this node's offset.
@@ -64,7 +59,7 @@ pub(crate) fn admits_the_same(one: &Security, other: &Security) -> bool {
     std::ptr::eq(one, other) || (one.acls == other.acls && one.scram == other.scram)
 }
 
-/// Confirms changes of ACLs and users, and ids of schemas. It makes no request before the first change.
+/// Confirms changes of ACLs and users. It makes no request before the first change.
 pub struct AccessBackup {
     config: Arc<BrokerConfig>,
     image: Arc<ImageCell>,
@@ -208,7 +203,7 @@ mod tests {
     fn access(offset: Offset, user: &str) -> Access {
         let scram = [((user.to_owned(), 1), Default::default())].into();
         let security = Arc::new(Security { scram, ..Security::default() });
-        Access { offset, security, schema_ids: NotedIds::default() }
+        Access { offset, security }
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! one.
 
 mod access;
+mod ceilings;
 mod contents;
 mod counts;
 mod health;
@@ -17,6 +18,7 @@ pub mod restore;
 mod writer;
 
 pub use access::AccessBackup;
+pub use ceilings::IdCeilings;
 pub use counts::BackupCounts;
 pub use logs::{CompactedCounts, CompactedParts, Refills, start_compacted};
 pub use writer::{BackupParts, start};

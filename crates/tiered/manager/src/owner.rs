@@ -85,6 +85,11 @@ struct Ownership {
 }
 
 impl Ownership {
+    /// True if it is known whether a clone of this process runs.
+    fn knows_clones(self) -> bool {
+        self.clones != Clones::Unknown
+    }
+
     /// Returns the reason why the owner must not delete.
     fn hold(self) -> Option<&'static str> {
         if self.clones == Clones::Other { Some(CLONED) } else { self.has_hold.then_some(WENT_BACK) }
@@ -103,7 +108,15 @@ impl Owner {
     /// # Errors
     /// The reason with the remedy: the store fails, or this cluster is not the owner.
     pub fn confirm(&self) -> BoxFuture<'_, Result<Generation, String>> {
-        Box::pin(async { Ok(self.next_verdict().await?.generation) })
+        Box::pin(async { Ok(self.next_verdict(Ownership::knows_clones).await?.generation) })
+    }
+
+    /// As [`confirm`](Self::confirm), for writes that a clone may make, too. It does not wait after a start.
+    ///
+    /// # Errors
+    /// As [`confirm`](Self::confirm).
+    pub fn confirm_claim(&self) -> BoxFuture<'_, Result<Generation, String>> {
+        Box::pin(async { Ok(self.next_verdict(|_| true).await?.generation) })
     }
 
     /// Confirms that this broker may delete objects.
@@ -112,7 +125,7 @@ impl Owner {
     /// As [`confirm`](Self::confirm). Also while a clone runs, and after the metadata went back.
     pub fn confirm_deletions(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
-            let ownership = self.next_verdict().await?;
+            let ownership = self.next_verdict(Ownership::knows_clones).await?;
             ownership.hold().map_or(Ok(()), |reason| Err(reason.to_owned()))
         })
     }
@@ -184,8 +197,8 @@ impl Owner {
         Some(Identity { cluster_id: self.cluster_id.to_string(), incarnation })
     }
 
-    /// Waits for a new round that fails, or that knows whether this process is a clone.
-    async fn next_verdict(&self) -> Result<Ownership, String> {
+    /// Waits for a new round that fails, or that finds an ownership for which `is_enough` is true.
+    async fn next_verdict(&self, is_enough: fn(Ownership) -> bool) -> Result<Ownership, String> {
         if self.is_drill() {
             return Err("this cluster is a restore drill, which never changes the bucket".to_owned());
         }
@@ -200,7 +213,7 @@ impl Owner {
                 match round.verdict {
                     _ if round.number <= begun => {}
                     Verdict::Failed(reason) | Verdict::Refused(reason) => return Err(reason),
-                    Verdict::Owns(ownership) if ownership.clones != Clones::Unknown => return Ok(ownership),
+                    Verdict::Owns(ownership) if is_enough(ownership) => return Ok(ownership),
                     Verdict::Owns(_) | Verdict::Waits | Verdict::Begins => {}
                 }
             }

@@ -202,13 +202,11 @@ impl Call<'_> {
             let value = Object::new().text("tenant", TENANT).text("context", context);
             records.push(Key::new(Kind::Context, context).record(value.end()));
         }
-        let is_given = state.versions.users(context, *id).next().is_some();
-        let new_id = (!is_given).then(|| (note::key(context), *id));
         drop(state);
         records.push(version.record(false));
         self.check_room(&records)?;
         let audit = format!("{verb} version {number} of subject {subject:?} with id {id}");
         let append = self.append(records, Some(Response::ok(version.registered())), audit)?;
-        Ok(Append { notes: Vec::from_iter(note), new_id, ..append })
+        Ok(Append { notes: Vec::from_iter(note), ..append })
     }
 }

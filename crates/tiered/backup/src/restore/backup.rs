@@ -9,13 +9,16 @@ use ottla_metadata::Image;
 use ottla_tiered_core::{
     backup::object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
     description::Description,
-    owner::{Claims, Generation, History},
+    owner::History,
 };
 use ottla_tiered_manager::owner::read_claims;
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 
 use super::{show_time, topics};
-use crate::contents::{self, Settings, Starts};
+use crate::{
+    ceilings::ceiling::Ceiling,
+    contents::{self, Settings, Starts},
+};
 
 /// The state of one incarnation of a cluster.
 #[derive(Debug, Default)]
@@ -36,10 +39,8 @@ pub(super) struct Backup {
     pub(super) valid_until: Millis,
     /// The owners of the bucket whose segments are restored.
     pub(super) history: History,
-    /// The generation of the bucket's newest claim, or 0. Each restore adds a claim.
-    pub(super) generation: Generation,
-    /// The number of claims after the first one of this incarnation. Each may be a restore of this backup.
-    pub(super) later_claims: u32,
+    /// The ceilings of schema ids, from all incarnations in the bucket.
+    pub(super) ceilings: BTreeSet<Ceiling>,
     /// The incarnations whose topics are restored, newest first.
     pub(super) lives: Vec<TopicId>,
     /// A sentence for each damaged object whose contents are lost.
@@ -89,18 +90,17 @@ impl Backup {
         }
         lives.push(id);
         let mut backup = Self { history, lives, damage, ..found };
-        backup.count_claims(&claims);
+        backup.read_ceilings(bucket).await?;
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)
     }
 
-    /// Sets `generation` and `later_claims`. An incarnation without an intact claim has no later ones.
-    pub(super) fn count_claims(&mut self, claims: &Claims) {
-        self.generation = claims.newest().unwrap_or(0);
-        let mut intact = claims.0.iter().filter_map(|(number, claim)| Some((*number, claim.as_ref()?)));
-        let first = intact.find(|(_, claim)| claim.identity.incarnation == self.incarnation);
-        self.later_claims = first.map_or(0, |(number, _)| self.generation - number);
+    async fn read_ceilings(&mut self, bucket: &Bucket) -> Result<(), String> {
+        let prefix = bucket.prefix();
+        let objects = bucket.list(&Ceiling::directory(prefix)).await.map_err(|error| error.to_string())?;
+        self.ceilings.extend(objects.iter().filter_map(|object| Ceiling::parse(prefix, &object.name)));
+        Ok(())
     }
 
     /// Returns the newest intact metadata. Adds to `damage` unless one of the two newest objects is intact.

@@ -1,4 +1,4 @@
-//! Stores changes that cannot wait for the next round: first commits, ACLs, users, and jumps of schema ids.
+//! Stores changes that cannot wait for the next round: first commits, ACLs and users.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -9,10 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 
 use super::{BackupParts, Memory, RETRY, Round, led};
-use crate::{
-    access::{admits_the_same, schema_ids::NotedIds},
-    health::Outcome,
-};
+use crate::{access::admits_the_same, health::Outcome};
 
 /// Shortest time between two early writes. Changes within it share the next one.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -29,8 +26,6 @@ pub(super) struct Urgent {
     has_topics: [bool; 3],
     /// The leader epoch of the metadata's writer. The previous writer may have missed a change.
     writer_epoch: Option<LeaderEpoch>,
-    /// A schema whose id is far above the stored ones waits for the backup.
-    schema_ids: NotedIds,
 }
 
 impl Urgent {
@@ -40,7 +35,6 @@ impl Urgent {
             security: Arc::clone(&image.security),
             has_topics: topics.map(|it| image.topic(it).is_some()),
             writer_epoch: image.partition(REMOTE_METADATA_TOPIC, 0).map(|first| first.leader_epoch),
-            schema_ids: NotedIds::of(image).steps(),
         }
     }
 
@@ -49,12 +43,11 @@ impl Urgent {
         !Arc::ptr_eq(&self.security, &now.security)
             || self.has_topics != now.has_topics
             || self.writer_epoch != now.writer_epoch
-            || self.schema_ids != now.schema_ids
     }
 
     /// True if `image` has a change that a client may wait for.
     fn is_awaited(&self, image: &Image) -> bool {
-        !admits_the_same(&self.security, &image.security) || self.schema_ids != NotedIds::of(image).steps()
+        !admits_the_same(&self.security, &image.security)
     }
 }
 
