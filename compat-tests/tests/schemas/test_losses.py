@@ -266,6 +266,17 @@ def test_gives_no_id_twice_when_the_bucket_is_newer_than_the_ids(new_broker, tmp
 
 
 @pytest.mark.long
+def test_stores_ceilings_again_when_the_bucket_loses_them(new_broker, tmp_path):
+    broker = start_with_one_backup(new_broker, tiering.properties(tmp_path / "store"))
+    import_far(broker, "", FAR)
+    ceiling = tmp_path / "store/ottla-schema-ids/in.-5500000"
+    ceiling.unlink()
+    until("the ceiling", ceiling.exists)
+    lose_and_restore(broker)
+    assert Ids().add(broker, "")[0] > FAR
+
+
+@pytest.mark.long
 def test_refuses_far_ids_when_only_other_brokers_have_the_bucket(new_cluster, tmp_path):
     cluster, ids = new_cluster("1+2", overrides=QUICK), Ids()
     with_store, without = cluster.brokers

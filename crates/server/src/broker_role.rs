@@ -240,7 +240,7 @@ impl BrokerRole {
         let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
-        services.extend(ceilings.and_then(IdCeilings::start));
+        services.extend(ceilings.and_then(|it| it.start(millis(config.remote.task_interval_ms))));
         Serving { role: self, listeners, services, neighbours, registry, _connections: connections }
     }
 

@@ -9,13 +9,14 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use ottla_bucket::Bucket;
 use ottla_config::{BrokerConfig, Overrides};
 use ottla_metadata::{Image, ImageCell};
 use ottla_service::Task;
 use ottla_tiered_manager::Tiering;
 use ottla_types::REMOTE_METADATA_TOPIC;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use self::ceiling::Ceiling;
@@ -34,7 +35,7 @@ pub struct IdCeilings {
     /// `None` if this broker has no bucket.
     tiering: Option<Arc<Tiering>>,
     image: Arc<ImageCell>,
-    /// The ceilings that this process has stored.
+    /// The ceilings that this process has stored, unless a listing has missed them since.
     stored: Mutex<BTreeSet<Ceiling>>,
 }
 
@@ -63,25 +64,32 @@ impl IdCeilings {
         Box::pin(async move { self.store(needed).await })
     }
 
-    /// Starts to store the ceilings of the present notes, which may be older than the bucket. Returns `None`
-    /// if this broker has no bucket.
-    pub fn start(self: Arc<Self>) -> Option<Task> {
-        self.tiering.is_some().then(|| Task::start("ceilings of schema ids", self.follow_notes()))
+    /// Starts to store the ceilings of the present notes, which may be older than the bucket. It looks for
+    /// lost ones after each `interval`. Returns `None` if this broker has no bucket.
+    pub fn start(self: Arc<Self>, interval: Duration) -> Option<Task> {
+        let tiering = self.tiering.clone()?;
+        Some(Task::start("ceilings of schema ids", self.follow_notes(tiering, interval)))
     }
 
-    async fn follow_notes(self: Arc<Self>) {
+    async fn follow_notes(self: Arc<Self>, tiering: Arc<Tiering>, interval: Duration) {
         let needed = |image: &Image| Ceiling::all_of(image.configs.broker_default());
         let mut images = self.image.watch();
         let mut pause = FIRST_PAUSE;
         loop {
-            let image = images.until(|image| !needed(image).is_subset(&self.stored.lock())).await;
-            let Err(why) = self.store(needed(&image)).await else {
+            let image = images.until(|image| !needed(image).is_empty()).await;
+            // The listing adds none, because another cluster may own the bucket.
+            if let Ok(listed) = list(tiering.bucket()).await {
+                self.stored.lock().retain(|ceiling| listed.contains(ceiling));
+            }
+            if let Err(why) = self.store(needed(&image)).await {
+                warn!("The bucket may lack the ceilings of schema ids, which a restore needs: {why}");
+                sleep(pause).await;
+                pause = (2 * pause).min(LONGEST_PAUSE);
+            } else {
                 pause = FIRST_PAUSE;
-                continue;
-            };
-            warn!("The bucket may lack the ceilings of schema ids, which a restore needs: {why}");
-            sleep(pause).await;
-            pause = (2 * pause).min(LONGEST_PAUSE);
+                let lacks_one = images.until(|image| !needed(image).is_subset(&self.stored.lock()));
+                let _ = timeout(interval, lacks_one).await;
+            }
         }
     }
 
@@ -97,16 +105,25 @@ impl IdCeilings {
         };
         tiering.want_catalog();
         tiering.owner().confirm_claim().await?;
-        let bucket = tiering.bucket();
-        for ceiling in &missing {
-            bucket
-                .put(&ceiling.name(bucket.prefix()), Bytes::new())
-                .await
-                .map_err(|error| error.to_string())?;
-        }
+        put(tiering.bucket(), &missing).await?;
         // A restore that has begun meanwhile may have missed them.
         tiering.owner().confirm_claim().await?;
         self.stored.lock().extend(missing);
         Ok(())
     }
+}
+
+/// Returns the ceilings in the bucket.
+pub(crate) async fn list(bucket: &Bucket) -> Result<BTreeSet<Ceiling>, String> {
+    let prefix = bucket.prefix();
+    let objects = bucket.list(&Ceiling::directory(prefix)).await.map_err(|error| error.to_string())?;
+    Ok(objects.iter().filter_map(|object| Ceiling::parse(prefix, &object.name)).collect())
+}
+
+/// Writes ceilings. The caller's cluster owns the bucket.
+pub(crate) async fn put(bucket: &Bucket, ceilings: &BTreeSet<Ceiling>) -> Result<(), String> {
+    for ceiling in ceilings {
+        bucket.put(&ceiling.name(bucket.prefix()), Bytes::new()).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }

@@ -33,8 +33,9 @@ impl Ceiling {
         let skipped = skipped(defaults);
         let common = Self::above(None, skipped);
         let own = defaults.iter().filter_map(|(key, note)| {
-            let context = key.strip_prefix(SchemaRegistryConfig::CONTEXT_NOTES);
-            let context = context.filter(|context| SchemaRegistryConfig::is_context(context))?;
+            let context = key
+                .strip_prefix(SchemaRegistryConfig::CONTEXT_NOTES)
+                .filter(|context| is_context(context))?;
             let highest = highest_id(note, skipped);
             (highest >= common.below).then(|| Self::above(Some(context.to_owned()), highest))
         });
@@ -61,8 +62,9 @@ impl Ceiling {
     pub(crate) fn parse(prefix: &str, name: &str) -> Option<Self> {
         let joined = name.strip_prefix(&Self::directory(prefix))?.replace('/', "");
         let (scope, below) = joined.rsplit_once('-')?;
-        let context = scope.strip_prefix("in").filter(|context| SchemaRegistryConfig::is_context(context));
-        let ceiling = Self { context: context.map(str::to_owned), below: below.parse::<u32>().ok()?.into() };
+        let context = scope.strip_prefix("in").filter(|context| is_context(context));
+        let first_id = i32::try_from(below.parse::<i64>().ok()?.checked_sub(STEP)?).ok()?.max(0);
+        let ceiling = Self::above(context.map(str::to_owned), first_id.into());
         (ceiling.name(prefix) == name).then_some(ceiling)
     }
 }
@@ -80,7 +82,7 @@ pub(crate) fn notes_after_restore(defaults: &Overrides, ceilings: &BTreeSet<Ceil
         };
         let key = format!("{}{context}", SchemaRegistryConfig::CONTEXT_NOTES);
         // With the skipped ids, this is half a million above the ceiling.
-        let highest = (below - STEP).clamp(0, i32::MAX.into());
+        let highest = below - STEP;
         if defaults.get(key.as_str()).is_none_or(|note| highest_id(note, earlier) < highest) {
             notes.insert(key.into(), format!("1,{earlier},{highest},0,0").into());
         }
@@ -102,6 +104,11 @@ fn highest_id(note: &str, skipped: i64) -> i64 {
     let number = |index| note.split(',').nth(index).and_then(|it| it.parse::<i32>().ok()).unwrap_or(0);
     let [earlier, highest] = [1, 2].map(|index| i64::from(number(index).max(0)));
     if earlier < skipped { (highest.max(earlier) + skipped - earlier).min(i32::MAX.into()) } else { highest }
+}
+
+/// True if the registry can give ids in this context. Such a text is safe in a name.
+fn is_context(text: &str) -> bool {
+    text.starts_with('.') && SchemaRegistryConfig::is_context(text)
 }
 
 #[cfg(test)]
@@ -134,15 +141,15 @@ mod tests {
 
     #[test]
     fn parses_its_name_when_the_context_is_odd_or_long() {
-        for context in ["", ".", "..", ".a-1", &".".repeat(189), &".".repeat(190), &".".repeat(255)] {
+        for context in [".", "..", ".a-1", &".".repeat(189), &".".repeat(190), &".".repeat(255)] {
             let ceiling = Ceiling::above(Some(context.to_owned()), i32::MAX.into());
             let name = ceiling.name("p/");
             assert!(name.split('/').all(|piece| piece.len() <= 200 && !["", ".", ".."].contains(&piece)));
             assert_eq!(Ceiling::parse("p/", &name), Some(ceiling));
         }
-        assert!(
-            parse(&["all", "all-05", "all--5", "any-5", "in.ä-5", "in./a-5", "all-99999999999"]).is_empty()
-        );
+        let wrong_numbers = ["all", "all-0", "all-0500000", "all--500000", "all-7", "all-2148000000"];
+        let wrong_scopes = ["any-500000", "inbox-500000", "in.ä-500000", "in./a-500000"];
+        assert!(parse(&wrong_numbers).is_empty() && parse(&wrong_scopes).is_empty());
     }
 
     #[test]

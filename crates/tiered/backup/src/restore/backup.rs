@@ -16,7 +16,7 @@ use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 
 use super::{show_time, topics};
 use crate::{
-    ceilings::ceiling::Ceiling,
+    ceilings::{self, ceiling::Ceiling},
     contents::{self, Settings, Starts},
 };
 
@@ -89,18 +89,11 @@ impl Backup {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
         lives.push(id);
-        let mut backup = Self { history, lives, damage, ..found };
-        backup.read_ceilings(bucket).await?;
+        let ceilings = ceilings::list(bucket).await?;
+        let mut backup = Self { history, ceilings, lives, damage, ..found };
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)
-    }
-
-    async fn read_ceilings(&mut self, bucket: &Bucket) -> Result<(), String> {
-        let prefix = bucket.prefix();
-        let objects = bucket.list(&Ceiling::directory(prefix)).await.map_err(|error| error.to_string())?;
-        self.ceilings.extend(objects.iter().filter_map(|object| Ceiling::parse(prefix, &object.name)));
-        Ok(())
     }
 
     /// Returns the newest intact metadata. Adds to `damage` unless one of the two newest objects is intact.

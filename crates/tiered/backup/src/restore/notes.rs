@@ -1,6 +1,5 @@
 //! The notes that a restore leaves in the new cluster's metadata. Nodes read them without the bucket.
 
-use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_codec::{
@@ -13,7 +12,10 @@ use ottla_tiered_manager::guards;
 use ottla_types::Millis;
 
 use super::{Plan, UnknownGroups};
-use crate::ceilings::ceiling::{Ceiling, notes_after_restore};
+use crate::ceilings::{
+    self,
+    ceiling::{Ceiling, notes_after_restore},
+};
 
 /// Maximum number of characters in a note. Further ones go to the next, because a record's text has 32 kB.
 const PIECE_CHARS: usize = 8000;
@@ -38,11 +40,7 @@ impl Plan {
         Box::pin(async move {
             let mut defaults = Overrides::clone(self.image().configs.broker_default());
             defaults.extend(self.schema_notes());
-            for ceiling in Ceiling::all_of(&defaults).difference(&self.backup.ceilings) {
-                let name = ceiling.name(bucket.prefix());
-                bucket.put(&name, Bytes::new()).await.map_err(|error| error.to_string())?;
-            }
-            Ok(())
+            ceilings::put(bucket, &(&Ceiling::all_of(&defaults) - &self.backup.ceilings)).await
         })
     }
 
