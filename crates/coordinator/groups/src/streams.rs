@@ -50,8 +50,8 @@ impl StreamsGroup {
     }
 
     pub(crate) fn on_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
-        if let Some((id, reason)) = self.overdue(timer) {
-            self.remove(turn, &[id], reason);
+        if let Some((ids, reason)) = self.overdue(turn, timer) {
+            self.remove(turn, &ids, reason);
         } else if *timer == ModernTimer::InitialDelay && self.own.configured.is_some() {
             self.assign(turn);
         }

@@ -33,9 +33,9 @@ impl Group {
 
     pub(crate) fn on_consumer_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
         if let Members::Consumer(group) = &self.members
-            && let Some((id, reason)) = group.overdue(timer)
+            && let Some((ids, reason)) = group.overdue(turn, timer)
         {
-            self.remove_consumers(turn, &[id], reason);
+            self.remove_consumers(turn, &ids, reason);
         }
     }
 

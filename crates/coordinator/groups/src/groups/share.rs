@@ -128,8 +128,8 @@ impl Group {
         self.on_share(turn, |group, turn| {
             if *timer == ModernTimer::HeldJoins {
                 group.answer_joins(turn, true);
-            } else if let Some((id, reason)) = group.overdue(timer) {
-                group.remove(turn, &[id], reason);
+            } else if let Some((ids, reason)) = group.overdue(turn, timer) {
+                group.remove(turn, &ids, reason);
             }
         });
     }

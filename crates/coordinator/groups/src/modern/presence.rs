@@ -115,6 +115,7 @@ impl<K: Rules> ModernGroup<K> {
         member: &MemberHeartbeat,
         owned: Option<&BTreeSet<K::Assignable>>,
     ) -> Result<(), ApiError> {
+        self.check_no_expulsion(turn)?;
         // Epoch 0 is accepted in every state (KAFKA-19233).
         if member.joins() {
             return self.make_room(turn, member, Admission::Heartbeat);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_types::{ApiError, ErrorCode};
+
 use super::{ModernGroup, ModernTimer, Rules};
 use crate::{Timer, turn::Turn};
 
@@ -81,25 +83,39 @@ impl<K: Rules> ModernGroup<K> {
 
     pub(crate) fn stop_timers(&self, turn: &mut Turn<'_, '_>) {
         self.ids().into_iter().for_each(|id| self.cancel_timers(turn, id));
-        for timer in [ModernTimer::InitialDelay, ModernTimer::HeldJoins, ModernTimer::StateJob] {
+        for timer in
+            [ModernTimer::Expulsion, ModernTimer::InitialDelay, ModernTimer::HeldJoins, ModernTimer::StateJob]
+        {
             turn.timers.cancel(&self.timer(timer));
         }
     }
 
-    /// Ends the sessions of members that contradict the target assignment, or whose partitions another member
-    /// has with a higher epoch, or whose process has another copy of their standby task. Only a damaged log
-    /// has such members. Their removal starts a new epoch.
+    /// Removes the inconsistent members of a loaded group at once. That starts a new epoch.
     pub(crate) fn expel_inconsistent(&self, turn: &mut Turn<'_, '_>) {
-        for (id, current) in &self.currents {
-            let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
-            let is_contested = |item| match K::is_exclusive(item) {
-                true => self.other_holders(id, item).any(outranks),
-                false => K::must_wait(self, id, item),
-            };
-            if current.assigned.keys().any(is_contested) || self.contradicts_target(id) {
-                turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(0));
-            }
+        if self.currents.keys().any(|id| self.is_inconsistent(id)) {
+            turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(0));
         }
+    }
+
+    /// Refuses a heartbeat while an expulsion waits for the log. A new assignment would hide the damage, and
+    /// the expelled member would use its partitions beside their next owner.
+    pub(super) fn check_no_expulsion(&self, turn: &Turn<'_, '_>) -> Result<(), ApiError> {
+        match turn.timers.get(&self.timer(ModernTimer::Expulsion)) {
+            Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()),
+            None => Ok(()),
+        }
+    }
+
+    /// True if a member contradicts the target assignment, or another member has one of its partitions with a
+    /// higher epoch, or its process has another copy of its standby task. Only a damaged log causes that.
+    fn is_inconsistent(&self, id: &Arc<str>) -> bool {
+        let Some(current) = self.currents.get(id) else { return false };
+        let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
+        let is_contested = |item| match K::is_exclusive(item) {
+            true => self.other_holders(id, item).any(outranks),
+            false => K::must_wait(self, id, item),
+        };
+        current.assigned.keys().any(is_contested) || self.contradicts_target(id)
     }
 
     /// True if the log lacks a target assignment that this member or another one has followed.
@@ -120,14 +136,30 @@ impl<K: Rules> ModernGroup<K> {
         (self.is_reconciled(&current) && current.assigned.keys().any(is_extra)) || target.iter().any(is_taken)
     }
 
-    /// Returns the member that must be removed because its timer has expired, and the reason.
-    pub(crate) fn overdue(&self, timer: &ModernTimer) -> Option<(Arc<str>, &'static str)> {
+    /// Returns the members that must be removed because a timer has expired, sorted, and the reason.
+    pub(crate) fn overdue(
+        &self,
+        turn: &mut Turn<'_, '_>,
+        timer: &ModernTimer,
+    ) -> Option<(Vec<Arc<str>>, &'static str)> {
         match timer {
-            ModernTimer::Session(id) => self.has_member(id).then(|| (id.clone(), "its session has expired")),
+            ModernTimer::Session(id) => {
+                self.has_member(id).then(|| (vec![id.clone()], "its session has expired"))
+            }
             ModernTimer::Rebalance(id) => {
                 let is_classic = K::classic_session_ms(self.profiles.get(id)?).is_some();
                 let is_late = is_classic || !self.current(id).revoking.is_empty();
-                is_late.then(|| (id.clone(), "it has not finished the rebalance in time"))
+                is_late.then(|| (vec![id.clone()], "it has not finished the rebalance in time"))
+            }
+            ModernTimer::Expulsion => {
+                let ids: Vec<_> =
+                    self.currents.keys().filter(|id| self.is_inconsistent(id)).cloned().collect();
+                if ids.is_empty() {
+                    return None;
+                }
+                // The log may refuse the removal.
+                turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(RETRY_MS.into()));
+                Some((ids, "its records in the log contradict others"))
             }
             ModernTimer::InitialDelay | ModernTimer::HeldJoins | ModernTimer::StateJob => None,
         }

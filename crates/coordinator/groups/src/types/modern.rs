@@ -242,6 +242,8 @@ pub enum ModernTimer {
     Session(Arc<str>),
     /// The time that this member has to give up partitions. A classic member has it to join or sync.
     Rebalance(Arc<str>),
+    /// The removal of the members that contradict a damaged log. The group refuses heartbeats until then.
+    Expulsion,
     /// The wait of a new Streams group for more members.
     InitialDelay,
     /// The wait of the members that join a share group for their partitions.
