@@ -22,7 +22,21 @@ fn next_schema(random: &mut Random) -> (Value, JsonSchema) {
 }
 
 fn oracle(document: &Value) -> Oracle {
+    let mut document = document.clone();
+    // Draft 7 ignores all keywords beside `$ref`, but boon applies those that are newer than draft 4.
+    if document.get("$schema").is_none() {
+        remove_beside_references(&mut document);
+    }
     Oracle::new(Oracle::QUICK, &document.to_string()).unwrap()
+}
+
+fn remove_beside_references(schema: &mut Value) {
+    match schema {
+        Value::Object(keywords) if keywords.contains_key("$ref") => keywords.retain(|key, _| key == "$ref"),
+        Value::Object(members) => members.values_mut().for_each(remove_beside_references),
+        Value::Array(items) => items.iter_mut().for_each(remove_beside_references),
+        _ => {}
+    }
 }
 
 /// Tries a few changes of a schema, in both directions. Returns the number of accepted changes that let the
@@ -95,6 +109,11 @@ fn config() -> ProptestConfig {
 #[test]
 fn random_changes_often_widen_a_schema() {
     assert!((0..40).map(judge_changes).sum::<usize>() >= 10);
+}
+
+#[test]
+fn oracle_ignores_const_beside_a_reference_in_draft_7() {
+    judge_changes(11_932_454_685_050_042_687);
 }
 
 proptest! {
