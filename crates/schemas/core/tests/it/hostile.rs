@@ -152,6 +152,7 @@ fn play(events: Vec<Event>) -> Node {
         };
         let (method, path) = route.split_once(' ').unwrap();
         let end = node.log.end;
+        let requested = node.requested;
         let response = match Request::new(method, path, &query, body) {
             Ok(request) if has_rights => node.serve(&request, &AllRights),
             Ok(request) => node.serve(&request, &|_: Operation, _: Resource<'_>| false),
@@ -162,13 +163,29 @@ fn play(events: Vec<Event>) -> Node {
             let error = json(&response.body);
             assert!(error["error_code"].to_string().starts_with(&response.status.to_string()), "{error}");
             assert!(error["message"].is_string() && response.status < 500, "{error}");
+            assert_eq!(node.requested, requested, "{route} has written: {response:?}");
         }
-        if response.status >= 300 || !has_rights {
-            assert_eq!(node.log.end, end, "{route} has written: {response:?}");
-        }
+        assert!(has_rights || node.log.end == end, "{route} has written without rights: {response:?}");
         assert!(has_rights || !response.body.contains(r#""schema":"#), "{route} shows {response:?}");
     }
     node
+}
+
+#[test]
+fn writes_only_a_mark_when_an_import_meets_an_unreadable_id() {
+    let request = |route: &str, body: &str| Event::Request {
+        route: route.into(),
+        query: String::new(),
+        body: body.into(),
+        has_rights: true,
+    };
+    let key = br#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#.to_vec();
+    let node = play(vec![
+        request("PUT /mode/b", r#"{"mode":"import"}"#),
+        Event::Record { key, value: Some(r#"{"id":1,"schema":"\ud800"}"#.into()) },
+        request("POST /subjects/b/versions", r#"{"schema":"\"int\"","id":1}"#),
+    ]);
+    assert_eq!((node.requested, node.log.end), (1, 3));
 }
 
 proptest! {

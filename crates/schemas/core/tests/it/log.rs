@@ -114,12 +114,14 @@ pub(crate) struct Node {
     pub(crate) notes: Notes,
     /// The appends with records so far.
     pub(crate) appends: Vec<Append>,
+    /// The number of records that requests have written, without the upkeep that came first.
+    pub(crate) requested: usize,
 }
 
 impl Node {
     pub(crate) fn new(settings: Settings) -> Self {
         let registry = Registry::new(settings, State::default());
-        Self { log: Log::default(), registry, notes: Notes::new(), appends: Vec::new() }
+        Self { log: Log::default(), registry, notes: Notes::new(), appends: Vec::new(), requested: 0 }
     }
 
     /// Appends a record of another registry.
@@ -155,6 +157,10 @@ impl Node {
                 Decision::Respond(response) => break response,
                 Decision::Append(append) => {
                     assert!(request.may_write());
+                    if self.registry.upkeep(&self.notes).is_none_or(|upkeep| upkeep.records != append.records)
+                    {
+                        self.requested += append.records.len();
+                    }
                     self.commit(append.clone());
                     if let Some(response) = append.response {
                         break response;
