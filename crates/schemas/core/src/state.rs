@@ -16,6 +16,8 @@ use crate::{
     version::Version,
 };
 
+/// The version of a mark. Others are no marks: compaction could change which of them is the last.
+const MARK_VERSION: i32 = 1;
 /// Estimated memory of a config, a mode or a context's record, besides its texts.
 const VALUE_BYTES: usize = 160;
 
@@ -107,7 +109,7 @@ impl State {
             }
             return false;
         }
-        if let (context, ID_MARK) = subject::split(&key.name) {
+        if let ((context, ID_MARK), MARK_VERSION) = (subject::split(&key.name), key.version) {
             self.versions.set_mark(context, 0);
         }
         self.versions.remove(&key.name, key.version)
@@ -122,10 +124,10 @@ impl State {
                 let (context, name) = subject::split(&key.name);
                 // The id is taken, even if the rest is unreadable.
                 self.versions.note_id(context, id);
-                if name == ID_MARK {
-                    self.versions.set_mark(context, id);
-                } else {
+                if name != ID_MARK {
                     self.versions.insert(Version::read(key, id, timestamp, members)?);
+                } else if key.version == MARK_VERSION {
+                    self.versions.set_mark(context, id);
                 }
             }
             Kind::Config | Kind::Mode | Kind::Context => {

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::State;
+use super::{MARK_VERSION, State};
 use crate::{
     Append, Notes, Record,
     append::first_batch,
@@ -53,5 +53,5 @@ impl State {
 /// Returns the mark of a context with this id.
 pub(super) fn mark_at(context: &str, id: i32) -> Record {
     let content = Content::new(AVRO, MARK_SCHEMA.into(), Vec::new(), Contract::default());
-    Version::new(&subject::join(context, ID_MARK), 1, id, Arc::new(content)).record(true)
+    Version::new(&subject::join(context, ID_MARK), MARK_VERSION, id, Arc::new(content)).record(true)
 }

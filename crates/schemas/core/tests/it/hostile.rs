@@ -188,6 +188,16 @@ fn writes_only_a_mark_when_an_import_meets_an_unreadable_id() {
     assert_eq!((node.requested, node.log.end), (1, 3));
 }
 
+#[test]
+fn keeps_the_mark_when_another_version_of_it_is_deleted() {
+    let key =
+        |version| format!(r#"{{"keytype":"SCHEMA","subject":"__ottla_ids","version":{version},"magic":1}}"#);
+    let mut node = Node::new(settings());
+    node.put(key(1), Some(r#"{"id":1,"schema":"\"int\"","deleted":true}"#));
+    node.put(key(2), None);
+    node.check_compaction(node.log.end, node.log.end);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(sized(64, 5000)))]
 
