@@ -48,6 +48,7 @@ impl ConsumerGroup {
         join: JoinGroup,
         subscription: &ClassicSubscription,
     ) -> Result<JoinAnswer, ApiError> {
+        self.check_no_expulsion(turn)?;
         let only_asks_for_id = join.only_asks_for_id();
         let is_new = join.member_id.is_empty();
         let is_static = join.group_instance_id.is_some();
@@ -132,6 +133,10 @@ impl ConsumerGroup {
             return error;
         }
         self.restart_session(turn, id);
+        // Classic clients do not expect that error in a heartbeat.
+        if self.check_no_expulsion(turn).is_err() {
+            return ErrorCode::NONE;
+        }
         // The group may have only classic members, if it must not be downgraded.
         self.follow_topics(turn, false);
         self.assign(turn);

@@ -79,6 +79,10 @@ impl Journal {
         match &mut group.members {
             members if is_restored => {
                 members.start_timers(turn);
+                // The downgrade has stopped the timer of an expulsion, too.
+                if let Members::Consumer(restored) = members {
+                    restored.expel_inconsistent(turn);
+                }
                 group.schedule_expiry(turn);
             }
             Members::Consumer(group) if !is_slight => group.resume(turn, &ids),

@@ -97,9 +97,9 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Refuses a heartbeat while an expulsion waits for the log. A new assignment would hide the damage, and
+    /// Refuses a request while the timer of an expulsion runs. A new assignment would hide the damage, and
     /// the expelled member would use its partitions beside their next owner.
-    pub(super) fn check_no_expulsion(&self, turn: &Turn<'_, '_>) -> Result<(), ApiError> {
+    pub(crate) fn check_no_expulsion(&self, turn: &Turn<'_, '_>) -> Result<(), ApiError> {
         match turn.timers.get(&self.timer(ModernTimer::Expulsion)) {
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()),
             None => Ok(()),

@@ -242,7 +242,7 @@ pub enum ModernTimer {
     Session(Arc<str>),
     /// The time that this member has to give up partitions. A classic member has it to join or sync.
     Rebalance(Arc<str>),
-    /// The removal of the members that contradict a damaged log. The group refuses heartbeats until then.
+    /// The removal of the members that contradict a damaged log. The group assigns nothing while it runs.
     Expulsion,
     /// The wait of a new Streams group for more members.
     InitialDelay,
