@@ -51,6 +51,13 @@ def record(name: str, *fields: str) -> dict:
     return {"schema": json.dumps({"type": "record", "name": name, "fields": fields})}
 
 
+def stored(subject: str, version: int, schema_id: int, name: str) -> dict:
+    """Returns the record with which Confluent's registry stores a version."""
+    key = {"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1}
+    value = {"subject": subject, "version": version, "id": schema_id, **record(name), "deleted": False}
+    return {"key": json.dumps(key, separators=(",", ":")), "value": json.dumps(value)}
+
+
 def basic(user: str, password: str) -> dict[str, str]:
     """Returns the header of a login with a password."""
     return {"Authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}

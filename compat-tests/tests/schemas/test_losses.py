@@ -7,7 +7,7 @@ import pytest
 
 from harness import owners, restores, settings, tiering
 from harness.clients import rdkafka
-from harness.clients.registry import ADDRESS, TOPIC, Answer, Api, address, enable, record, switch_off, switch_on
+from harness.clients.registry import ADDRESS, TOPIC, Answer, Api, address, enable, record, stored, switch_off, switch_on
 from harness.disks.machines import QUICK
 from harness.nodes import view
 from harness.stores import s3
@@ -277,6 +277,39 @@ def test_stores_ceilings_again_when_the_bucket_loses_them(new_broker, tmp_path):
 
 
 @pytest.mark.long
+def test_has_no_id_left_when_a_restore_skips_the_last_ones(new_broker, tmp_path):
+    broker = start_with_one_backup(new_broker, tiering.properties(tmp_path / "store"))
+    import_far(broker, ":.team:", 2**31 - 1000)
+    lose_and_restore(broker)
+    refused = Api(broker).answered("POST", "/subjects/:.team:new/versions", record("New"))
+    assert refused.error == (422, 42205) and "has no id left" in refused.body["message"]
+    assert Ids().add(broker, "")[0] < FAR
+
+
+@pytest.mark.long
+def test_forgets_old_ids_when_the_manual_begins_anew(new_broker, tmp_path):
+    store = tmp_path / "store"
+    broker = new_broker(tiering.properties(store) | restores.BACKUPS | restores.with_metrics() | address()).start()
+    tiering.offloaded(broker, "input")
+    import_far(broker, "", FAR)
+    restores.until_compacted_backed_up(broker)
+
+    switch_off(broker)
+    admin = rdkafka.admin(broker.bootstrap)
+    admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
+    view.configure(broker, BROKER_RESOURCE, "", {"ottla.schema.ids.in.": None})
+    shutil.rmtree(store / "ottla-schema-ids")
+    restores.until_backed_up(broker)
+    switch_on(broker)
+    ids = Ids()
+    assert ids.add(broker, "") == [1]
+
+    lose_and_restore(broker)
+    assert ids.add(broker, "")[0] < FAR
+    assert f"I{FAR}" not in Api(broker).get("/subjects")
+
+
+@pytest.mark.long
 def test_refuses_far_ids_when_only_other_brokers_have_the_bucket(new_cluster, tmp_path):
     cluster, ids = new_cluster("1+2", overrides=QUICK), Ids()
     with_store, without = cluster.brokers
@@ -329,6 +362,29 @@ def test_refuses_only_first_and_far_ids_when_the_store_is_down(new_broker, proxy
     with proxy.faulty(Fault.REFUSE):
         assert min(ids.add(broker, "", ":.late:")) > 1_000_000
         assert ids.add(broker, team)[0] > FAR + 100_000
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("s3")
+def test_refuses_changes_until_a_takeover_has_its_ceilings(new_broker, proxy, unique):
+    store = tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster"))
+    broker = new_broker(store | restores.BACKUPS | restores.with_metrics()).start()
+    tiering.offloaded(broker, "input")
+    restores.until_backed_up(broker)
+    restart(broker, {INTERVAL: "-1"})
+    rdkafka.create_topic(broker.bootstrap, TOPIC, config=COMPACT)
+    rdkafka.produce(broker.bootstrap, TOPIC, [stored("taken", 1, FAR, "Taken")])
+
+    with proxy.faulty(Fault.REFUSE):
+        api = switch_on(broker)
+        assert api.name_of(FAR) == "Taken"
+        refused = api.call("PUT", "/config", {"compatibility": "FULL"})
+        assert refused.error == (503, 50003) and "is not backed up" in refused.body["message"]
+    api.ok("PUT", "/config", {"compatibility": "FULL"})
+
+    lose_and_restore(broker)
+    assert api.get("/subjects") == [], "the backup is older than the takeover"
+    assert Ids().add(broker, "")[0] > FAR
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ import pytest
 from harness import settings
 from harness.checks import metrics
 from harness.clients import rdkafka
-from harness.clients.registry import ADDRESS, TOPIC, Api, address, record, switch_off, switch_on
+from harness.clients.registry import ADDRESS, TOPIC, Api, address, record, stored, switch_off, switch_on
 from harness.nodes import view
 from harness.ports import free_port
 from harness.waiting import until
@@ -19,13 +19,6 @@ from harness.wire.connection import Connection
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no registry"), pytest.mark.xdist_group("schemas-topic")]
 
 TOPIC_RESOURCE = 2
-
-
-def stored(subject: str, version: int, schema_id: int, name: str) -> dict:
-    """Returns the record with which Confluent's registry stores a version."""
-    key = {"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1}
-    value = {"subject": subject, "version": version, "id": schema_id, **record(name), "deleted": False}
-    return {"key": json.dumps(key, separators=(",", ":")), "value": json.dumps(value)}
 
 
 def refusal(api: Api, subject: str = "refused") -> str | None:

@@ -77,7 +77,7 @@ impl IdCeilings {
         let mut pause = FIRST_PAUSE;
         loop {
             let image = images.until(|image| !needed(image).is_empty()).await;
-            // The listing adds none, because another cluster may own the bucket.
+            // A listed ceiling does not count as stored, because another cluster may own the bucket.
             if let Ok(listed) = list(tiering.bucket()).await {
                 self.stored.lock().retain(|ceiling| listed.contains(ceiling));
             }
