@@ -21,7 +21,9 @@ def built(kind: str, architecture: str, pattern: str) -> Path:
     if ready := os.environ.get("PACKAGES"):
         return next(Path(ready).glob(pattern))
     script = settings.CHECKOUT / "scripts/package" / kind
-    done = subprocess.run([str(script), "--arch", architecture], capture_output=True, text=True)
+    # The runner always names a binary. The script would pack that one, which is neither static nor a release build.
+    environment = {name: value for name, value in os.environ.items() if name != "OTTLA_BIN"}
+    done = subprocess.run([str(script), "--arch", architecture], capture_output=True, text=True, env=environment)
     assert done.returncode == 0, done.stderr[-2000:]
     return Path(done.stdout.strip())
 
