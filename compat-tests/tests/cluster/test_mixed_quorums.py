@@ -122,7 +122,11 @@ def test_late_broker_starts_with_a_snapshot(new_cluster, quorum, joiner):
 @pytest.mark.only("ottla", reason="the message of the refusal is Ottla's")
 def test_broker_of_an_older_release_is_refused(new_cluster):
     """Kafka 4.3 cannot read the metadata of a 4.4 cluster. It can join a cluster with release 4.3."""
-    cluster = new_cluster("1").start()
+    cluster = new_cluster("1")
+    # Kafka 4.3 also lacks level 2 of this feature, and the log names only the first obstacle in the broker's request.
+    options = [*cluster.nodes[1].format_options(), "--feature", "share.version=1"]
+    cluster.nodes[1].format_options = lambda: options
+    cluster.start()
     old = cluster.add(3, "broker", *KAFKA_OLD)
     old.begin()
     words = "does not support finalized version 33 of metadata.version"
