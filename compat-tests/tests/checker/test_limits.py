@@ -15,6 +15,8 @@ from harness.disks.disk import opened, persist
 from harness.waiting import until
 
 MIB = 1 << 20
+#: The flag of mmap(2) on x86 and ARM. Python has no name for it.
+MAP_LOCKED = 0x2000
 #: A test that has a disk and a limit, and waits for a write. It prints the device's process and the cgroup.
 DOOMED = """
 import pathlib, sys
@@ -47,11 +49,13 @@ def test_counts_only_what_reaches_the_device(new_broker, slow_disk, file_system)
     file = disk.place / "a.log"
     content = os.urandom(4 * MIB)
     file.write_bytes(content)
-    persist(file)
-    work = disk.take()
-    assert 4 * MIB <= work.written_bytes < 5 * MIB and work.writes >= 16 and work.flushes >= 1
-    assert file.read_bytes() == content
-    assert disk.take().read_bytes == 0
+    # A kernel with proactive reclaim may evict clean pages at any time, unless they are locked.
+    with opened(file) as descriptor, mmap.mmap(descriptor, 0, mmap.MAP_SHARED | MAP_LOCKED, mmap.PROT_READ):
+        persist(file)
+        work = disk.take()
+        assert 4 * MIB <= work.written_bytes < 5 * MIB and work.writes >= 16 and work.flushes >= 1
+        assert file.read_bytes() == content
+        assert disk.take().read_bytes == 0
     disk.forget()
     assert file.read_bytes() == content
     assert 4 * MIB <= disk.take().read_bytes < 5 * MIB

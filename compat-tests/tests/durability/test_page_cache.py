@@ -2,7 +2,7 @@
 
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,6 +26,8 @@ PASSES = "ottla_log_dir_scrub_passes_total"
 SMALL_SEGMENTS = {"segment.bytes": str(2 * MIB), "min.cleanable.dirty.ratio": "0.01"}
 #: A disk on which each megabyte delays a sync by much more than a busy machine does.
 NARROW = {"ms": 2, "mb_per_s": 10}
+#: The most runs of a scenario that needs the kernel to keep cached pages.
+ATTEMPTS = 5
 
 pytestmark = pytest.mark.root("mounts file systems on loop devices")
 
@@ -126,33 +128,52 @@ def producing(broker: Broker) -> Iterator[None]:
         producer.result()
 
 
+def assert_stays_cached(scenario: Callable[[], int], allowed: int = 0) -> None:
+    """Runs a scenario, which returns the bytes that it read from the disk, until one run reads at most `allowed`.
+
+    A kernel with proactive reclaim (DAMON, `memory.reclaim`) evicts some fresh pages although memory is free. That
+    spoils single runs. A broker that drops its pages spoils all runs."""
+    seen = []
+    for _ in range(ATTEMPTS):
+        seen.append(scenario())
+        if seen[-1] <= allowed:
+            return
+    pytest.fail(f"each run read over {allowed} bytes from the disk: {seen}")
+
+
 @pytest.mark.parametrize("size", [500_000, 64_000])
 def test_reads_nothing_from_disk_when_a_consumer_is_late(new_node, size):
-    broker, disk = new_node()
-    broker.start()
-    written = fill(broker, 4, 3 * MIB // size, size)
-    disk.sync()
-    disk.take()
-    assert read_all(broker, range(4)) == written
-    assert disk.take().read_bytes == 0
+    def scenario() -> int:
+        broker, disk = new_node()
+        broker.start()
+        written = fill(broker, 4, 3 * MIB // size, size)
+        disk.sync()
+        disk.take()
+        assert read_all(broker, range(4)) == written
+        return disk.take().read_bytes
+
+    assert_stays_cached(scenario)
 
 
 @pytest.mark.only("ottla", reason="Kafka leaves the write-back to the kernel")
 @pytest.mark.parametrize("partitions", [1, 16])
 def test_writes_soon_when_no_client_asks_for_a_sync(new_node, partitions):
-    broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})
-    broker.start()
-    disk.sync()
-    disk.take()
-    written = fill(broker, partitions, 32 // partitions, 500_000)
-    seen = []
-    # The kernel would begin after 30 seconds.
-    until("the write-back", lambda: seen.append(disk.take().written_bytes) or sum(seen) > written - 8 * MIB, 20)
-    # Further writes could make the file system read its own blocks.
-    disk.sync()
-    disk.take()
-    assert read_all(broker, range(partitions)) == written
-    assert disk.take().read_bytes == 0
+    def scenario() -> int:
+        broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})
+        broker.start()
+        disk.sync()
+        disk.take()
+        written = fill(broker, partitions, 32 // partitions, 500_000)
+        seen = []
+        # The kernel would begin after 30 seconds.
+        until("the write-back", lambda: seen.append(disk.take().written_bytes) or sum(seen) > written - 8 * MIB, 20)
+        # Further writes could make the file system read its own blocks.
+        disk.sync()
+        disk.take()
+        assert read_all(broker, range(partitions)) == written
+        return disk.take().read_bytes
+
+    assert_stays_cached(scenario)
 
 
 @pytest.mark.only("ottla", reason="Kafka verifies no records when it sends them")
@@ -171,20 +192,23 @@ def test_verifies_nothing_when_records_are_fresh(new_node):
 
 @pytest.mark.only("ottla", reason="Kafka has no scrub, and logs its compactions in other words")
 def test_keeps_recent_pages_when_scrub_and_cleaner_read(new_node):
-    scrub = {"ottla.log.scrub.bytes.per.second": str(100 * MIB), "ottla.log.scrub.interval.ms": "200"}
-    broker, disk = new_node(scrub | {"log.initial.task.delay.ms": "100"})
-    broker.start()
-    fill(broker, 1, 16, 500_000, SMALL_SEGMENTS)
-    passes = metric(broker, PASSES)
-    until("a whole pass", lambda: metric(broker, PASSES) >= passes + 2)
-    # After the restart, the cleaner is the only reader.
-    broker.terminate()
-    broker.properties |= NO_SCRUB
-    broker.write_config()
-    broker.start()
-    disk.take()
-    compact(broker)
-    assert disk.take().read_bytes < MIB
+    def scenario() -> int:
+        scrub = {"ottla.log.scrub.bytes.per.second": str(100 * MIB), "ottla.log.scrub.interval.ms": "200"}
+        broker, disk = new_node(scrub | {"log.initial.task.delay.ms": "100"})
+        broker.start()
+        fill(broker, 1, 16, 500_000, SMALL_SEGMENTS)
+        passes = metric(broker, PASSES)
+        until("a whole pass", lambda: metric(broker, PASSES) >= passes + 2)
+        # After the restart, the cleaner is the only reader.
+        broker.terminate()
+        broker.properties |= NO_SCRUB
+        broker.write_config()
+        broker.start()
+        disk.take()
+        compact(broker)
+        return disk.take().read_bytes
+
+    assert_stays_cached(scenario, allowed=MIB - 1)
 
 
 @pytest.mark.only("ottla", reason="Kafka has no memory budget")
