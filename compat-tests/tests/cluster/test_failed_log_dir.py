@@ -51,11 +51,12 @@ def test_failed_log_dir_takes_only_its_replicas_offline(new_cluster, tools):
     make_topic_at(cluster, TOPIC, {p: [2, 1, 3] if p % 2 else [2, 3, 1] for p in range(PARTITIONS)})
     node = cluster.nodes[2]
     first, second = str(node.data), str(second_dir(node))
+    # Kafka lists a partition before its log exists. An acknowledged write shows that it does.
+    write(cluster, 0)
     before = described(cluster, tools, 2)
     assert before.keys() == {first, second} and not before[first][0] and not before[second][0], before
     (_, stays), (_, goes) = before[first], before[second]
     assert stays and goes and stays | goes == set(range(PARTITIONS)), before
-    write(cluster, 0)
 
     gone = take_away(second_dir(node))
     write(cluster, ROUND)
