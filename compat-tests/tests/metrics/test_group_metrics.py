@@ -68,7 +68,9 @@ def test_counts_groups_by_protocol_and_state(monitored):
         }
         return found if found.get(("group_count", "streams")) == 2 else None
 
-    assert until("the numbers of groups", counts, patience=120) == {
+    until("the numbers of groups", counts, patience=120)
+    # Kafka's metrics are read one by one, so the first result can have some from before its count.
+    assert counts() == {
         ("group_count", "consumer"): 2,
         ("group_count", "streams"): 2,
         ("consumer_group_count", "Stable"): 1,
