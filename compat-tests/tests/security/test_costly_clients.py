@@ -8,7 +8,7 @@ import pytest
 
 from harness import settings
 from harness.checks.metrics import get, parse, sample
-from harness.costs import state, table
+from harness.costs import checked, state, table
 from harness.costs.attack import Attack, Attacker
 from harness.costs.measure import LOG, MEMORY, Cost, memory
 from harness.costs.run import LAST, run, served_by
@@ -33,6 +33,7 @@ EXPENSIVE = [
     (DENIED, "ListTransactions", r"2 × `\p{Any}`"),
     (ALLOWED, "Metadata", "usual"),
     (ALLOWED, "ListOffsets", "existing"),
+    (ALLOWED, "Produce", "records with one id"),
     (ALLOWED, "DescribeConfigs", "existing"),
 ]
 
@@ -73,12 +74,16 @@ def attack(directory, readers: list[tuple], non_readers: list[tuple], divisor: i
     """Produces until each reader has got `rounds` responses. Attackers are like EXPENSIVE, maybe with a size."""
     with StatefulBroker(directory) as broker, Connection(broker) as connection:
         known, apis, producer = state.fill(broker, divisor), served_by(broker), Producer(connection)
+        # The measured broker has these topics, too. Its worst Produce request may be for one of them.
+        checked.create(connection)
+        known.has_schemas = True
 
         def attackers(wanted: list[tuple], count: int, reads: bool) -> list[Attacker]:
             found = []
             for user, api, text, size in ((*each, SIZE)[:4] for each in wanted[:count]):
-                shape = next(one for one in shapes(api, apis[api][BROKER], known, size) if one.text.endswith(text))
-                found.append(Attacker(Client(user), shape.request, reads))
+                matching = [one for one in shapes(api, apis[api][BROKER], known, size) if one.text.endswith(text)]
+                assert matching, f"{api} has no request of at most {size} bytes whose description ends with {text!r}"
+                found.append(Attacker(Client(user), matching[0].request, reads))
             return list(itertools.islice(itertools.cycle(found), count))
 
         with Attack(broker, attackers(readers, READERS, True) + attackers(non_readers, NON_READERS, False)) as running:
