@@ -42,6 +42,7 @@ mod login;
 mod lookup;
 mod mechanism;
 mod memory;
+pub mod mirror;
 mod pattern;
 mod placeholders;
 pub mod properties;
@@ -114,6 +115,7 @@ pub use schema_validation::{FieldValidation, SchemaValidation, SubjectStrategy};
 pub use settings::{Layers, Origin, Overrides, Setting, Settings};
 pub use spelling::closest;
 pub use synonyms::{of_broker_key, of_topic_key};
+pub use tls::client_tls_config;
 pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};
 pub use unit::Unit;
 pub use validate::{

@@ -5,6 +5,7 @@
 
 use crate::{
     key::{Key, Range, Scope},
+    mirror,
     settings::Overrides,
     table,
     validate::{BrokerResource, misplaced},
@@ -15,7 +16,7 @@ use crate::{
 ///
 /// A number below the minimum counts as the minimum, which is nearer to its purpose than the default. The
 /// signs must match, because negative numbers mean "no limit".
-pub(crate) fn topic_value(key: &Key, text: &str) -> Option<Value> {
+pub fn topic_value(key: &Key, text: &str) -> Option<Value> {
     Value::parse(key, text).ok().or_else(|| {
         let Range::AtLeast(least) = key.range else { return None };
         let number: i64 = java_trim(text).parse().ok()?;
@@ -26,7 +27,7 @@ pub(crate) fn topic_value(key: &Key, text: &str) -> Option<Value> {
 /// Returns the values of a broker resource that have an effect. As in Kafka, the next layer replaces others.
 #[must_use]
 pub fn usable_by_broker(mut values: Overrides, resource: BrokerResource) -> Overrides {
-    values.retain(|name, text| broker_problem(name, text, resource).is_none());
+    values.retain(|name, text| !mirror::is_key(name) && broker_problem(name, text, resource).is_none());
     values
 }
 
@@ -41,6 +42,9 @@ pub fn broker_problem(name: &str, text: &str, resource: BrokerResource) -> Optio
 
 /// Returns the effect of a stored value of a topic, if this version would refuse the value.
 pub fn topic_problem(name: &str, text: &str) -> Option<String> {
+    if mirror::is_key(name) {
+        return None;
+    }
     let Some(key) = table::find(Scope::Topic, name) else {
         return Some(format!("it is ignored ({})", table::removed(name).unwrap_or("the key is unknown")));
     };

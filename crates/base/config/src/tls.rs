@@ -1,8 +1,38 @@
-//! TLS settings of a listener: `ssl.*`, also with the listener's prefix (`listener.name.internal.ssl.*`).
+//! TLS settings of a client or a listener: `ssl.*`, also with a prefix (`listener.name.internal.ssl.*`).
 
 use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 
-use crate::{SecurityProtocol, fields::FromValue, key::Scope, settings::Layers, table, value::Value};
+use crate::{
+    SecurityProtocol,
+    fields::FromValue,
+    key::Scope,
+    settings::Layers,
+    table,
+    value::{Value, java_trim},
+};
+
+/// Reads the TLS settings of a client. `get` returns its properties, also the empty ones.
+pub fn client_tls_config<'a>(get: &dyn Fn(&str) -> Option<&'a str>) -> TlsConfig {
+    let whole = |key: &str| get(key).map(|text| java_trim(text).to_owned());
+    let text = |key: &str| whole(key).filter(|text| !text.is_empty());
+    let list = |key: &str, default: &str| {
+        let items = get(key).unwrap_or(default).split(',').map(str::trim);
+        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    };
+    TlsConfig {
+        key_store: KeyStoreConfig::of_keys(whole),
+        key: text("ssl.keystore.key"),
+        key_password: text("ssl.key.password"),
+        trust_store: KeyStoreConfig::of_trust(whole),
+        revocation_lists: list(REVOCATION_LISTS, ""),
+        protocols: list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3"),
+        cipher_suites: list("ssl.cipher.suites", ""),
+        // An empty value turns the check off.
+        checks_host_names: get("ssl.endpoint.identification.algorithm")
+            .is_none_or(|name| !name.trim().is_empty()),
+        ..TlsConfig::default()
+    }
+}
 
 impl Layers {
     /// Reads the TLS settings of a listener. Values with its prefix override those without.

@@ -8,6 +8,7 @@ use ottla_records::{Codec, TimestampType, validate::TargetCompression};
 use crate::{
     fields::{FromValue, fields},
     key::{Key, Scope},
+    mirror::TopicMirror,
     remote,
     schema_validation::SchemaValidation,
     settings::{Layers, Overrides, default_of},
@@ -122,6 +123,8 @@ fields! {
         min_cleanable_dirty_ratio: f64 = "min.cleanable.dirty.ratio";
         min_compaction_lag_ms: i64 = "min.compaction.lag.ms";
         min_insync_replicas: usize = "min.insync.replicas";
+        /// `None` unless a mirror copies the topic, or has copied it.
+        mirror: Option<TopicMirror> = { TopicMirror::of(from.overrides) };
         preallocate: bool = "preallocate";
         /// -1 for no limit.
         retention_bytes: i64 = "retention.bytes";
@@ -143,6 +146,11 @@ fields! {
 }
 
 impl TopicConfig {
+    /// True if the next offsets of the topic belong to a mirror's source.
+    pub fn is_copy(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| mirror.state.is_copy())
+    }
+
     /// Resolves the configuration of a topic. See [`stored`] for values that do not fit their keys.
     pub fn resolve(overrides: &Overrides, layers: &Layers) -> Self {
         Self::read(&mut TopicValues { overrides, layers })

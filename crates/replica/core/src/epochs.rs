@@ -14,6 +14,11 @@ pub struct EpochEnd {
 impl EpochEnd {
     /// The answer for an unknown epoch.
     pub const UNKNOWN: Self = Self { epoch: -1, end_offset: -1 };
+
+    /// Returns this end of `epoch`, if a reader that wants `offset` after that epoch must truncate to it.
+    pub(crate) fn divergence(self, epoch: LeaderEpoch, offset: Offset) -> Option<Self> {
+        (self == Self::UNKNOWN || self.epoch < epoch || self.end_offset < offset).then_some(self)
+    }
 }
 
 /// The epochs of a log with their first offsets. Both ascend strictly.
@@ -107,8 +112,7 @@ impl LeaderEpochs {
     /// Checks the history of a reader that last saw `epoch` and wants `offset` next. Returns the point to
     /// which the reader must truncate if its log diverges (KIP-595).
     pub fn divergence(&self, epoch: LeaderEpoch, offset: Offset, log_end: Offset) -> Option<EpochEnd> {
-        let end = self.end_of(epoch, log_end);
-        (end == EpochEnd::UNKNOWN || end.epoch < epoch || end.end_offset < offset).then_some(end)
+        self.end_of(epoch, log_end).divergence(epoch, offset)
     }
 }
 

@@ -28,7 +28,9 @@ mod view;
 pub use acks::WaitingAcks;
 pub use epochs::{EpochEnd, LeaderEpochs};
 pub use holes::{HOLES_TAG, Holes};
-pub use machine::{Admitted, AppendRefusal, Doubt, Effects, Event, HeldLog, Partition, Role, Rules};
+pub use machine::{
+    Admitted, AppendRefusal, CopiedLog, Doubt, Effects, Event, HeldLog, Partition, Role, Rules,
+};
 pub use perform::ReplicaLog;
 pub use producers::{
     AbortedBatches, AbortedTransaction, BatchInfo, EarlyExpiry, Marker, Origin, PRODUCER_BYTES,

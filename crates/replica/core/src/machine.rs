@@ -7,6 +7,7 @@ use ottla_types::{
 pub use self::{
     held::{Doubt, HeldLog},
     messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
+    mirrored::CopiedLog,
 };
 use crate::{
     BatchInfo, FollowerFetch, Holes, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd,
@@ -17,6 +18,7 @@ mod comparison;
 mod held;
 mod holes;
 mod messages;
+mod mirrored;
 mod queries;
 mod remote;
 mod restart;
@@ -104,7 +106,7 @@ impl Partition {
     /// Decides whether a batch may be appended. Changes no state and ignores the batch's base offset.
     ///
     /// # Errors
-    /// [`AppendRefusal`] with one of Kafka's error codes 6, 19, 45, 47, 48, 52 and 59.
+    /// [`AppendRefusal`] with one of Kafka's error codes 6, 19, 44, 45, 47, 48, 52 and 59.
     pub fn admit(
         &self,
         batch: &BatchInfo,
@@ -112,6 +114,7 @@ impl Partition {
         all_acks: bool,
     ) -> Result<Admitted, AppendRefusal> {
         let leader = self.leader().ok_or(AppendRefusal::NotLeader)?;
+        self.check_writable()?;
         let in_sync = leader.isr.len();
         let required = self.required(leader);
         if all_acks && in_sync < required {
@@ -218,6 +221,7 @@ impl Partition {
             Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
             Event::RulesChanged(rules) => {
                 self.rules = rules;
+                self.drop_unused_epoch(out);
                 self.publish_if_advanced(now, out);
             }
             Event::Brokers(brokers) => {
@@ -305,7 +309,8 @@ impl Partition {
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
                 self.list_hole(leader_epoch, recovering, out);
-                if self.epochs.assign(leader_epoch, self.log_end) {
+                self.drop_unused_epoch(out);
+                if !self.leads_copy() && self.epochs.assign(leader_epoch, self.log_end) {
                     out.assign_epoch = Some((leader_epoch, self.log_end));
                 }
             }
@@ -325,6 +330,7 @@ impl Partition {
             self.begin_comparison(leader_epoch);
         }
         self.state = State::Follower { leader, leader_epoch };
+        self.drop_unused_epoch(out);
         if let Some(verifications) = self.verifications.get_mut() {
             verifications.clear();
         }
@@ -380,6 +386,9 @@ impl Partition {
     }
 
     fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
+        if let State::Leader(leader) = &mut self.state {
+            leader.has_truncated |= end < self.log_end;
+        }
         self.log_end = end;
         self.log_start = self.log_start.min(end);
         self.local_start = self.local_start.min(end);

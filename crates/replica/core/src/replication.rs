@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, directory::WITHDRAWN};
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
 use crate::Rules;
 
@@ -292,7 +292,11 @@ pub(crate) struct Leader {
     /// See [`LeaderTerm::withdrawn`].
     withdrawn: Box<[NodeId]>,
     /// First offset of this term. A follower must reach it before it can join the in-sync set.
-    term_start: Offset,
+    pub(crate) term_start: Offset,
+    /// True if all batches of this term come from another cluster, with the epochs of that cluster.
+    pub(crate) copies: bool,
+    /// True if the log was truncated in this term. Only the leader of a copy does that.
+    pub(crate) has_truncated: bool,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
     pending: Option<Box<IsrProposal>>,
     /// The log end from which [`LeaderTerm::awaits_sync`] holds. Later records are acknowledged as if the
@@ -333,6 +337,8 @@ impl Leader {
             remotes,
             withdrawn: term.withdrawn.into(),
             term_start,
+            copies: term.rules.mirror.is_some_and(MirrorState::is_copy),
+            has_truncated: false,
             pending: None,
             awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
             scrub: if term.awaits_scrub { Scrub::Awaited } else { Scrub::Needless },

@@ -21,10 +21,13 @@ pub struct View {
     pub leader: NodeId,
     /// Epoch of the leader; -1 before the first one.
     pub leader_epoch: LeaderEpoch,
-    /// First offset of the newest epoch in the log; 0 if there is none.
+    /// First offset of the newest epoch in the log; 0 if there is none. For the leader of a copy, the log
+    /// end at its election.
     pub epoch_start: Offset,
     /// True if this broker leads.
     pub is_leader: bool,
+    /// See [`Partition::leads_copy`].
+    pub leads_copy: bool,
     /// True if this broker is elected, but compares its log with the bucket before it leads.
     pub is_held: bool,
     /// True if the table of producers has aborted transactions. The store may have older ones.
@@ -68,8 +71,9 @@ impl View {
             log_end: partition.log_end(),
             leader,
             leader_epoch: partition.leader_epoch(),
-            epoch_start: partition.epochs().latest().map_or(0, |(_, start)| start),
+            epoch_start: partition.epoch_start(),
             is_leader: partition.leads().is_some(),
+            leads_copy: partition.leads_copy(),
             is_held: partition.held_in().is_some(),
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
@@ -82,9 +86,9 @@ impl View {
     /// True if this leader must append an empty batch, after a follower has found no batch from `from` on.
     ///
     /// Lost files or a truncation can leave a log that ends in a gap. No follower can then reach its end and
-    /// get in sync, so no write with acks=all may ever close the gap.
+    /// get in sync, so no write with acks=all may ever close the gap. In a copy, the source's next batch does.
     pub fn needs_empty_batch(&self, from: Offset) -> bool {
-        self.is_leader && from < self.log_end && self.epoch_start == self.log_end
+        self.is_leader && !self.leads_copy && from < self.log_end && self.epoch_start == self.log_end
     }
 
     /// True if a repair may get the batch at `from` from the files after a hole, or from kept segments.
@@ -162,6 +166,7 @@ mod tests {
         leader_epoch: 5,
         epoch_start: 12,
         is_leader: true,
+        leads_copy: false,
         is_held: false,
         has_aborted: false,
         has_loss: false,

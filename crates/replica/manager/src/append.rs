@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig};
+use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig, mirror::TopicMirror};
 use ottla_net::blocking::Computations;
 use ottla_records::{
     BatchHeader, ProduceRules, Validated, compression,
@@ -171,6 +171,7 @@ impl Owned {
         &self,
         batch: &BatchInfo,
         options: &AppendOptions<'_>,
+        settings: &TopicConfig,
         client: Option<&Creator<'_>>,
         now: Millis,
     ) -> Result<Admitted, ProduceRefusal> {
@@ -180,6 +181,10 @@ impl Owned {
             Ok(_) | Err(AppendRefusal::Producer(ProducerRefusal::Forgotten { .. })) => {
                 Err(ProduceRefusal::no_memory())
             }
+            Err(refusal @ AppendRefusal::Mirrored) => Err(ProduceRefusal {
+                message: settings.mirror.as_ref().map(TopicMirror::refusal),
+                ..ProduceRefusal::code(refusal.code())
+            }),
             Err(refusal) => Err(ProduceRefusal {
                 log_start: self.partition.log_start(),
                 epoch_if_no_appends: self.partition.epoch_if_no_appends(batch.producer_id),
@@ -248,7 +253,7 @@ impl Replica {
             if log_end.is_some_and(|end| end != owned.partition.log_end()) {
                 return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
-            let admitted = owned.admit(&facts, options, client, now);
+            let admitted = owned.admit(&facts, options, &settings, client, now);
             if let Some(refusal) = unless_stored
                 && !may_be_stored(&admitted)
             {

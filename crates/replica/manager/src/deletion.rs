@@ -37,7 +37,8 @@ impl Replica {
             let to = owned.partition.start_after_deletion(before);
             let settings = self.settings.load();
             let only_compacts = settings.cleanup_compact && !settings.cleanup_delete;
-            if only_compacts && to != Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) {
+            let is_refused = only_compacts || owned.partition.check_writable().is_err();
+            if is_refused && to != Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) {
                 return Err(ErrorCode::POLICY_VIOLATION);
             }
             let to = to?;

@@ -283,6 +283,8 @@ impl Hosting {
             topic_settings(&registry.config(), &topic.name, registry.image().topic_config(&topic.name));
         let traffic = hosted.as_ref().map(|topic| Arc::clone(&topic.traffic)).unwrap_or_default();
         self.create_many(topic, hosted.as_deref(), &settings);
+        // All leaders of a copy append the same batches, so their elections need no history.
+        let is_copy = settings.is_copy();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
             let held = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
@@ -300,7 +302,7 @@ impl Hosting {
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
                 let leader_epoch = assigned.leader_epoch;
-                if assigned.has_elected(registry.node, replica.view().leader_epoch) {
+                if !is_copy && assigned.has_elected(registry.node, replica.view().leader_epoch) {
                     replica.on(Event::PrepareToLead { leader_epoch });
                     self.elected.push((Arc::clone(replica), Arc::clone(assigned), Arc::clone(&settings)));
                 } else {
@@ -321,6 +323,7 @@ impl Hosting {
 
     fn rules(&self, settings: &TopicConfig) -> Rules {
         Rules {
+            mirror: settings.mirror.as_ref().map(|mirror| mirror.state),
             min_insync_replicas: settings.min_insync_replicas,
             replica_lag_time_max_ms: self.parts.registry.config().replica_lag_time_max_ms,
         }

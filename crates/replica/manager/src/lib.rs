@@ -14,6 +14,7 @@
 //! | `dirs`, `moves`, `assignments` | choose log dirs, move logs between them, report them to the controller |
 //! | `in_sync` | proposes in-sync sets to the controller |
 //! | `fetcher` | follows leaders |
+//! | `mirrored` | appends the batches that a mirror has copied from another cluster |
 //! | `leaderless` | reports logs without a leader to the controller |
 //! | `flusher` | syncs logs in the background |
 //! | `cleaner` | compacts logs |
@@ -51,6 +52,7 @@ mod kept;
 mod leaderless;
 mod load;
 mod manager;
+mod mirrored;
 mod moves;
 mod offsets;
 mod options;
@@ -87,6 +89,7 @@ pub use describe::{DescribedDir, DescribedLog, DirStatus};
 pub use fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
 pub use hang::DiskState;
 pub use manager::ReplicaManager;
+pub use mirrored::{CopyError, LogEnd};
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{

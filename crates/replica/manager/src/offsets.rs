@@ -106,12 +106,15 @@ impl Replica {
         // leader's (KIP-207).
         let unknown_end = view.high_watermark < view.epoch_start
             && matches!(isolation, Isolation::Uncommitted | Isolation::Committed);
+        // Consumers compare the epoch with those of later batches. No batch of a copy has the leader's.
+        let own_epoch = if view.leads_copy { -1 } else { view.leader_epoch };
         let position = |offset| {
             let epoch = LeaderEpochs::new(self.place().reader.epochs()).epoch_of(offset);
-            FoundOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(view.leader_epoch) }
+            FoundOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(own_epoch) }
         };
         let found = match query {
             OffsetQuery::Latest if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+            OffsetQuery::Latest if view.leads_copy => Some(position(end)),
             OffsetQuery::Latest => {
                 Some(FoundOffset { offset: end, timestamp: -1, leader_epoch: view.leader_epoch })
             }
@@ -133,7 +136,7 @@ impl Replica {
     }
 
     /// Returns the first offset that is not in remote storage. `None` if that is unknown, or without tiering.
-    fn copied_end(&self, view: &View) -> Option<Offset> {
+    pub(crate) fn copied_end(&self, view: &View) -> Option<Offset> {
         let known = self.tiering().and(self.remote())?.copied_end(self, &self.lineage_of(view));
         known.or((view.log_start == view.local_start).then_some(view.log_start))
     }

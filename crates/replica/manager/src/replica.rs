@@ -438,7 +438,7 @@ impl Replica {
     /// Returns the largest epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
     #[must_use]
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
-        self.peek(|owned| owned.partition.epochs().end_of(epoch, owned.partition.log_end()))
+        self.peek(|owned| owned.partition.end_of_epoch(epoch))
     }
 
     /// Returns this leader's epoch, and calls `read` with the log's epochs and their first offsets.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_records::BatchBuilder;
-use ottla_replica_core::{Origin, TransactionEnd, marker};
+use ottla_replica_core::{AppendRefusal, Origin, TransactionEnd, marker};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
 use crate::{AppendOptions, Replica, Ticket};
@@ -74,6 +74,11 @@ impl Replica {
         let batch = marker(BatchBuilder::new(0), (id, epoch), end, self.clock.wall().0);
         let origin = Origin::Marker { coordinator_epoch: end.coordinator_epoch, transaction_version };
         let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
-        Ok(appended.map_err(|refusal| refusal.code)?.ticket)
+        match appended {
+            Ok(appended) => Ok(appended.ticket),
+            // A copy has refused the transaction's batches. Its coordinator would repeat the marker forever.
+            Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => Ok(Ticket::DONE),
+            Err(refusal) => Err(refusal.code),
+        }
     }
 }

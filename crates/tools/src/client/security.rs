@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{
-    Jvm, KeyStoreConfig, REVOCATION_LISTS, SaslLogin, SecurityProtocol, TlsConfig, TokenSource, java_trim,
-};
+use ottla_config::{Jvm, SaslLogin, SecurityProtocol, TokenSource, client_tls_config, java_trim};
 use ottla_net::{
     Tls,
     peer::{Login, PeerSecurity},
@@ -36,7 +34,10 @@ impl Settings {
         let tls = match protocol {
             SecurityProtocol::Ssl | SecurityProtocol::SaslSsl => {
                 let unusable = |error: ottla_net::TlsError| Exception::kafka(error.problem());
-                Some(Tls::new("client", java.apply(self.tls()), false).map_err(unusable)?)
+                Some(
+                    Tls::new("client", java.apply(client_tls_config(&|key| self.get(key))), false)
+                        .map_err(unusable)?,
+                )
             }
             _ => None,
         };
@@ -58,28 +59,6 @@ impl Settings {
             provider.tls = java.apply(provider.tls.clone());
         }
         Ok(login)
-    }
-
-    fn tls(&self) -> TlsConfig {
-        let whole = |key: &str| self.get(key).map(|text| java_trim(text).to_owned());
-        let list = |key: &str, default: &str| {
-            let items = self.get(key).unwrap_or(default).split(',').map(str::trim);
-            items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
-        };
-        TlsConfig {
-            key_store: KeyStoreConfig::of_keys(whole),
-            key: self.text("ssl.keystore.key"),
-            key_password: self.text("ssl.key.password"),
-            trust_store: KeyStoreConfig::of_trust(whole),
-            revocation_lists: list(REVOCATION_LISTS, ""),
-            protocols: list("ssl.enabled.protocols", "TLSv1.2,TLSv1.3"),
-            cipher_suites: list("ssl.cipher.suites", ""),
-            // An empty value turns the check off.
-            checks_host_names: self
-                .get("ssl.endpoint.identification.algorithm")
-                .is_none_or(|name| !name.trim().is_empty()),
-            ..TlsConfig::default()
-        }
     }
 
     /// Returns a value, or `None` if it is empty.

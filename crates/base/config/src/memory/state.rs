@@ -47,6 +47,8 @@ pub enum Creator<'a> {
     },
     /// A share group, whose coordinator may be another broker.
     ShareGroup(&'a str),
+    /// A mirror, which copies the groups of another cluster.
+    Mirror(&'a str),
 }
 
 impl Creator<'_> {
@@ -59,7 +61,7 @@ impl Creator<'_> {
                 (principal, address.ip()).hash(&mut hasher);
                 id
             }
-            Self::ShareGroup(id) => id,
+            Self::ShareGroup(id) | Self::Mirror(id) => id,
         };
         short(name).bytes().filter(|byte| !byte.is_ascii_digit()).for_each(|byte| hasher.write_u8(byte));
         hasher.finish()
@@ -73,6 +75,7 @@ impl fmt::Display for Creator<'_> {
                 write!(f, "client {:?} of {:?} at {address}", short(id), short(principal))
             }
             Self::ShareGroup(id) => write!(f, "share group {:?}", short(id)),
+            Self::Mirror(name) => write!(f, "mirror {name}"),
         }
     }
 }

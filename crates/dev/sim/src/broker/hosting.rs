@@ -171,7 +171,7 @@ pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
     let default = image.configs.broker_default();
     let set = own.or_else(|| default.get(MIN_ISR));
     let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
-    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS }
+    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror: None }
 }
 
 /// Returns the [`rules`] of a topic, with the lag that this run allows.

@@ -147,7 +147,10 @@ impl Cleaning {
             let first = self.first_dirty;
             let note = |record: &RecordView<'_>| {
                 let key = record.key?;
-                (record.offset >= first).then(|| (hasher.hash(key), record.offset))
+                // A mirror does not check the records within the batches of its source.
+                (first..=header.last_offset())
+                    .contains(&record.offset)
+                    .then(|| (hasher.hash(key), record.offset))
             };
             let indexed = self.filter.choose(header, payload, self.facts.record_limit, note, |keys| {
                 map.prefetch(keys.iter().flatten().map(|(key, _)| *key));

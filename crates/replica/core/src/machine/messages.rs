@@ -1,6 +1,6 @@
 //! Inputs and outputs of a partition: events, effects and decisions.
 
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
 use crate::{
     Brokers, EpochEnd, FollowerFetch, Holes, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal,
@@ -14,11 +14,13 @@ pub struct Rules {
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_time_max_ms: i64,
+    /// The state of a mirrored topic. [`MirrorState::is_copy`] changes only with the leader epoch.
+    pub mirror: Option<MirrorState>,
 }
 
 impl Default for Rules {
     fn default() -> Self {
-        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000 }
+        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000, mirror: None }
     }
 }
 
@@ -203,6 +205,12 @@ pub enum AppendRefusal {
     /// Another broker leads the partition.
     #[error("this broker is not the leader of the partition")]
     NotLeader,
+    /// A mirror copies the partition from another cluster.
+    #[error("the partition is a read-only copy")]
+    Mirrored,
+    /// The partition's mirror stops. The same batch will soon be accepted.
+    #[error("the mirror of the partition is stopping")]
+    MirrorStopping,
     /// The request has acks=all, and fewer replicas are in sync than `min.insync.replicas`.
     #[error(
         "The size of the current ISR {in_sync} is insufficient to satisfy the min.isr requirement of {required}"
@@ -227,7 +235,8 @@ impl AppendRefusal {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            Self::NotEnoughReplicas { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
+            Self::Mirrored => ErrorCode::POLICY_VIOLATION,
+            Self::NotEnoughReplicas { .. } | Self::MirrorStopping => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
             Self::Producer(refusal) => refusal.code(),
         }

@@ -95,7 +95,7 @@ impl Partition {
 
     /// Returns the point to which a reader must truncate, if its log diverges from this one.
     pub fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
-        self.epochs.divergence(position.last_fetched_epoch, position.from, self.log_end)
+        self.end_of_epoch(position.last_fetched_epoch).divergence(position.last_fetched_epoch, position.from)
     }
 
     /// Returns the leader epochs of the log.

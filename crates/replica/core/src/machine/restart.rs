@@ -26,7 +26,7 @@ impl Partition {
     /// True if the high watermark may be far below the committed records, as after a restart or an election.
     pub fn has_stale_high_watermark(&self) -> bool {
         match self.role() {
-            Role::Leader(_) => self.epochs.latest().is_some_and(|(_, start)| self.high_watermark < start),
+            Role::Leader(_) => self.high_watermark < self.epoch_start(),
             Role::Follower { leader, .. } => {
                 self.high_watermark < self.log_end && (!self.is_proven || leader == NO_LEADER)
             }

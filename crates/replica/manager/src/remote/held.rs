@@ -114,7 +114,8 @@ impl Held {
         let wall = self.replica.clock.wall();
         let markers =
             aborts(owned.partition.producers(), owned.partition.log_end(), self.leader_epoch, wall)?;
-        if markers.is_empty() {
+        // A copy gets the true markers from its source, or aborts at its switch.
+        if markers.is_empty() || self.replica.settings.load().is_copy() {
             return Some(());
         }
         let log = owned.log.as_mut()?;

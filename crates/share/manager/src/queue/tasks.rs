@@ -84,11 +84,13 @@ impl Queue {
         }
     }
 
-    /// Returns the history of the log. It locks the replica only once in each leader epoch.
+    /// Returns the history of the log. It locks the replica only once in each leader epoch, unless the
+    /// log is a mirror's copy. That one gains epochs of its source at any time.
     fn history(&self) -> Result<LogHistory, ErrorCode> {
         let known = lock(&self.state).as_ref().and_then(|state| state.history.clone());
         if let Some((epoch, history)) = known
             && epoch == self.replica.view().leader_epoch
+            && !self.replica.view().leads_copy
         {
             return Ok(history);
         }

@@ -1,0 +1,42 @@
+//! The state of a topic that a mirror copies from another cluster (KIP-1279, docs/adr/0079).
+
+/// The state of a mirrored topic. A switch passes through the states in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MirrorState {
+    /// Leaders copy batches from the source.
+    Mirroring,
+    /// Nothing is copied, and clients still cannot write.
+    Paused,
+    /// Leaders abort the transactions that the source has left open.
+    Stopping,
+    /// Clients can write.
+    Stopped,
+}
+
+impl MirrorState {
+    /// Returns the name in the metadata and in tools.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Mirroring => "MIRRORING",
+            Self::Paused => "PAUSED",
+            Self::Stopping => "STOPPING",
+            Self::Stopped => "STOPPED",
+        }
+    }
+
+    /// Reads a name. A state of a newer version counts as paused, because that changes no record.
+    pub fn named(name: &str) -> Self {
+        let others = [Self::Mirroring, Self::Stopping, Self::Stopped];
+        others.into_iter().find(|state| state.name() == name).unwrap_or(Self::Paused)
+    }
+
+    /// True if the next offset of each partition belongs to the source.
+    pub fn is_copy(self) -> bool {
+        self < Self::Stopping
+    }
+
+    /// True if clients cannot change the records.
+    pub fn is_read_only(self) -> bool {
+        self < Self::Stopped
+    }
+}

@@ -1,0 +1,141 @@
+//! The leader of a partition that a mirror copies from another cluster (docs/adr/0079).
+//!
+//! The batches keep the source's leader epochs. The leader's own epoch is higher, and is in no log.
+
+use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerEpoch, ProducerId};
+
+use super::{AppendRefusal, Effects, Partition};
+use crate::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd};
+
+/// The log of a leader, for a comparison with the source's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopiedLog {
+    /// First offset.
+    pub start: Offset,
+    /// Offset of the next record.
+    pub end: Offset,
+    /// The epochs of its batches.
+    pub epochs: LeaderEpochs,
+    /// True if a transaction has no marker yet.
+    pub has_open_transactions: bool,
+    /// True if the leader has truncated its log, and may append only in a new epoch.
+    pub needs_epoch: bool,
+}
+
+impl CopiedLog {
+    /// Returns the epoch of the last batch; -1 if there is none.
+    pub fn last_epoch(&self) -> LeaderEpoch {
+        self.epochs.latest().map_or(-1, |(epoch, _)| epoch)
+    }
+}
+
+impl Partition {
+    /// True if this replica leads, and all new batches come from another cluster.
+    pub fn leads_copy(&self) -> bool {
+        self.leader().is_some_and(|leader| leader.copies)
+    }
+
+    /// Checks that no mirror owns the partition.
+    ///
+    /// # Errors
+    /// [`AppendRefusal::Mirrored`], [`AppendRefusal::MirrorStopping`].
+    pub fn check_writable(&self) -> Result<(), AppendRefusal> {
+        match self.rules.mirror {
+            _ if self.leads_copy() => Err(AppendRefusal::Mirrored),
+            Some(MirrorState::Mirroring | MirrorState::Paused) => Err(AppendRefusal::Mirrored),
+            Some(MirrorState::Stopping) => Err(AppendRefusal::MirrorStopping),
+            Some(MirrorState::Stopped) | None => Ok(()),
+        }
+    }
+
+    /// Returns the state of the log for a mirror.
+    pub fn copied_log(&self) -> CopiedLog {
+        CopiedLog {
+            start: self.log_start,
+            end: self.log_end,
+            epochs: self.epochs.clone(),
+            has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
+            needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
+        }
+    }
+
+    /// True if a mirror may change the log that it has seen in `epoch`, with this `end`.
+    ///
+    /// Followers and readers rely on one offset having one batch within an epoch. So a truncation is the
+    /// last change of its epoch.
+    pub fn accepts_copy(&self, epoch: LeaderEpoch, end: Offset) -> bool {
+        let is_open = self.leader().is_some_and(|leader| leader.copies && !leader.has_truncated);
+        let is_wanted = self.rules.mirror == Some(MirrorState::Mirroring);
+        is_open && is_wanted && self.leader_epoch() == epoch && self.log_end == end
+    }
+
+    /// Records a batch that a mirror has appended. `epoch` is the batch's leader epoch. `time` has the
+    /// monotonic clock and the wall clock.
+    pub fn copied(
+        &mut self,
+        time: (Millis, Millis),
+        batch: &BatchInfo,
+        epoch: LeaderEpoch,
+        end: Option<TransactionEnd>,
+        out: &mut Effects,
+    ) {
+        debug_assert!(self.leads().is_some_and(|own| epoch <= own), "followers stop at a later epoch");
+        self.epochs.assign(epoch, batch.base_offset);
+        self.appended(time, batch, Origin::Replication, end, out);
+    }
+
+    /// Returns the next abort markers that must precede the first write of a client, for at most `most`
+    /// producers. `None` unless this replica leads a partition whose mirror stops.
+    ///
+    /// The markers end all open transactions. They also reset each producer below `old_ids`, because this
+    /// cluster has issued that id, too. A marker with another epoch removes the remembered batches.
+    pub fn stop_markers(&self, old_ids: ProducerId, most: usize) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
+        if self.leader().is_none() || self.check_writable() != Err(AppendRefusal::MirrorStopping) {
+            return None;
+        }
+        let markers = self.producers().iter().filter_map(|(id, known)| {
+            let epoch = match known.epoch() {
+                epoch if known.transaction_start().is_some() => epoch.max(0),
+                _ if !(0..old_ids).contains(&id) => return None,
+                0 if known.last_offset().is_some() => 1,
+                0 if known.coordinator_epoch() <= 0 => return None,
+                _ => 0,
+            };
+            Some((id, epoch))
+        });
+        Some(markers.take(most).collect())
+    }
+
+    /// Returns the log end at the last election. An earlier leader may have committed up to there.
+    pub(crate) fn epoch_start(&self) -> Offset {
+        match self.leader() {
+            Some(leader) if leader.copies => leader.term_start.min(self.log_end),
+            _ => self.epochs.latest().map_or(0, |(_, start)| start),
+        }
+    }
+
+    /// Returns the answer to OffsetForLeaderEpoch.
+    pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
+        let latest = self.epochs.latest().map(|(latest, _)| latest);
+        if self.leads_copy() && epoch > latest.unwrap_or(-1) {
+            // An earlier leader may have copied further, into a later epoch of the source.
+            return EpochEnd { epoch: latest.unwrap_or(epoch), end_offset: self.log_end };
+        }
+        self.epochs.end_of(epoch, self.log_end)
+    }
+
+    /// Removes the last epoch of a copy if it has no batch. It would hide lower epochs of the source.
+    pub(super) fn drop_unused_epoch(&self, out: &mut Effects) {
+        if !self.rules.mirror.is_some_and(MirrorState::is_copy) || self.hole().is_some() {
+            return;
+        }
+        // After retention has deleted all records, their last epoch looks the same.
+        let is_emptied = self.log_end > 0 && self.log_start == self.log_end;
+        if !is_emptied && self.epochs.latest().is_some_and(|(_, start)| start >= self.log_end) {
+            out.truncate_to = Some(self.log_end);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

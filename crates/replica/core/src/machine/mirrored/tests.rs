@@ -1,0 +1,96 @@
+//! The leader of a copy, from its election to the switch.
+
+use super::*;
+use crate::{Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View};
+
+const TIME: Millis = Millis(0);
+
+fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState) -> Effects {
+    let term = LeaderTerm {
+        leader_epoch,
+        partition_epoch: 0,
+        replicas: vec![1, 2],
+        isr: vec![1, 2],
+        newcomers: Vec::new(),
+        awaits_sync: false,
+        awaits_scrub: false,
+        withdrawn: Vec::new(),
+        recovering: false,
+        brokers: Brokers::default(),
+        rules: Rules { mirror: Some(state), ..Rules::default() },
+    };
+    let mut effects = Effects::default();
+    partition.on(TIME, Event::Lead(term), &mut effects);
+    effects
+}
+
+/// Returns a log with the offsets 0 to 9, of which 5 are committed.
+fn log(epochs: &[(LeaderEpoch, Offset)]) -> Partition {
+    Partition::new(1, Rules::default(), (0, 10), 5, LeaderEpochs::new(epochs.to_vec()), Default::default())
+}
+
+fn batch(partition: &Partition, (producer_id, epoch): (ProducerId, ProducerEpoch)) -> BatchInfo {
+    BatchInfo {
+        producer_id,
+        epoch,
+        first_sequence: 0,
+        last_sequence: 0,
+        base_offset: partition.log_end(),
+        last_offset: partition.log_end(),
+        max_timestamp: TIME,
+        transactional: false,
+        control: false,
+    }
+}
+
+#[test]
+fn keeps_its_epoch_out_of_the_log_when_it_copies() {
+    let mut partition = log(&[(3, 0)]);
+    assert_eq!(lead(&mut partition, 100, MirrorState::Mirroring).assign_epoch, None);
+    assert_eq!(partition.end_of_epoch(4), EpochEnd { epoch: 3, end_offset: 10 });
+    assert!(partition.has_stale_high_watermark() && !View::of(&partition).needs_empty_batch(9));
+    assert_eq!(lead(&mut partition, 200, MirrorState::Stopping).assign_epoch, Some((200, 10)));
+    assert_eq!(lead(&mut log(&[(3, 0), (7, 10)]), 100, MirrorState::Mirroring).truncate_to, Some(10));
+}
+
+#[test]
+fn copies_only_in_a_new_epoch_when_it_has_truncated() {
+    let mut partition = log(&[(3, 0)]);
+    lead(&mut partition, 100, MirrorState::Mirroring);
+    assert_eq!(
+        [(100, 10), (99, 10), (100, 9)].map(|(epoch, end)| partition.accepts_copy(epoch, end)),
+        [true, false, false]
+    );
+    partition.on(TIME, Event::Truncated { end: 4, producers: Box::default() }, &mut Effects::default());
+    assert!(!partition.accepts_copy(100, 4) && partition.copied_log().needs_epoch);
+    lead(&mut partition, 200, MirrorState::Mirroring);
+    assert!(partition.accepts_copy(200, 4));
+}
+
+#[test]
+fn resets_only_ids_of_this_cluster_when_the_mirror_stops() {
+    let mut partition = log(&[(3, 0)]);
+    lead(&mut partition, 100, MirrorState::Mirroring);
+    for (producer, transactional) in
+        [((1, 0), false), ((2, 5), false), ((3, 0), true), ((50, 0), false), ((51, 2), true)]
+    {
+        let copied = BatchInfo { transactional, ..batch(&partition, producer) };
+        partition.copied((TIME, TIME), &copied, 3, None, &mut Effects::default());
+    }
+    let admit = |it: &Partition, id| it.admit(&batch(it, (id, 0)), Origin::Client, true);
+    assert_eq!((admit(&partition, 9), partition.stop_markers(50, 9)), (Err(AppendRefusal::Mirrored), None));
+    lead(&mut partition, 200, MirrorState::Stopping);
+    assert_eq!(admit(&partition, 9), Err(AppendRefusal::MirrorStopping));
+    let mut written = Vec::new();
+    while let Some(producer) = partition.stop_markers(50, 1).expect("it stops").pop() {
+        let marker = BatchInfo { control: true, ..batch(&partition, producer) };
+        let abort = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+        partition.copied((TIME, TIME), &marker, 200, Some(abort), &mut Effects::default());
+        written.push(producer);
+    }
+    assert_eq!(written, [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2)]);
+    lead(&mut partition, 200, MirrorState::Stopped);
+    let is_new = |id| matches!(admit(&partition, id).expect("accepted"), Admitted::Append { .. });
+    assert_eq!([1, 2, 3, 50].map(is_new), [true, true, true, false]);
+    assert_eq!(partition.stop_markers(50, 9), None);
+}
