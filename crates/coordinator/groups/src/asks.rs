@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use crate::{
-    Answer, ClassicCommand, Command, DeleteGroup, DescribeGroup, DescribedGroup, EndTransaction, Groups,
-    Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, ListGroups, ListedGroup, OffsetCommit,
-    OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer, OffsetFetch, OffsetFetchAnswer, OffsetsCommand,
-    Positions, SyncAnswer, SyncGroup, TxnOffsetCommit,
+    Answer, ClassicCommand, Command, CopyOffsets, DeleteGroup, DescribeGroup, DescribedGroup, EndTransaction,
+    Groups, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, ListGroups, ListedGroup, LowerOffsets,
+    OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer, OffsetFetch, OffsetFetchAnswer,
+    OffsetsCommand, Positions, SyncAnswer, SyncGroup, TxnOffsetCommit,
     consumer::{
         ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribeConsumerGroup, DescribedConsumerGroup,
     },
@@ -59,6 +59,8 @@ ottla_state_machine::asks! { Groups;
     OffsetFetch => Answer::OffsetFetch(OffsetFetchAnswer), |it| Command::Offsets(OffsetsCommand::Fetch(it));
     Positions => Answer::OffsetFetch(OffsetFetchAnswer), |it| Command::Offsets(OffsetsCommand::Positions(it));
     OffsetDelete => Answer::OffsetDelete(OffsetDeleteAnswer), |it| Command::Offsets(OffsetsCommand::Delete(it));
+    CopyOffsets => Answer::OffsetCommit(OffsetCommitAnswer), |it| Command::Offsets(OffsetsCommand::Copy(it));
+    LowerOffsets => Answer::Done(ErrorCode), |it| Command::Offsets(OffsetsCommand::Lower(it));
     ListGroups => Answer::List(Vec<ListedGroup>), |it| Command::List(it);
     DeleteGroup => Answer::Done(ErrorCode), |it| Command::Delete(it);
 }

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_state_machine::Marker;
-use ottla_types::{ApiError, ProducerEpoch, ProducerId, TopicId, TopicPartitionId};
+use ottla_types::{ApiError, ProducerEpoch, ProducerId, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
     GroupsConfig, MetadataChange, Protocol,
@@ -82,6 +82,10 @@ pub enum OffsetsCommand {
     Positions(Positions),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
+    /// Offsets from a mirror's source.
+    Copy(CopyOffsets),
+    /// The ends of a mirror's copies.
+    Lower(LowerOffsets),
 }
 
 /// Work that the driver does without the shard's lock. The driver submits the resulting command. A group
@@ -327,6 +331,25 @@ pub struct OffsetFetch {
 /// the offset -1, and may be named several times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Positions(pub Arc<str>);
+
+/// Stores the offsets that a group has in a mirror's source. An offset that this cluster's clients have
+/// committed stays, and its partition gets `GROUP_SUBSCRIBED_TO_TOPIC`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyOffsets {
+    /// The offsets. The fields about members are ignored.
+    pub commit: OffsetCommit,
+    /// Wall clock in milliseconds at which the topics became copies. Earlier commits are replaced.
+    pub since_ms: i64,
+}
+
+/// Moves the offsets of a group back to the ends of copied logs. Otherwise the group would skip new records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LowerOffsets {
+    /// The group.
+    pub group_id: Arc<str>,
+    /// The highest valid offset of each partition.
+    pub ends: Arc<BTreeMap<TopicPartition, i64>>,
+}
 
 /// The partitions of one topic to look up.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 mod classic;
 mod consumer;
 mod growth;
+mod mirrored;
 mod offsets;
 mod refusal;
 mod replay;

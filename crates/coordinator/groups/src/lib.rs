@@ -40,10 +40,10 @@ pub use answer::{
 pub use classic::Member;
 pub use cluster::{DeletedTopic, MetadataChange};
 pub use command::{
-    ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, DeleteGroup,
-    DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
-    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand, Positions, SyncGroup, Timer,
-    TxnOffsetCommit, Work,
+    ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, CopyOffsets,
+    DeleteGroup, DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
+    ListGroups, LowerOffsets, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand,
+    Positions, SyncGroup, Timer, TxnOffsetCommit, Work,
 };
 pub use config::{
     Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,

@@ -87,6 +87,10 @@ impl OffsetTable {
             .flat_map(|(topic, partitions)| partitions.iter().map(move |(p, value)| (topic, *p, value)))
     }
 
+    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+        self.topics.get(topic)?.get(&partition)
+    }
+
     pub(crate) fn is_unstable(&self, topic: &Arc<str>, partition: i32) -> bool {
         !self.unstable.is_empty() && self.unstable.contains_key(&(topic.clone(), partition))
     }
@@ -173,8 +177,7 @@ impl OffsetTable {
         if require_stable && self.is_unstable(topic, partition) {
             return FetchedPartition::nothing(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
-        let committed = self.topics.get(topic).and_then(|partitions| partitions.get(&partition));
-        match committed.filter(|committed| is_of_topic(committed.topic_id, id)) {
+        match self.get(topic, partition).filter(|committed| is_of_topic(committed.topic_id, id)) {
             Some(committed) => FetchedPartition {
                 partition,
                 offset: committed.offset,
@@ -252,6 +255,7 @@ fn commit_topic(
             metadata: partition.metadata.clone(),
             commit_timestamp_ms: turn.wall_ms(),
             expire_timestamp_ms,
+            is_copied: false,
             topic_id: topic.topic_id,
         };
         let group = group.clone();

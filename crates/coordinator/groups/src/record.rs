@@ -90,6 +90,8 @@ pub struct CommittedOffset {
     pub expire_timestamp_ms: Option<i64>,
     /// The topic's id; zero if the commit had the name.
     pub topic_id: TopicId,
+    /// True if a mirror has copied the offset from another cluster.
+    pub is_copied: bool,
 }
 
 /// The logged state of a group.

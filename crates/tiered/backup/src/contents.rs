@@ -74,6 +74,7 @@ pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
 fn is_lasting(config: &ConfigRecord) -> bool {
     let is_public = || {
         config.name.starts_with(SchemaRegistryConfig::ID_NOTES)
+            || ottla_config::mirror::is_public_key(&config.name)
             || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive())
     };
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())

@@ -36,6 +36,8 @@ fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, reten
         Base::Never => return None,
         Base::Unread(members) if members.is_subscribed_to(topic) => return None,
         Base::Unread(_) | Base::Commit => offset.commit_timestamp_ms,
+        // The members of a copied group are in another cluster.
+        Base::Emptied(Some(since)) if offset.is_copied => offset.commit_timestamp_ms.max(*since),
         Base::Emptied(since) => since.unwrap_or(offset.commit_timestamp_ms),
     };
     Some(offset.expire_timestamp_ms.unwrap_or_else(|| from.saturating_add(retention_ms)))

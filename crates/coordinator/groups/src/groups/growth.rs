@@ -39,6 +39,7 @@ impl Groups {
             }
             Command::Offsets(OffsetsCommand::Commit(commit)) => self.growth_of_commit(commit),
             Command::Offsets(OffsetsCommand::TxnCommit(txn)) => self.growth_of_commit(&txn.commit),
+            Command::Offsets(OffsetsCommand::Copy(copy)) => self.growth_of_commit(&copy.commit),
             _ => 0,
         }
     }

@@ -32,6 +32,8 @@ impl Groups {
                 )
             }
             OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
+            OffsetsCommand::Copy(copy) => self.copy_offsets(ctx, from, &copy),
+            OffsetsCommand::Lower(lower) => self.lower_offsets(ctx, from, &lower),
         }
     }
 

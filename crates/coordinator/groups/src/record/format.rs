@@ -31,6 +31,8 @@ const GROUP_VERSION: i16 = 3;
 const OFFSET_VERSION: i16 = 4;
 /// Version of an offset's value with an expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
+/// Tag of an empty field in the offsets that a mirror has copied. Kafka ignores it.
+const COPIED_TAG: i32 = 10_000;
 
 /// The key and the value of a record. A tombstone has no value.
 type Encoded = Result<(Bytes, Option<Bytes>), EncodeError>;
@@ -139,7 +141,10 @@ fn encode_offset(value: &CommittedOffset) -> Result<Bytes, EncodeError> {
     match value.expire_timestamp_ms {
         Some(at) => encode_versioned(EXPIRING_OFFSET_VERSION, &record.with_expire_timestamp(at)),
         None => {
-            let record = record.with_leader_epoch(value.leader_epoch).with_topic_id(value.topic_id.0);
+            let mut record = record.with_leader_epoch(value.leader_epoch).with_topic_id(value.topic_id.0);
+            if value.is_copied {
+                record.unknown_tagged_fields.insert(COPIED_TAG, Bytes::new());
+            }
             encode_versioned(OFFSET_VERSION, &record)
         }
     }
@@ -182,6 +187,7 @@ fn decode_offset(
         commit_timestamp_ms: value.commit_timestamp,
         expire_timestamp_ms: Some(value.expire_timestamp).filter(|at| *at != -1),
         topic_id: TopicId(value.topic_id),
+        is_copied: value.unknown_tagged_fields.contains_key(&COPIED_TAG),
     };
     Ok(Record::Offset { group, topic, partition, value })
 }

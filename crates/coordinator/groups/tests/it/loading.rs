@@ -21,6 +21,7 @@ fn keeps_one_change_with_the_effect_of_all() {
             metadata: "".into(),
             commit_timestamp_ms: 0,
             expire_timestamp_ms: None,
+            is_copied: false,
             topic_id: TopicId::ZERO,
         };
         groups.replay(Record::Offset { group: "g".into(), topic: topic.into(), partition: 0, value });

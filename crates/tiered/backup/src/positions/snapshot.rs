@@ -50,6 +50,8 @@ impl Group {
                 metadata: position.metadata.clone(),
                 commit_timestamp_ms: now.0,
                 expire_timestamp_ms: None,
+                // Otherwise a restored mirror would never replace the offset.
+                is_copied: ottla_config::mirror::is_copy(image.topic_config(&topic.name)),
                 topic_id: id.topic,
             };
             let topic = topic.name.clone();

@@ -9,6 +9,7 @@ use ottla_codec::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord},
 };
+use ottla_config::mirror;
 use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
 use ottla_records::{Batch, BatchBuilder};
 use ottla_replica_core::{Marker, RemoteHead, TransactionEnd};
@@ -172,6 +173,8 @@ impl Plan {
             let head =
                 self.chains.get(&partition.old).map(|chain| &chain.head).filter(|head| head.local_start > 0);
             let batches = match head {
+                // A copy gets the true markers from its source, or aborts at its switch.
+                Some(_) if mirror::is_copy(self.image().topic_config(&partition.topic.name)) => Vec::new(),
                 Some(head) => abort_markers(head, target.now),
                 None if &*partition.topic.name == REMOTE_METADATA_TOPIC => {
                     self.catalog_batches(partition, target.now)

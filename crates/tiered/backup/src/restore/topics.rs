@@ -16,6 +16,7 @@ use ottla_codec::{
     },
 };
 use ottla_config::kept::{self, Values};
+use ottla_config::mirror;
 use ottla_metadata::{Fact, Image, ResourceType};
 use ottla_tiered_core::description::Description;
 use ottla_tiered_manager::{descriptions, notices};
@@ -175,7 +176,12 @@ fn put_topic(image: &mut Image, topic: &Description) {
     for key in image.topic_config(&topic.name).clone().keys() {
         set_config(image, &topic.name, key, None);
     }
-    for (key, value) in &topic.own {
+    // Without its mirror, no command could make a copy writable.
+    let has_mirror = topic.own.get(mirror::NAME).is_some_and(|name| {
+        let prefix = format!("{}{name}.", mirror::PREFIX);
+        image.configs.broker_default().keys().any(|key| key.starts_with(&prefix))
+    });
+    for (key, value) in topic.own.iter().filter(|(key, _)| has_mirror || !mirror::is_key(key)) {
         set_config(image, &topic.name, key, Some(value));
     }
 }

@@ -211,6 +211,15 @@ impl Conversation {
                 }
                 None => self.commit(group, args)?.command(),
             },
+            "copy" => {
+                let since_ms = EPOCH_MS + number(args, "since", 0i64)?;
+                ottla_groups::CopyOffsets { commit: self.commit(group, args)?, since_ms }.command()
+            }
+            "lower" => {
+                let (topic, end) = parse_offset(required(args.next_pos(), "END")?)?;
+                let ends = [(ottla_types::TopicPartition::new(topic, end.partition), end.offset)];
+                ottla_groups::LowerOffsets { group_id: group, ends: Arc::new(ends.into()) }.command()
+            }
             "fetch" => self.fetch(group, args)?.command(),
             "describe" => DescribeGroup(group).command(),
             "delete" => DeleteGroup(group).command(),
@@ -326,6 +335,7 @@ impl Conversation {
             metadata: partition.metadata,
             commit_timestamp_ms: EPOCH_MS + self.now,
             expire_timestamp_ms: None,
+            is_copied: false,
             topic_id: TopicId::ZERO,
         };
         let record = Record::Offset { group: group.clone(), topic, partition: partition.partition, value };

@@ -1,0 +1,98 @@
+//! Offsets that a mirror copies from another cluster (docs/adr/0079).
+
+use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_types::{ErrorCode, TopicPartition};
+
+use super::{Decided, Groups};
+use crate::{
+    Answer, CommitPartition, CommitTopic, CommittedOffset, CopyOffsets, LowerOffsets, OffsetCommitAnswer,
+    Record,
+    group::{Group, Members},
+    offsets,
+    turn::Turn,
+};
+
+/// An unchanged offset is written again after this fraction of its retention, so that it does not expire.
+const RENEWALS_PER_RETENTION: i64 = 8;
+
+impl Groups {
+    pub(super) fn copy_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, copy: &CopyOffsets) -> Decided {
+        let answer =
+            |error, topics| Answer::OffsetCommit(OffsetCommitAnswer { error, topics, first_of: None });
+        let group = self.groups.get(&copy.commit.group_id);
+        if group.is_some_and(|group| matches!(group.members, Members::Share(_))) {
+            return Decision::answer(from, answer(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, Vec::new()));
+        }
+        if let Err(error) = offsets::check_size(&copy.commit) {
+            return Decision::answer(from, answer(error, Vec::new()));
+        }
+        let mut turn = self.shared.turn(ctx);
+        let mut errors = Vec::new();
+        for topic in &copy.commit.topics {
+            let results = topic.partitions.iter().map(|one| copy_one(&mut turn, group, copy, topic, one));
+            errors.push(results.collect());
+        }
+        if !turn.records.is_empty() {
+            turn.check_expiry_within(&copy.commit.group_id, turn.config.offsets_retention_ms);
+        }
+        turn.answer(from, answer(ErrorCode::NONE, errors));
+        turn.finish()
+    }
+
+    pub(super) fn lower_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, lower: &LowerOffsets) -> Decided {
+        let mut turn = self.shared.turn(ctx);
+        let offsets = self.groups.get(&lower.group_id).into_iter().flat_map(|group| group.offsets.iter());
+        for (topic, partition, old) in offsets {
+            let at = TopicPartition::new(topic.clone(), partition);
+            if let Some(&offset) = lower.ends.get(&at).filter(|end| **end < old.offset) {
+                let value = CommittedOffset { offset, leader_epoch: -1, ..old.clone() };
+                let group = lower.group_id.clone();
+                turn.records.push(Record::Offset { group, topic: at.topic, partition, value });
+            }
+        }
+        turn.answer(from, Answer::Done(ErrorCode::NONE));
+        turn.finish()
+    }
+}
+
+/// Adds the record for one partition, if it needs one.
+fn copy_one(
+    turn: &mut Turn<'_, '_>,
+    group: Option<&Group>,
+    copy: &CopyOffsets,
+    topic: &CommitTopic,
+    wanted: &CommitPartition,
+) -> ErrorCode {
+    let partition = wanted.partition;
+    let old = group.and_then(|group| group.offsets.get(&topic.name, partition));
+    let is_read_here = group.is_some_and(|Group { members, offsets, .. }| {
+        (!members.is_empty() && members.is_subscribed_to(&topic.name))
+            || offsets.is_unstable(&topic.name, partition)
+    });
+    if is_read_here || old.is_some_and(|old| !old.is_copied && old.commit_timestamp_ms >= copy.since_ms) {
+        return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
+    }
+    if wanted.metadata.encode_utf16().count() > turn.config.offset_metadata_max_bytes {
+        return ErrorCode::OFFSET_METADATA_TOO_LARGE;
+    }
+    let now = turn.wall_ms();
+    let value = CommittedOffset {
+        offset: wanted.offset,
+        leader_epoch: wanted.leader_epoch,
+        metadata: wanted.metadata.clone(),
+        commit_timestamp_ms: now,
+        expire_timestamp_ms: None,
+        topic_id: topic.topic_id,
+        is_copied: true,
+    };
+    let is_current = old.is_some_and(|old| {
+        let age_ms = now.saturating_sub(old.commit_timestamp_ms);
+        age_ms < turn.config.offsets_retention_ms / RENEWALS_PER_RETENTION
+            && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }
+    });
+    if !is_current {
+        let group = copy.commit.group_id.clone();
+        turn.records.push(Record::Offset { group, topic: topic.name.clone(), partition, value });
+    }
+    ErrorCode::NONE
+}
