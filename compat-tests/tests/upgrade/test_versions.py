@@ -83,6 +83,6 @@ def test_lists_private_apis_only_when_the_client_is_ottla(broker):
             apis = connection.ask("ApiVersions", 3, body)["ApiKeys"]
         return {api["ApiKey"]: (api["MinVersion"], api["MaxVersion"]) for api in apis if api["ApiKey"] >= 30000}
 
-    for port, keys in ((broker.port, (30001, 30002, 30003, 30004)), (broker.controller_port, (30000, 30002, 30003))):
+    for port, keys in ((broker.port, range(30001, 30007)), (broker.controller_port, (30000, 30002, 30003, 30006))):
         assert listed(port, "ottla") == dict.fromkeys(keys, (0, 0))
         assert listed(port, "other") == {}

@@ -208,6 +208,22 @@ impl Client {
         self.decode::<R>(name, response)
     }
 
+    /// Same as [`once`](Self::once), in one of these versions, and within the timeout of one request.
+    ///
+    /// # Errors
+    /// Those of `once`.
+    pub async fn once_in<R: Request<Response: ErrorCodes>>(
+        &self,
+        versions: RangeInclusive<i16>,
+        to: To<'_>,
+        request: impl FnOnce(i16) -> R + Send,
+    ) -> Result<(i16, R::Response), Error> {
+        let name = api::by_key(R::KEY).map_or("the request", |api| api.name);
+        let response =
+            self.exchange(versions, name, to, self.request_timeout, AnyRequest::new(request)).await?;
+        self.decode::<R>(name, response)
+    }
+
     pub(crate) fn decode<R: Request<Response: ErrorCodes>>(
         &self,
         name: &str,

@@ -82,6 +82,11 @@ impl Client {
         }
     }
 
+    /// Uses these addresses for later requests. Brokers before Kafka 2.8 tell them only in Metadata.
+    pub fn set_nodes(&self, nodes: Vec<Node>) {
+        *self.nodes.lock() = nodes;
+    }
+
     /// Asks the active controller for the state of the metadata quorum.
     ///
     /// # Errors

@@ -211,6 +211,7 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
             image: s.image.clone(),
         }),
         line(|s| update_features::UpdateFeatures::new(s.quorum.clone())),
+        line(|s| ottla_alter_mirror::OttlaAlterMirror::new(s.quorum.clone())),
         line(|s| unregister_broker::UnregisterBroker::new(s.quorum.clone())),
         line(|s| alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),

@@ -64,7 +64,9 @@ mod work;
 mod wrong_broker;
 
 pub use access::{Authorization, AuthorizerCell};
-pub use api::{ottla_report::Reporter, ottla_schemas::OttlaSchemas, produce::SchemaChecks};
+pub use api::{
+    ottla_mirror::MirrorQueries, ottla_report::Reporter, ottla_schemas::OttlaSchemas, produce::SchemaChecks,
+};
 pub use authentication::{Authenticator, passwords::AcceptedPassword};
 pub use client::ClientFacts;
 pub use context::{RequestContext, Session};

@@ -95,6 +95,8 @@ pub struct Services {
     pub confirm_backup: Option<ConfirmBackup>,
     /// Collects facts for the console.
     pub reporter: crate::Reporter,
+    /// Answers the queries about mirrors.
+    pub mirrors: crate::MirrorQueries,
     /// Tells this node's clock, and the peers that it cannot reach.
     pub network_watch: Arc<ottla_membership::network::NetworkWatch>,
 }
@@ -280,6 +282,8 @@ fn private_lines() -> Vec<Line<Services>> {
         }),
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
+        line(|s| ottla_mirror::OttlaMirror(s.mirrors.clone())),
+        line(|s| forwarded(s, ottla_alter_mirror::OttlaAlterMirror::new)),
         line(|s| ottla_schemas::OttlaSchemas {
             listener: s.config.listeners.to_brokers.as_str().into(),
             replicas: s.replicas.clone(),

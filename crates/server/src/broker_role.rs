@@ -20,6 +20,7 @@ use ottla_membership::{
 };
 use ottla_metadata::Endpoint;
 use ottla_metrics::Metrics;
+use ottla_mirror_manager::{MirrorParts, Mirrors};
 use ottla_net::{Bound, peer::PeerOptions};
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
 use ottla_router::{Controllers, Router, Services, table};
@@ -27,7 +28,7 @@ use ottla_schemas_manager::SchemaRegistry;
 use ottla_service::Task;
 use ottla_share_manager::Deliveries;
 use ottla_tiered_manager::{Tiering, TieringParts};
-use ottla_types::{Clock, millis};
+use ottla_types::{Clock, OFFSETS_TOPIC, millis};
 use tokio::net::TcpListener;
 
 use crate::{
@@ -163,6 +164,7 @@ impl BrokerRole {
         controllers.create_topic_for(&coordinators.all.state_store);
         let ceilings = IdCeilings::new(&config, self.tiering.clone(), image.clone()).map(Arc::new);
         let registry = schema_registry::start(node, &self.parts, controller, ceilings.clone(), registry_port);
+        let (mirrors, mirroring) = self.start_mirrors(node, controller, controllers.clone());
         let services = Services {
             node_id: config.node_id,
             cluster_id,
@@ -188,6 +190,7 @@ impl BrokerRole {
             telemetry: telemetry.clone(),
             check_files: listeners::check(&security, &applier.config()),
             loggers: logging::loggers(),
+            mirrors: Arc::new(move |query| mirrors.answer(query)),
             network_watch: node.network_watch.clone(),
             reporter: crate::console::reporter(&exporter, Some(controller.clone())),
         };
@@ -237,7 +240,7 @@ impl BrokerRole {
             quorum: controller.access().quorum.clone(),
             end_requests: listeners.request_ender(),
         });
-        let mut services = vec![heartbeats, standing, self.start_balancer(node, between)];
+        let mut services = vec![heartbeats, standing, mirroring, self.start_balancer(node, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
         services.extend(ceilings.and_then(|it| it.start(millis(config.remote.task_interval_ms))));
@@ -257,6 +260,31 @@ impl BrokerRole {
             counts: node.exporter.add_source(),
             clock: node.clock.clone(),
         })
+    }
+
+    /// Starts the copies of other clusters. They wait for the first mirror.
+    fn start_mirrors(
+        &self,
+        node: &NodeParts,
+        controller: &ActiveController,
+        controllers: Arc<Controllers>,
+    ) -> (Arc<Mirrors>, Task) {
+        let (mirrors, task) = Mirrors::start(MirrorParts {
+            cluster_id: node.cluster_id.clone(),
+            image: node.image.clone(),
+            replicas: self.parts.replicas.clone(),
+            groups: self.parts.coordinators.all.groups.clone(),
+            create_offsets_topic: Box::new(move || {
+                let controllers = controllers.clone();
+                Box::pin(async move { controllers.create_internal(OFFSETS_TOPIC).await })
+            }),
+            controller: controller.clone(),
+            peers: node.peers(),
+            clock: node.clock.clone(),
+            random,
+        });
+        node.exporter.show(mirrors.clone());
+        (mirrors, task)
     }
 
     /// Starts the backups of compacted topics, if tiered storage is on.

@@ -29,7 +29,7 @@ use args::{Args, Command, Ottla, Program};
 /// Exit code after an error or a refusal.
 const FAILED: u8 = 1;
 /// Exit code for an unhealthy cluster, and for a stop that is not safe.
-const UNHEALTHY: u8 = 3;
+pub(crate) const UNHEALTHY: u8 = 3;
 /// Exit code after Ctrl-C, as in shells.
 const INTERRUPTED: u8 = 130;
 
@@ -116,14 +116,14 @@ fn unknown(survey: &Survey, id: NodeId) -> anyhow::Error {
 }
 
 /// Returns the first few items of a list, and the number of the others.
-fn few(items: impl IntoIterator<Item = impl Display>) -> FirstFew {
+pub(crate) fn few(items: impl IntoIterator<Item = impl Display>) -> FirstFew {
     let mut list = FirstFew::default();
     items.into_iter().for_each(|item| list.push(item));
     list
 }
 
 /// Returns a number with its noun, such as `1 move` or `2 moves`.
-fn count(number: usize, noun: &str) -> String {
+pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 

@@ -32,6 +32,7 @@ mod java;
 mod kafka_acls;
 mod kafka_broker_api_versions;
 mod kafka_cluster;
+mod kafka_cluster_mirrors;
 mod kafka_configs;
 mod kafka_console_consumer;
 mod kafka_console_producer;
@@ -90,6 +91,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-acls", main: kafka_acls::main },
     Tool { name: "kafka-broker-api-versions", main: kafka_broker_api_versions::main },
     Tool { name: "kafka-cluster", main: kafka_cluster::main },
+    Tool { name: "kafka-cluster-mirrors", main: kafka_cluster_mirrors::main },
     Tool { name: "kafka-configs", main: kafka_configs::main },
     Tool { name: "kafka-console-consumer", main: kafka_console_consumer::main },
     Tool { name: "kafka-console-producer", main: kafka_console_producer::main },

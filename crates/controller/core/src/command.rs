@@ -14,9 +14,10 @@ use ottla_codec::messages::{
     DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest,
     ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
-    UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    ListPartitionReassignmentsResponse, OttlaAlterMirrorRequest, OttlaConsoleResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use ottla_security_core::{Principal, quotas::Requester};
 use ottla_state_machine::{Ask, Rules};
@@ -111,6 +112,8 @@ pub enum Command {
     AlterScramCredentials(AlterUserScramCredentialsRequest),
     /// Changes the quotas of users, clients and addresses (KIP-546).
     AlterClientQuotas(AlterClientQuotasRequest),
+    /// Changes a mirror of another cluster, or its topics (KIP-1279).
+    AlterMirror(OttlaAlterMirrorRequest),
     /// Carries out a command of a client whose quota limits the creation and deletion of partitions
     /// (KIP-599). The answer has the throttle time.
     Metered(Requester, Box<Self>),
@@ -180,6 +183,7 @@ pub enum Answer {
     DeleteAcls(DeleteAclsResponse),
     AlterScramCredentials(AlterUserScramCredentialsResponse),
     AlterClientQuotas(AlterClientQuotasResponse),
+    AlterMirror(OttlaConsoleResponse),
     CreateToken(CreateDelegationTokenResponse),
     RenewToken(RenewDelegationTokenResponse),
     ExpireToken(ExpireDelegationTokenResponse),
@@ -222,6 +226,7 @@ ottla_state_machine::asks! { Controller;
     ListPartitionReassignmentsRequest
         => Answer::ListPartitionReassignments(ListPartitionReassignmentsResponse),
         |it| Command::ListPartitionReassignments(it);
+    OttlaAlterMirrorRequest => Answer::AlterMirror(OttlaConsoleResponse), |it| Command::AlterMirror(it);
     UnregisterBrokerRequest => Answer::UnregisterBroker(UnregisterBrokerResponse),
         |it| Command::UnregisterBroker(it);
     UnregisterControllerRequest => Answer::UnregisterController(UnregisterControllerResponse),

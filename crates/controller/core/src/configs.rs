@@ -2,6 +2,7 @@
 //! groups and client metrics.
 
 mod client_metrics;
+mod copies;
 pub(crate) mod cordons;
 mod schema_ids;
 
@@ -22,7 +23,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    BrokerResource, ConfigType, Layers, Scope, stored, table, validate_broker_overrides,
+    BrokerResource, ConfigType, Layers, Scope, mirror, stored, table, validate_broker_overrides,
     validate_group_overrides, validate_topic_change,
 };
 use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
@@ -172,7 +173,20 @@ fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> R
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: after, written });
     }
-    set(state, scope, &resource, &changes, checks)
+    let facts = set(state, scope, &resource, &changes, checks)?;
+    copies::check(state, &resource, &changes).map(|()| facts)
+}
+
+/// Returns the records that set or remove keys of a topic.
+pub(crate) fn alter_topic(
+    state: &State,
+    topic: &str,
+    changes: &[(String, Option<String>)],
+) -> Result<Vec<Fact>, ApiError> {
+    let setting =
+        |(key, value): &(String, _)| Setting { name: wire(key), value: Option::clone(value), written: true };
+    let settings: Vec<Setting> = changes.iter().map(setting).collect();
+    set(state, Scope::Topic, &ConfigResource::topic(topic), &settings, &mut Checks::new(state))
 }
 
 /// Returns the records that replace a resource's configuration.
@@ -195,9 +209,12 @@ fn replace(
         changes.push(Setting { name: config.name.clone(), value: Some(value), written });
     }
     let names: HashSet<&str> = names.collect();
-    let gone = current.keys().filter(|name| !names.contains(&***name) && !schema_ids::is_note(name));
+    let gone = current
+        .keys()
+        .filter(|name| !names.contains(&***name) && !schema_ids::is_note(name) && !mirror::is_key(name));
     changes.extend(gone.map(|name| Setting { name: wire(name), value: None, written: true }));
-    set(state, scope, &resource, &changes, checks)
+    let facts = set(state, scope, &resource, &changes, checks)?;
+    copies::check(state, &resource, &changes).map(|()| facts)
 }
 
 /// A key and its new value; `None` removes the key.
@@ -219,6 +236,9 @@ fn set(
     let mut changed = ConfigValues::clone(state.image.configs.get(resource));
     let mut min_isr_changed = false;
     for setting in settings {
+        if mirror::is_key(&setting.name) {
+            return Err(invalid_config("Only kafka-cluster-mirrors changes the keys of mirrors."));
+        }
         if setting.value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_LENGTH) {
             return Err(invalid_config(format!(
                 "The configuration value cannot be added because it exceeds the maximum value size of \
@@ -467,7 +487,7 @@ fn check_values(
     }
 }
 
-fn record(resource: &ConfigResource, name: &StrBytes, value: Option<&str>) -> ConfigRecord {
+pub(crate) fn record(resource: &ConfigResource, name: &StrBytes, value: Option<&str>) -> ConfigRecord {
     ConfigRecord {
         resource_type: resource.kind.0,
         resource_name: wire(&resource.name),

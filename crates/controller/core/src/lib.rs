@@ -27,6 +27,7 @@
 //! | `releases` | levels of `metadata.version`, and what each level allows |
 //! | `scram`, `tokens` | credentials of users for SCRAM, delegation tokens |
 //! | `producer_ids` | blocks of producer ids |
+//! | `mirrors` | copies of other clusters |
 //! | `quotas` | quotas of clients |
 //! | `bootstrap` | first records of a new cluster |
 //! | `audit` | lines of the audit log about each decision |
@@ -44,6 +45,7 @@ mod elections;
 mod features;
 mod invariants;
 mod leadership;
+mod mirrors;
 mod no_op;
 mod partitions;
 mod placement;
@@ -321,6 +323,7 @@ impl DecisionBuilder<'_, '_> {
             Command::AlterClientQuotas(request) => {
                 Answer::AlterClientQuotas(self.alter_client_quotas(&request))
             }
+            Command::AlterMirror(request) => Answer::AlterMirror(self.alter_mirror(&request)),
             Command::Metered(client, command) => return self.carry_out_metered(client, *command),
             Command::Requested(_, command) => return self.carry_out(*command),
         })

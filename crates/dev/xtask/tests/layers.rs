@@ -26,13 +26,14 @@ const LAYERS: &[&[&str]] = &[
         "balancer-core",
         "diagnosis",
         "schemas-core",
+        "mirror-core",
     ],
     &["service"],
     &["storage", "raft", "net", "bucket"],
     &["replica-manager", "sasl-providers", "client", "http"],
     &["membership", "balancer-manager"],
     &["coordinator-manager", "tiered-manager", "gatherer", "schemas-manager"],
-    &["share-manager", "backup"],
+    &["share-manager", "backup", "mirror-manager"],
     &["router", "exporter", "tools", "console"],
     &["server"],
 ];
@@ -45,6 +46,10 @@ const BESIDE: &[(&str, &str)] = &[
     ("controller-core", "security-core"),
     // Plans and findings share the rule for the loss of a rack.
     ("diagnosis", "balancer-core"),
+    // The controller stores the state of mirrors.
+    ("controller-core", "mirror-core"),
+    // The filters of mirrors name the parts of ACLs.
+    ("mirror-core", "security-core"),
 ];
 
 /// Tools outside of the layers. They may use every crate, but no crate may use them.

@@ -1,9 +1,10 @@
-//! Ottla's own messages: those of raft, of the console and of the schema registry.
+//! Ottla's own messages: those of raft, of the console, of the schema registry and of mirrors.
 //!
 //! The API keys of these messages start at 30,000, and ApiVersions lists them only to Ottla's own software.
 //! Releases before 0.2.0 serve version 0 of the keys below [`OTTLA_NETWORK`] without listing them.
 
 pub(crate) mod console;
+pub(crate) mod mirror;
 pub(crate) mod network;
 pub(crate) mod schemas;
 pub(crate) mod undelete;
@@ -36,12 +37,14 @@ const OTTLA_SCHEMAS: i16 = 30_004;
 /// that changes the replication factor, or leaves fewer than `min.insync.replicas`. Kafka ignores it.
 pub const SAFE_CANCEL_TAG: i32 = 10_000;
 
-static APIS: [Api; 5] = [
+static APIS: [Api; 7] = [
     private(OTTLA_RAFT, "OttlaRaft", false, true),
     private(OTTLA_RAFT + 1, "OttlaActAs", true, false),
     private(OTTLA_RAFT + 2, "OttlaReport", true, true),
     private(OTTLA_NETWORK, "OttlaNetwork", true, true),
     private(OTTLA_SCHEMAS, "OttlaSchemas", true, false),
+    private(OTTLA_RAFT + 5, "OttlaMirror", true, false),
+    private(OTTLA_RAFT + 6, "OttlaAlterMirror", true, true),
 ];
 
 const fn private(key: i16, name: &'static str, broker: bool, controller: bool) -> Api {
@@ -74,9 +77,17 @@ static REQUEST: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root:
 static RESPONSE: MessageShape = MessageShape { min: 0, max: 0, flexible: 0, root: &RAFT_RESPONSE };
 
 pub(crate) fn request_shape(key: i16) -> Option<&'static MessageShape> {
-    [&REQUEST, &console::ACT_AS, &console::REPORT, &network::REQUEST, &schemas::REQUEST]
-        .get(APIS.iter().position(|api| api.key == key)?)
-        .copied()
+    [
+        &REQUEST,
+        &console::ACT_AS,
+        &console::REPORT,
+        &network::REQUEST,
+        &schemas::REQUEST,
+        &mirror::REQUEST,
+        &mirror::REQUEST,
+    ]
+    .get(APIS.iter().position(|api| api.key == key)?)
+    .copied()
 }
 
 pub(crate) fn response_shape(key: i16) -> Option<&'static MessageShape> {

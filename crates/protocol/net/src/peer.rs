@@ -74,6 +74,8 @@ pub struct PeerOptions {
     pub setup_timeout: Duration,
     /// That timeout doubles after every failure, up to this time. `None` means 10 s.
     pub setup_timeout_max: Option<Duration>,
+    /// Maximum time without any packet from the peer. After this time, the connection counts as lost.
+    pub network_timeout: Duration,
     /// Size of the socket's receive buffer in bytes. `None` lets the kernel adapt the size.
     pub receive_buffer: Option<usize>,
     /// Wait before the next attempt to connect.
@@ -107,6 +109,7 @@ impl Default for PeerOptions {
             request_timeout: Duration::from_secs(30),
             setup_timeout: Duration::from_secs(10),
             setup_timeout_max: None,
+            network_timeout: socket::NETWORK_TIMEOUT,
             receive_buffer: None,
             backoff: Backoff::from_millis(50, 1_000),
             max_response_bytes: 100 << 20,

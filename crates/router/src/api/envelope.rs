@@ -25,7 +25,7 @@ use tracing::{debug, error, warn};
 use crate::{Authorization, Handler, Reply, RequestContext, Table, erased::Encoded, quotas::Meter};
 
 /// APIs that brokers forward.
-pub(crate) const FORWARDED: [i16; 20] = [
+pub(crate) const FORWARDED: [i16; 21] = [
     api::CREATE_TOPICS,
     api::DELETE_TOPICS,
     api::CREATE_ACLS,
@@ -44,6 +44,7 @@ pub(crate) const FORWARDED: [i16; 20] = [
     api::DESCRIBE_QUORUM,
     api::UPDATE_FEATURES,
     api::UNREGISTER_BROKER,
+    <ottla_codec::messages::OttlaAlterMirrorRequest as ottla_codec::Request>::KEY,
     api::ADD_RAFT_VOTER,
     api::REMOVE_RAFT_VOTER,
 ];

@@ -67,6 +67,8 @@ pub(crate) mod offset_delete;
 pub(crate) mod offset_fetch;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod ottla_act_as;
+pub(crate) mod ottla_alter_mirror;
+pub(crate) mod ottla_mirror;
 pub(crate) mod ottla_network;
 pub(crate) mod ottla_raft;
 pub(crate) mod ottla_report;

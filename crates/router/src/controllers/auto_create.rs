@@ -38,7 +38,7 @@ impl Controllers {
     }
 
     /// Creates the topic of a kind of coordinator. A failure is logged.
-    pub(crate) async fn create_internal(&self, name: &str) {
+    pub async fn create_internal(&self, name: &str) {
         let created = timeout(CREATION_WAIT, self.active.create_topic(self.creatable(name))).await;
         // An election of the controller needs no warning.
         if let Ok(Err(Error::Code { code, message, .. })) = created

@@ -73,10 +73,13 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
     new_topic(TOPIC, 1, replicas, &configs)
 }
 
-/// Returns the reason why the topic could lose schemas, with the remedy.
+/// Returns the reason why the topic could lose schemas or is read-only, with the remedy.
 pub(crate) fn danger(image: &Image, config: &BrokerConfig) -> Option<String> {
     let topic = image.topic(TOPIC)?;
     let settings = config.topic(image.configs.topic(TOPIC));
+    if let Some(mirror) = settings.mirror.as_ref().filter(|mirror| mirror.state.is_read_only()) {
+        return Some(format!("The registry cannot write to {TOPIC}. {}", mirror.refusal()));
+    }
     let problem = if topic.partitions.len() != 1 {
         "has several partitions, so its records have no order. Copy them into a new topic with one partition"
     } else if settings.cleanup_delete || !settings.cleanup_compact {

@@ -6,7 +6,8 @@ use std::{
 };
 
 use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
-use ottla_config::SchemaRegistryConfig;
+use ottla_config::{SchemaRegistryConfig, mirror::TopicMirror};
+use ottla_metadata::Image;
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchBuilder;
 use ottla_schemas_core::Append;
@@ -133,7 +134,23 @@ impl Service {
 
     /// Protects the ids between the changes of users. Never returns.
     pub(crate) async fn keep_up(self: Arc<Self>) {
-        tokio::join!(self.claim_topic(), self.write_upkeep());
+        tokio::join!(self.claim_topic(), self.write_upkeep_unless_mirrored());
+    }
+
+    /// Begins the upkeep anew after the switch of a mirror, which has brought the ids of another registry.
+    async fn write_upkeep_unless_mirrored(&self) {
+        let is_read_only = |image: &Image| {
+            let mirror = TopicMirror::of(image.topic_config(SchemaRegistryConfig::TOPIC));
+            mirror.is_some_and(|mirror| mirror.state.is_read_only())
+        };
+        let mut images = self.parts.image.watch();
+        loop {
+            images.until(|image| !is_read_only(image)).await;
+            tokio::select! {
+                () = Box::pin(self.write_upkeep()) => return,
+                _ = images.until(is_read_only) => {}
+            }
+        }
     }
 
     /// Tells the topic's leader to refuse other producers. It may have no registry of its own.

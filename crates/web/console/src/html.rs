@@ -9,6 +9,7 @@ use std::ops::Range;
 
 pub(crate) use difference::difference;
 use maud::{DOCTYPE, Markup, html};
+use ottla_mirror_core::stored::Mirror;
 use ottla_security_core::Principal;
 pub(crate) use prefix::with_prefix;
 pub(crate) use text::*;
@@ -23,12 +24,13 @@ pub(crate) const ROWS: usize = 50;
 /// The content of a cell whose value is not known.
 pub(crate) const UNKNOWN: &str = "–";
 
-const SECTIONS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 8] = [
     ("/", "Overview"),
     ("/topics", "Topics"),
     ("/schemas", "Schemas"),
     ("/groups", "Groups"),
     ("/brokers", "Brokers"),
+    ("/mirrors", "Mirrors"),
     ("/transactions", "Transactions"),
     ("/access", "Access"),
 ];
@@ -52,7 +54,11 @@ impl Tone {
 pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup {
     let is_current = |path: &str| request.path == path || (path != "/" && request.path.starts_with(path));
     let name = request.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
-    let exists = |section: &&(&str, &str)| section.0 != "/schemas" || registry::exists(&request.shared.parts);
+    let exists = |section: &&(&str, &str)| match section.0 {
+        "/schemas" => registry::exists(&request.shared.parts),
+        "/mirrors" => !Mirror::all(&request.shared.parts.image.get()).is_empty(),
+        _ => true,
+    };
     let notice = request.shared.notices.lock().of(request);
     html! {
         (DOCTYPE)

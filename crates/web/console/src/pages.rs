@@ -12,6 +12,7 @@ pub(crate) mod group;
 pub(crate) mod group_changes;
 pub(crate) mod groups;
 pub(crate) mod login;
+pub(crate) mod mirrors;
 pub(crate) mod overview;
 pub(crate) mod quotas;
 pub(crate) mod record;

@@ -85,6 +85,7 @@ pages! {
     "/brokers/balance" => balance::start,
     "/brokers/unregister" => unregister::offer,
     "/brokers/stop-moves" => balance::stop,
+    "/mirrors" => mirrors::list,
     "/transactions" => transactions::list,
     "/transactions/abort" => transactions::abort,
     "/access" => acls::list,

@@ -85,6 +85,7 @@ impl Cause {
             Command::DeleteAcls(_) => Reason::Request("DeleteAcls"),
             Command::AlterScramCredentials(_) => Reason::Request("AlterUserScramCredentials"),
             Command::AlterClientQuotas(_) => Reason::Request("AlterClientQuotas"),
+            Command::AlterMirror(_) => Reason::Request("OttlaAlterMirror"),
             Command::CreateToken(..) => Reason::Request("CreateDelegationToken"),
             Command::RenewToken(..) => Reason::Request("RenewDelegationToken"),
             Command::ExpireToken(..) => Reason::Request("ExpireDelegationToken"),

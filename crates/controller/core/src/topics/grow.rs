@@ -8,6 +8,7 @@ use ottla_codec::{
     },
     text::wire,
 };
+use ottla_config::mirror::TopicMirror;
 use ottla_metadata::{Fact, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
@@ -33,7 +34,12 @@ impl DecisionBuilder<'_, '_> {
         }
         response.results.extend(duplicates.into_iter().map(|name| result(name, Some(&duplicate_name()))));
         for topic in topics {
-            let grown = self.grow(topic);
+            let grown = match TopicMirror::of(self.image().topic_config(&topic.name)) {
+                Some(mirror) if mirror.state.is_read_only() => {
+                    Err(ApiError::new(ErrorCode::POLICY_VIOLATION, mirror.refusal()))
+                }
+                _ => self.grow(topic),
+            };
             response.results.push(result(&topic.name, grown.as_ref().err()));
             if !request.validate_only {
                 self.facts.extend(grown.unwrap_or_default());
@@ -53,7 +59,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Returns the records of the new partitions. The request names the total count, not the number to add.
-    fn grow(&mut self, wanted: &CreatePartitionsTopic) -> Result<Vec<Fact>, ApiError> {
+    pub(crate) fn grow(&mut self, wanted: &CreatePartitionsTopic) -> Result<Vec<Fact>, ApiError> {
         let topic = self.image().topic(&wanted.name).cloned();
         let topic = topic.ok_or(ApiError::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
         let have = topic.partition_count();

@@ -10,7 +10,7 @@ use ottla_codec::{
         AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
         AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
         BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest,
-        IncrementalAlterConfigsRequest, create_topics_request::CreatableTopic,
+        IncrementalAlterConfigsRequest, OttlaAlterMirrorRequest, create_topics_request::CreatableTopic,
     },
 };
 use ottla_controller_core::Controller;
@@ -58,6 +58,7 @@ own_requests! {
     AllocateProducerIdsRequest: 0..=0, Partitions;
     CreateTopicsRequest: 2..=7, Topics;
     IncrementalAlterConfigsRequest: 0..=1, Topics;
+    OttlaAlterMirrorRequest: 0..=0, Topics;
 }
 
 impl ActiveController {

@@ -9,6 +9,7 @@ pub use crate::{
     private::{
         OttlaRaftEndpoint, OttlaRaftRequest, OttlaRaftResponse,
         console::{OttlaActAsRequest, OttlaConsoleResponse, OttlaReportRequest},
+        mirror::{OttlaAlterMirrorRequest, OttlaMirrorRequest},
         network::OttlaNetworkRequest,
         schemas::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction},
     },

@@ -98,7 +98,7 @@ impl Wire for OttlaReportRequest {
 wire::message!(OttlaReportRequest);
 wire::request!(OttlaReportRequest, 30_002, OttlaConsoleResponse, 0);
 
-/// The response to both requests, and to OttlaNetwork.
+/// The response to both requests, to OttlaNetwork, and to the requests about mirrors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OttlaConsoleResponse {
     /// 0, or the reason for a refusal.
@@ -142,7 +142,10 @@ mod tests {
     use super::*;
     use crate::{
         Encodable, Request, decode,
-        messages::{OttlaNetworkRequest, OttlaSchemasRequest, SchemasAction},
+        messages::{
+            OttlaAlterMirrorRequest, OttlaMirrorRequest, OttlaNetworkRequest, OttlaSchemasRequest,
+            SchemasAction,
+        },
     };
 
     fn round_trip<R: Request + PartialEq + Debug>(request: &R) {
@@ -165,6 +168,8 @@ mod tests {
         round_trip(&OttlaReportRequest { parts: -1, ..Default::default() });
         round_trip(&OttlaNetworkRequest { node_id: Some(0), clock_origin: Some(-7) });
         round_trip(&OttlaNetworkRequest::default());
+        round_trip(&OttlaMirrorRequest { json: "{}".into() });
+        round_trip(&OttlaAlterMirrorRequest { json: "{}".into() });
         let action = SchemasAction::Append;
         round_trip(&OttlaSchemasRequest { action, offset: 7, batch: "b".into(), ..Default::default() });
     }

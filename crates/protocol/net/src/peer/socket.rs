@@ -25,16 +25,19 @@ use crate::transport::unacknowledged_bytes;
 /// busy. After this time, the connection counts as lost.
 pub(super) const NETWORK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Prepares a socket for requests. The connection is lost after [`NETWORK_TIMEOUT`] without any packet from
+/// Prepares a socket for requests. The connection is lost after `network_timeout` without any packet from
 /// the peer. By default, TCP doubles the wait between its retries, and would notice a repaired network late.
 pub(super) fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Result<()> {
     stream.set_nodelay(true)?;
     if let Some(bytes) = options.receive_buffer {
         sockopt::set_socket_recv_buffer_size(stream, bytes)?;
     }
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(NETWORK_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
-    sockopt::set_tcp_keepidle(stream, NETWORK_TIMEOUT / 2)?;
-    sockopt::set_tcp_keepintvl(stream, NETWORK_TIMEOUT / 4)?;
+    sockopt::set_tcp_user_timeout(
+        stream,
+        u32::try_from(options.network_timeout.as_millis()).unwrap_or(u32::MAX),
+    )?;
+    sockopt::set_tcp_keepidle(stream, options.network_timeout / 2)?;
+    sockopt::set_tcp_keepintvl(stream, options.network_timeout / 4)?;
     sockopt::set_socket_keepalive(stream, true)?;
     Ok(())
 }

@@ -60,6 +60,12 @@ pub(crate) fn parse_command(
             };
             Command::BrokerLost { id, epoch: key(args, "epoch", epoch)?, since, evidence }
         }
+        "mirror" => {
+            // Scripts write JSON with single quotes.
+            let change = args.next_pos().ok_or("a change is missing")?.replace('\'', "\"");
+            let json = format!(r#"{{"mirror":"m","change":{change}}}"#).into();
+            Command::AlterMirror(OttlaAlterMirrorRequest { json })
+        }
         "balance" => Command::Balance,
         "elect" => elect(args)?,
         "reassign" => reassign(args)?,

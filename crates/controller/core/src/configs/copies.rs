@@ -1,0 +1,23 @@
+//! Guards the configs that a mirror copies from its source (ADR 0079).
+//!
+//! The mirror would undo a client's change. Until then, another retention or policy could delete records.
+
+use ottla_config::mirror::TopicMirror;
+use ottla_metadata::ConfigResource;
+use ottla_mirror_core::{stored::Mirror, topics::first_copied};
+use ottla_types::ApiError;
+
+use super::{Setting, invalid_config};
+use crate::State;
+
+/// Refuses a client's change of a config that follows the source.
+pub(super) fn check(state: &State, resource: &ConfigResource, changes: &[Setting]) -> Result<(), ApiError> {
+    let owner = TopicMirror::of(state.image.configs.get(resource)).filter(|it| it.state.is_copy());
+    let Some(TopicMirror { name, .. }) = owner else { return Ok(()) };
+    let mirror = Mirror::all(&state.image).remove(&*name).unwrap_or_default();
+    let keys: Vec<&str> = changes.iter().filter(|it| it.written).map(|it| it.name.as_str()).collect();
+    let Some(key) = first_copied(&mirror.values, &keys) else { return Ok(()) };
+    Err(invalid_config(format!(
+        "The mirror {name} copies {key}. Change it at the source, or add it to topic.properties.exclude."
+    )))
+}

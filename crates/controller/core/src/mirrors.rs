@@ -1,0 +1,215 @@
+//! Mirrors of other clusters: their settings and their ACLs (KIP-1279, docs/adr/0079).
+
+mod topics;
+
+use ottla_codec::{
+    messages::{
+        CreateAclsRequest, OttlaAlterMirrorRequest, OttlaConsoleResponse, create_acls_request::AclCreation,
+    },
+    persisted::metadata::{MetadataRecord, ProducerIdsRecord, RemoveAccessControlEntryRecord},
+    text::wire,
+};
+use ottla_config::mirror::PREFIX;
+use ottla_metadata::{ConfigResource, Fact};
+use ottla_mirror_core::{
+    Alteration, Change, Settings, Values,
+    acls::Acl,
+    from_json,
+    stored::{self, Mirror, MirroredTopic},
+};
+use ottla_types::{ApiError, ErrorCode, MirrorState};
+use uuid::Uuid;
+
+use crate::{DecisionBuilder, configs, quoted};
+
+/// Most mirrors of a cluster. A further one is refused.
+const MAX_MIRRORS: usize = 64;
+/// Maximum length in bytes of a mirror's name, and of its source's cluster id.
+const MAX_NAME: usize = 100;
+/// Least distance between the producer ids before and after the first mirror.
+const MIN_ID_JUMP: i64 = 1 << 40;
+/// Limit for the random part of that distance. The ids stay exact as numbers of JavaScript.
+const ID_JUMP_SPREAD: u128 = 1 << 52;
+
+type Outcome = Result<(), ApiError>;
+
+fn refusal(text: String) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, text)
+}
+
+/// Returns the outcome for a part of another command's response.
+fn outcome(code: i16, message: Option<&str>) -> Outcome {
+    if code == 0 {
+        Ok(())
+    } else {
+        Err(ApiError::new(ErrorCode(code), message.unwrap_or_default().to_owned()))
+    }
+}
+
+impl DecisionBuilder<'_, '_> {
+    /// Makes the whole change, or none of it.
+    pub(crate) fn alter_mirror(&mut self, request: &OttlaAlterMirrorRequest) -> OttlaConsoleResponse {
+        let altered = from_json(&request.json).map_err(refusal).and_then(|it| self.change_mirror(it));
+        let Err(error) = altered else { return OttlaConsoleResponse::default() };
+        self.facts.clear();
+        OttlaConsoleResponse {
+            error_code: error.code.0,
+            report: error.message.unwrap_or_default().into_owned().into(),
+        }
+    }
+
+    fn change_mirror(&mut self, Alteration { mirror: name, change }: Alteration) -> Outcome {
+        let Some(mirror) = Mirror::all(self.image()).remove(&name) else {
+            return match change {
+                Change::Create(values, cluster_id) => self.create_mirror(&name, &values, &cluster_id),
+                _ => Err(refusal(format!("there is no mirror {}. See --list", quoted(&name)))),
+            };
+        };
+        match change {
+            Change::Create(values, id)
+                if !mirror.is_stopped && values == mirror.values && id == mirror.cluster_id =>
+            {
+                Ok(())
+            }
+            Change::Create(..) => Err(refusal(format!("the mirror {name} exists. Use --alter or --start"))),
+            Change::Alter(values, id) if id == mirror.cluster_id => {
+                self.set_mirror_values(&name, &mirror.values, &values)
+            }
+            Change::Alter(..) => Err(refusal(format!(
+                "the mirror {name} copies cluster {}. Create another mirror for another cluster",
+                mirror.cluster_id
+            ))),
+            Change::Delete => self.delete_mirror(&name),
+            Change::Start(topics) => self.start_copies(&name, &topics),
+            Change::Pause(topics) => self.set_copy_states(&name, &topics, MirrorState::Paused),
+            Change::Resume(topics) => self.set_copy_states(&name, &topics, MirrorState::Mirroring),
+            Change::Stop(topics) => self.stop_copies(&name, &topics),
+            Change::Recover(consents) => self.store_consents(&name, &consents),
+            Change::Finish(topics) => self.finish_copies(&name, &topics),
+            _ if mirror.is_stopped => Err(refusal(format!("the mirror {name} has stopped"))),
+            Change::CopyTopic(topic) => self.copy_topic(&name, &topic),
+            Change::RaiseEpochs(partitions) => self.raise_copy_epochs(&name, &partitions),
+            Change::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
+            Change::RemoveAcls(ids) => {
+                self.remove_copied_acls(mirror.acl_tag, ids);
+                Ok(())
+            }
+        }
+    }
+
+    fn create_mirror(&mut self, name: &str, values: &Values, cluster_id: &str) -> Outcome {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+        if !(1..=MAX_NAME).contains(&name.len()) || !name.bytes().all(is_allowed) {
+            return Err(refusal(format!("a mirror's name has 1 to {MAX_NAME} letters, digits, - and _")));
+        }
+        if cluster_id.len() > MAX_NAME {
+            return Err(refusal(format!("the source's cluster id is longer than {MAX_NAME} bytes")));
+        }
+        if Mirror::all(self.image()).len() >= MAX_MIRRORS {
+            return Err(refusal(format!("a cluster has at most {MAX_MIRRORS} mirrors. Delete one")));
+        }
+        self.check_all_run_ottla()?;
+        self.set_mirror_values(name, &Values::new(), values)?;
+        let (acl_tag, _) = self.new_id().as_u64_pair();
+        self.set_mirror_key(name, stored::CLUSTER_ID, Some(cluster_id));
+        self.set_mirror_key(name, stored::ACL_TAG, Some(&acl_tag.to_string()));
+        self.separate_producer_ids();
+        Ok(())
+    }
+
+    fn check_all_run_ottla(&self) -> Outcome {
+        let Some(broker) = self.image().brokers.values().find(|broker| !broker.runs_ottla()) else {
+            return Ok(());
+        };
+        let id = broker.id;
+        Err(refusal(format!("broker {id} runs Kafka, which would write into the copies. Replace it first")))
+    }
+
+    /// Moves the next producer id far from those of any source. Otherwise the first batch of a new producer
+    /// could count as the duplicate of a copied one.
+    fn separate_producer_ids(&mut self) {
+        if stored::old_producer_ids(self.image()).is_some() {
+            return;
+        }
+        let old = self.image().next_producer_id;
+        let next_producer_id =
+            old.saturating_add(MIN_ID_JUMP + (self.ctx.random_u128() % ID_JUMP_SPREAD) as i64);
+        self.set_hidden(&ConfigResource::broker_default(), stored::OLD_PRODUCER_IDS, Some(&old.to_string()));
+        self.add(ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+            ..Default::default()
+        });
+    }
+
+    fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> Outcome {
+        Settings::parse(after).map_err(refusal)?;
+        for key in before.keys().filter(|key| !after.contains_key(*key)).chain(after.keys()) {
+            self.set_mirror_key(name, key, after.get(key).map(String::as_str));
+        }
+        Ok(())
+    }
+
+    fn delete_mirror(&mut self, name: &str) -> Outcome {
+        for MirroredTopic { topic, state, .. } in MirroredTopic::all(self.image(), name) {
+            if state.is_read_only() {
+                let topic = &topic.name;
+                return Err(refusal(format!("the topic {topic} is still a copy. Use --stop first")));
+            }
+            self.remove_hidden(&ConfigResource::topic(topic.name.clone()), &|key| key.starts_with(PREFIX));
+        }
+        let prefix = format!("{PREFIX}{name}.");
+        self.remove_hidden(&ConfigResource::broker_default(), &|key| key.starts_with(&prefix));
+        Ok(())
+    }
+
+    fn add_copied_acls(&mut self, tag: u64, acls: &[Acl]) -> Outcome {
+        let creations = acls.iter().map(|acl| {
+            AclCreation::default()
+                .with_resource_type(acl.resource_type)
+                .with_resource_name(wire(&acl.name))
+                .with_resource_pattern_type(acl.pattern_type)
+                .with_principal(wire(&acl.principal))
+                .with_host(wire(&acl.host))
+                .with_operation(acl.operation)
+                .with_permission_type(acl.permission)
+        });
+        let response = self.create_acls(&CreateAclsRequest::default().with_creations(creations.collect()));
+        for fact in &mut self.facts {
+            if let Fact::Record(MetadataRecord::AccessControlEntry(acl), _) = fact {
+                acl.id = Uuid::from_u64_pair(tag, acl.id.as_u64_pair().1);
+            }
+        }
+        response.results.iter().try_for_each(|it| outcome(it.error_code, it.error_message.as_deref()))
+    }
+
+    fn remove_copied_acls(&mut self, tag: u64, mut ids: Vec<u64>) {
+        // Kafka cannot replay a second removal of the same ACL.
+        ids.sort_unstable();
+        ids.dedup();
+        for id in ids.into_iter().map(|id| Uuid::from_u64_pair(tag, id)) {
+            if self.image().security.acls.contains_key(&id) {
+                self.add(RemoveAccessControlEntryRecord::default().with_id(id));
+            }
+        }
+    }
+
+    fn set_mirror_key(&mut self, name: &str, key: &str, value: Option<&str>) {
+        self.set_hidden(&ConfigResource::broker_default(), &format!("{PREFIX}{name}.{key}"), value);
+    }
+
+    /// Adds the record for a key, unless the metadata has that value.
+    fn set_hidden(&mut self, resource: &ConfigResource, key: &str, value: Option<&str>) {
+        if self.image().configs.get(resource).get(key).map(|it| &**it) != value {
+            self.add(configs::record(resource, &wire(key), value));
+        }
+    }
+
+    fn remove_hidden(&mut self, resource: &ConfigResource, is_removed: &dyn Fn(&str) -> bool) {
+        let state = self.state;
+        for key in state.image.configs.get(resource).keys().filter(|key| is_removed(key)) {
+            self.set_hidden(resource, key, None);
+        }
+    }
+}

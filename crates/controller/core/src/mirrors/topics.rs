@@ -1,0 +1,209 @@
+//! The topics of mirrors.
+//!
+//! A topic becomes a copy, and ends to be one, together with a new leader epoch of each partition. So no
+//! epoch has both copied and own batches.
+
+use std::collections::BTreeSet;
+
+use ottla_codec::{
+    messages::{
+        CreateTopicsRequest,
+        create_partitions_request::CreatePartitionsTopic,
+        create_topics_request::{CreatableTopic, CreatableTopicConfig},
+    },
+    persisted::metadata::MetadataRecord,
+    text::wire,
+};
+use ottla_config::mirror::{self, NAME, STATE, TopicMirror};
+use ottla_metadata::{ConfigResource, Fact, Partition, Topic, partition_record};
+use ottla_mirror_core::{
+    Consent, EPOCH_GAP, MAX_SOURCE_EPOCH, TopicCopy,
+    stored::{self, MirroredTopic},
+    to_json,
+};
+use ottla_types::{ApiError, LeaderEpoch, MirrorState, TopicId, is_protected_topic};
+
+use super::{Outcome, outcome, refusal};
+use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, quoted};
+
+/// Returns a leader epoch far above one of the source.
+fn above(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
+    let is_valid = (0..=MAX_SOURCE_EPOCH).contains(&source_epoch);
+    let error = || refusal(format!("the source's leader epoch {source_epoch} is out of range"));
+    is_valid.then(|| source_epoch + EPOCH_GAP).ok_or_else(error)
+}
+
+fn next_epoch(topic: &Topic) -> LeaderEpoch {
+    topic.partitions.iter().map(|it| it.leader_epoch).fold(0, i32::max).saturating_add(EPOCH_GAP)
+}
+
+impl DecisionBuilder<'_, '_> {
+    pub(super) fn copy_topic(&mut self, mirror: &str, wanted: &TopicCopy) -> Outcome {
+        let epoch = above(wanted.source_epoch)?;
+        let id: TopicId =
+            wanted.source_id.parse().map_err(|_| refusal("the topic id is malformed".to_owned()))?;
+        let known = MirroredTopic::find(self.image(), mirror, &wanted.name);
+        match (&known, wanted.replicas) {
+            (None, Some(replicas)) if !is_protected_topic(&wanted.name) => {
+                self.create_copy(mirror, wanted, replicas)?
+            }
+            (Some(copy), _) if copy.state == MirrorState::Mirroring && !copy.is_other(id) => {
+                self.update_copy(&copy.topic, wanted)?;
+            }
+            _ => return Err(refusal(format!("the mirror {mirror} does not copy {}", quoted(&wanted.name)))),
+        }
+        for fact in &mut self.facts {
+            if let Fact::Record(MetadataRecord::Partition(new), _) = fact {
+                new.leader_epoch = epoch;
+            }
+        }
+        if known.as_ref().is_none_or(|copy| copy.source_id.is_none()) {
+            self.set_topic_key(&wanted.name, stored::SOURCE_ID, &wanted.source_id);
+            known.inspect(|copy| self.raise_all_epochs(&copy.topic, epoch));
+        }
+        Ok(())
+    }
+
+    fn create_copy(&mut self, mirror: &str, wanted: &TopicCopy, replicas: i16) -> Outcome {
+        self.check_all_run_ottla()?;
+        let configs = wanted.configs.iter().map(|(key, value)| {
+            CreatableTopicConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire))
+        });
+        let topic = CreatableTopic::default()
+            .with_name(wire(&wanted.name).into())
+            .with_num_partitions(wanted.partitions)
+            .with_replication_factor(replicas)
+            .with_configs(configs.collect());
+        let response = self.create_topics(&CreateTopicsRequest::default().with_topics(vec![topic]));
+        response.topics.iter().try_for_each(|it| outcome(it.error_code, it.error_message.as_deref()))?;
+        self.mark_as_copy(mirror, &wanted.name);
+        Ok(())
+    }
+
+    fn update_copy(&mut self, topic: &Topic, wanted: &TopicCopy) -> Outcome {
+        self.facts.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
+        let count = wanted.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
+        if count > topic.partition_count() {
+            let grown = CreatePartitionsTopic::default().with_name(wire(&topic.name).into());
+            let facts = self.grow(&grown.with_count(count).with_assignments(None))?;
+            self.facts.extend(facts);
+        }
+        Ok(())
+    }
+
+    fn mark_as_copy(&mut self, mirror: &str, topic: &str) {
+        self.set_topic_key(topic, NAME, mirror);
+        self.set_topic_key(topic, STATE, MirrorState::Mirroring.name());
+        self.set_topic_key(topic, stored::SINCE, &self.ctx.wall.0.to_string());
+    }
+
+    pub(super) fn start_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
+        self.check_all_run_ottla()?;
+        for name in BTreeSet::from_iter(names) {
+            let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
+            let topic = topic.ok_or_else(|| refusal(format!("{} cannot become a copy", quoted(name))))?;
+            match TopicMirror::of(self.image().topic_config(name)) {
+                Some(it) if it.state.is_copy() && *it.name == *mirror => continue,
+                Some(it) if it.state.is_read_only() => {
+                    return Err(refusal(format!("{name} is {} in the mirror {}", it.state.name(), it.name)));
+                }
+                _ => {}
+            }
+            let replaced = [NAME, STATE, stored::SINCE, stored::WAS_WRITABLE];
+            let is_outdated = |key: &str| mirror::is_key(key) && !replaced.contains(&key);
+            self.remove_hidden(&ConfigResource::topic(name.as_str()), &is_outdated);
+            self.mark_as_copy(mirror, name);
+            self.set_topic_key(name, stored::WAS_WRITABLE, "true");
+            self.raise_all_epochs(&topic, next_epoch(&topic));
+        }
+        self.set_mirror_key(mirror, stored::STOPPED, None);
+        Ok(())
+    }
+
+    pub(super) fn set_copy_states(&mut self, mirror: &str, names: &[String], state: MirrorState) -> Outcome {
+        for name in BTreeSet::from_iter(names) {
+            self.find_copy(mirror, name)?;
+            self.set_topic_key(name, STATE, state.name());
+        }
+        Ok(())
+    }
+
+    pub(super) fn stop_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
+        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        let mut copies = MirroredTopic::all(self.image(), mirror);
+        copies.retain(|copy| copy.state.is_copy());
+        for MirroredTopic { topic, .. } in copies.extract_if(.., |copy| names.contains(&*copy.topic.name)) {
+            let epoch = next_epoch(&topic);
+            self.set_topic_key(&topic.name, STATE, MirrorState::Stopping.name());
+            self.set_topic_key(&topic.name, stored::OWN_EPOCH, &epoch.to_string());
+            self.raise_all_epochs(&topic, epoch);
+        }
+        if copies.is_empty() {
+            self.set_mirror_key(mirror, stored::STOPPED, Some("true"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish_copies(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> Outcome {
+        for (name, own_epoch) in topics {
+            let copy = MirroredTopic::find(self.image(), mirror, name);
+            if copy
+                .is_some_and(|copy| copy.state == MirrorState::Stopping && copy.own_epoch == Some(*own_epoch))
+            {
+                self.set_topic_key(name, STATE, MirrorState::Stopped.name());
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn store_consents(&mut self, mirror: &str, consents: &[(String, i32, Consent)]) -> Outcome {
+        for (name, index, consent) in consents {
+            if self.find_copy(mirror, name)?.topic.partition(*index).is_some() {
+                self.set_topic_key(
+                    name,
+                    &stored::consent_key(*index),
+                    &String::from_utf8_lossy(&to_json(consent)),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn raise_copy_epochs(
+        &mut self,
+        mirror: &str,
+        partitions: &[(String, i32, LeaderEpoch)],
+    ) -> Outcome {
+        let mut raised = BTreeSet::new();
+        for (name, index, used) in partitions {
+            if let Ok(MirroredTopic { topic, .. }) = self.find_copy(mirror, name)
+                && let Some(old) = topic.partition(*index).filter(|old| old.leader_epoch <= *used)
+                && raised.insert((name, index))
+            {
+                self.raise_epoch(&topic, *index, old, above(*used)?);
+            }
+        }
+        Ok(())
+    }
+
+    fn find_copy(&self, mirror: &str, name: &str) -> Result<MirroredTopic, ApiError> {
+        let copy = MirroredTopic::find(self.image(), mirror, name).filter(|copy| copy.state.is_copy());
+        copy.ok_or_else(|| refusal(format!("the mirror {mirror} does not copy {}", quoted(name))))
+    }
+
+    fn raise_all_epochs(&mut self, topic: &Topic, epoch: LeaderEpoch) {
+        for (index, old) in topic.iter().filter(|(_, old)| old.leader_epoch < epoch) {
+            self.raise_epoch(topic, index, old, epoch);
+        }
+    }
+
+    /// A change record only adds one to the epoch, so the whole partition is recorded again.
+    fn raise_epoch(&mut self, topic: &Topic, index: i32, old: &Partition, leader_epoch: LeaderEpoch) {
+        let partition_epoch = old.partition_epoch.saturating_add(1);
+        self.add(partition_record(topic, index, &Partition { leader_epoch, partition_epoch, ..old.clone() }));
+    }
+
+    fn set_topic_key(&mut self, topic: &str, key: &str, value: &str) {
+        self.set_hidden(&ConfigResource::topic(topic), key, Some(value));
+    }
+}

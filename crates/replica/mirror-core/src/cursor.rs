@@ -1,0 +1,296 @@
+//! Decides which batches of the source continue a copy. The source is foreign input.
+//!
+//! A cursor lasts until the first error of any kind. Its successor compares both logs again: first their
+//! leader epochs, then the last common batch. Sources without topic ids or real epochs need the second step.
+
+use bytes::Bytes;
+use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
+use ottla_replica_core::{CopiedLog, EpochEnd};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};
+
+/// Position of the format's number in a batch of any format.
+const MAGIC_AT: usize = 16;
+/// Highest offset of a source. A higher one could overflow later, and counts as damage.
+const MAX_OFFSET: Offset = Offset::MAX / 2;
+
+/// The source's log, as ListOffsets and OffsetForLeaderEpoch show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SourceLog {
+    /// First offset.
+    pub start: Offset,
+    /// High watermark.
+    pub end: Offset,
+    /// The end of the copy's last epoch. It is [`EpochEnd::UNKNOWN`] if the source does not tell.
+    pub epoch_end: EpochEnd,
+}
+
+/// The facts of this cluster that a cursor relies on. A change needs a new cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Terms {
+    /// Epoch of this cluster's leader.
+    pub leader_epoch: LeaderEpoch,
+    /// `delete.retention.ms`, if the topic is compacted.
+    pub tombstone_ms: Option<i64>,
+    /// True if records that the source deletes are deleted here, too.
+    pub follows_deletions: bool,
+    /// Wall clock at which the mirror has created the topic. `None` if the topic is older.
+    pub created: Option<Millis>,
+    /// The operator's last consent.
+    pub consent: Option<Consent>,
+}
+
+impl Terms {
+    fn may_skip(&self, end: Offset) -> bool {
+        matches!(self.consent, Some(Consent::Skip(to)) if end <= to)
+    }
+}
+
+/// The changes of the log after one response.
+#[derive(Debug, Default)]
+pub struct Accepted {
+    /// First replace the log by an empty one at this offset.
+    pub start: Option<Offset>,
+    /// Then append these.
+    pub batches: Vec<Batch>,
+    /// The reason why further batches are refused. It ends the cursor.
+    pub problem: Option<Problem>,
+}
+
+/// The position of one copy in its source.
+#[derive(Clone, Debug)]
+pub struct Cursor {
+    terms: Terms,
+    /// End of the local log.
+    log_end: Offset,
+    /// End of the local log at the comparison.
+    first_end: Offset,
+    /// First offset that is wanted from the source.
+    next: Offset,
+    last_epoch: LeaderEpoch,
+    last_timestamp: Option<Millis>,
+    source_end: Offset,
+    /// The last common batch, until the source has sent it again.
+    to_compare: Option<BatchHeader>,
+    /// The problem that stands once that batch is equal.
+    divergence: Option<Problem>,
+    /// True if the log has nothing to keep, so that it may begin anywhere.
+    may_restart: bool,
+    /// True if the empty log still lists an epoch of this cluster. Only a restart removes that.
+    has_own_epoch: bool,
+}
+
+impl Cursor {
+    /// Compares the offsets and epochs of both logs. `batch_at` reads the header of a local batch.
+    ///
+    /// # Errors
+    /// The reason why the source does not continue the copy.
+    pub fn align(
+        terms: Terms,
+        local: &CopiedLog,
+        source: &SourceLog,
+        batch_at: &dyn Fn(Offset) -> Result<Option<BatchHeader>, Problem>,
+    ) -> Result<Self, Problem> {
+        if local.needs_epoch {
+            return Err(Problem::NeedsEpoch(terms.leader_epoch));
+        }
+        if ![0, source.start, source.end, MAX_OFFSET].is_sorted() {
+            return Err(Problem::Waiting("the source has named impossible offsets".to_owned()));
+        }
+        let fork = fork(local, source)?;
+        let last_epoch = local.last_epoch();
+        let divergence =
+            (fork < local.end).then_some(Problem::Diverged { fork, end: local.end, epoch: last_epoch });
+        let last = if fork > local.start { batch_at(fork - 1)? } else { None };
+        let to_compare = last.filter(|last| (source.start..fork).contains(&last.last_offset()));
+        if last.is_some_and(|last| last.base_offset < fork && fork < last.next_offset()) {
+            return Err(Problem::Differs(fork));
+        }
+        if let (Some(divergence), None) = (&divergence, to_compare) {
+            return Err(divergence.clone());
+        }
+        let has_own_epoch = local.start == local.end && (0..last_epoch).contains(&source.epoch_end.epoch);
+        Ok(Self {
+            terms,
+            log_end: local.end,
+            first_end: local.end,
+            next: local.end.max(source.start),
+            last_epoch: if has_own_epoch { -1 } else { last_epoch },
+            last_timestamp: last.map(|last| Millis(last.max_timestamp)),
+            source_end: source.end,
+            to_compare,
+            divergence,
+            may_restart: may_restart(&terms, local, source)? || has_own_epoch,
+            has_own_epoch,
+        })
+    }
+
+    /// Checks the first records of a response. Only later ones may lack a whole batch (KIP-74).
+    ///
+    /// # Errors
+    /// [`Problem::Damaged`].
+    pub fn check_first(&self, records: &Bytes) -> Result<(), Problem> {
+        let cut_off = || Problem::Damaged(self.fetch_offset(), "it is cut off".to_owned());
+        batches_lenient(records.clone()).next().map(drop).ok_or_else(cut_off)
+    }
+
+    /// Returns the offset for the next fetch.
+    pub fn fetch_offset(&self) -> Offset {
+        self.to_compare.map_or(self.next, |last| last.last_offset())
+    }
+
+    /// Returns the end that the local log must have.
+    pub fn log_end(&self) -> Offset {
+        self.log_end
+    }
+
+    /// Checks the records of a response. The caller must drop the cursor if it cannot change the log.
+    pub fn accept(
+        &mut self,
+        records: &Bytes,
+        source_end: Offset,
+        progress: &mut Progress,
+        now: Millis,
+    ) -> Accepted {
+        self.source_end = source_end.clamp(0, MAX_OFFSET);
+        progress.last_timestamp = self.last_timestamp;
+        if self.may_restart {
+            progress.blank_at = Some(now);
+        }
+        // The source keeps a tombstone for this time after it has removed the key's earlier records.
+        let since = progress.behind_since(now).max(progress.blank_at).max(self.terms.created);
+        let is_late = self.terms.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
+        let wanted = self.next;
+        let mut accepted = Accepted::default();
+        accepted.problem = self.read(records, is_late, &mut accepted.batches).err();
+        let first = accepted.batches.first().map(|batch| batch.header.base_offset);
+        // An empty answer below the source's end may be a slow read from its bucket.
+        if self.may_restart && (first.is_some() || wanted == self.source_end) {
+            let start = first.map_or(wanted, |first| first.min(wanted));
+            accepted.start =
+                (std::mem::take(&mut self.has_own_epoch) || start != self.log_end).then_some(start);
+            self.log_end = start;
+            self.may_restart = first.is_none();
+        }
+        if let Some(last) = accepted.batches.last() {
+            self.log_end = last.header.next_offset();
+        }
+        accepted
+    }
+
+    /// Notes that the log has all accepted batches, and that the source has no other news.
+    pub fn confirm(&self, progress: &mut Progress, now: Millis) {
+        // The batch that has caused a failure may come only with the next response.
+        let may_fail_again = progress.problem.as_ref().is_some_and(Problem::is_failure)
+            && self.log_end == self.first_end
+            && self.log_end < self.source_end;
+        if self.to_compare.is_none() && !may_fail_again {
+            progress.last_timestamp = self.last_timestamp;
+            progress.reached(self.log_end, self.source_end.max(self.log_end), now);
+        }
+    }
+
+    fn read(&mut self, records: &Bytes, is_late: bool, batches: &mut Vec<Batch>) -> Result<(), Problem> {
+        if records.get(MAGIC_AT).is_some_and(|magic| *magic < 2) {
+            return Err(Problem::OldFormat(self.fetch_offset()));
+        }
+        for batch in batches_lenient(records.clone()) {
+            let checked = batch.and_then(|it| it.verify_crc().and_then(|()| it.compression()).map(|_| it));
+            let batch = checked.map_err(|error| Problem::Damaged(self.fetch_offset(), error.to_string()))?;
+            let header = &batch.header;
+            if let Some(last) = self.to_compare.take()
+                && self.compare(&last, header)?
+            {
+                continue;
+            }
+            if let Err(reason) = self.check_order(header, self.may_restart && batches.is_empty()) {
+                // No checksum covers offset and epoch, so the previous batch may be the damaged one.
+                let suspect = batches.pop().map_or(self.next, |previous| previous.header.base_offset);
+                return Err(Problem::Damaged(suspect, reason.to_owned()));
+            }
+            let has_gap = header.base_offset > self.next || header.records_count <= header.last_offset_delta;
+            if is_late && has_gap && !self.terms.may_skip(self.next + 1) {
+                return Err(Problem::Compacted { offset: self.next, source_end: self.source_end });
+            }
+            if header.partition_leader_epoch >= self.terms.leader_epoch {
+                return Err(Problem::NeedsEpoch(header.partition_leader_epoch));
+            }
+            self.next = header.next_offset();
+            self.last_epoch = header.partition_leader_epoch;
+            self.last_timestamp = Some(Millis(header.max_timestamp));
+            batches.push(batch);
+        }
+        Ok(())
+    }
+
+    /// True if the source has sent the last common batch. False if compaction has removed it.
+    fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, Problem> {
+        let is_compacted = self.terms.tombstone_ms.is_some();
+        let place = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
+        // Compaction removes records, or notes a deadline. A backup also removes the producer.
+        let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
+        let is_rewritten = is_compacted && shape(ours) != shape(theirs);
+        let is_same = place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
+        let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
+        if !is_same && !is_removed {
+            return Err(Problem::Differs(ours.next_offset()));
+        }
+        self.divergence.take().map_or(Ok(is_same), Err)
+    }
+
+    /// `is_first` is true for the first batch of a log. DeleteRecords may have left only its end.
+    fn check_order(&self, header: &BatchHeader, is_first: bool) -> Result<(), &'static str> {
+        let base = header.base_offset;
+        let lowest = if is_first { 0 } else { self.next };
+        // The source reads its high watermark before its batches, so only a gap must end below it.
+        let highest = self.next.max(self.source_end).min(MAX_OFFSET);
+        if !(lowest..=highest).contains(&base)
+            || header.last_offset_delta < 0
+            || header.last_offset() < self.next
+        {
+            Err("the offsets are out of order")
+        } else if header.partition_leader_epoch < 0 {
+            Err("it has no leader epoch, so replicas could not compare their logs")
+        } else if !(self.last_epoch..=MAX_SOURCE_EPOCH).contains(&header.partition_leader_epoch) {
+            Err("the leader epochs are out of order")
+        } else if header.is_control() && header.compression() != Ok(Codec::None) {
+            Err("a marker is compressed")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Returns the offset up to which both logs have the same leader epochs (KIP-279).
+fn fork(local: &CopiedLog, source: &SourceLog) -> Result<Offset, Problem> {
+    let theirs = source.epoch_end;
+    let ours = local.epochs.end_of(theirs.epoch, local.end);
+    if ours == EpochEnd::UNKNOWN || theirs.end_offset < 0 {
+        return if source.end < local.end { Err(Problem::Differs(local.end)) } else { Ok(local.end) };
+    }
+    match ours.end_offset.min(theirs.end_offset) {
+        fork if fork < local.start => Err(Problem::Differs(local.start)),
+        fork if source.end < fork => {
+            Err(Problem::Waiting("the source's high watermark is behind the copy".to_owned()))
+        }
+        fork => Ok(fork),
+    }
+}
+
+/// True if the log may be replaced by one that begins at the source's start.
+fn may_restart(terms: &Terms, local: &CopiedLog, source: &SourceLog) -> Result<bool, Problem> {
+    let is_blank = local.start == local.end && local.epochs.latest().is_none();
+    if is_blank || source.start <= local.end {
+        Ok(is_blank)
+    } else if local.has_open_transactions && !terms.follows_deletions {
+        Err(Problem::LostOutcome(local.end))
+    } else if terms.may_skip(local.end + 1) {
+        Ok(terms.follows_deletions)
+    } else {
+        Err(Problem::Expired { end: local.end, start: source.start })
+    }
+}
+
+#[cfg(test)]
+mod tests;

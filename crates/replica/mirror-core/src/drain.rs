@@ -1,0 +1,149 @@
+//! Decides when a planned switch loses and repeats nothing.
+//!
+//! The source cannot be locked. So it must show the same offsets in two rounds, some time apart.
+
+use ottla_types::{Millis, MirrorState, Offset};
+
+use crate::{GroupState, GroupStatus, PartitionStatus, Status};
+
+/// Milliseconds for which the source must not change. A slower producer is only reported after the switch.
+const QUIET_MS: i64 = 1_000;
+
+/// The answers of one round, in the order of their queries.
+#[derive(Clone, Debug, Default)]
+pub struct Round {
+    /// The answer to `CopyTopics`.
+    pub topics: Status,
+    /// The answers to `CopyOffsets`.
+    pub offsets: Status,
+    /// The answers to `Measure`.
+    pub logs: Status,
+}
+
+impl Round {
+    fn check(&self) -> Result<(), String> {
+        let mut notes = self.topics.notes.iter().chain(&self.offsets.notes).chain(&self.logs.notes);
+        if let Some(note) = notes.find(|note| note.is_error) {
+            return Err(note.text.clone());
+        }
+        // The broker that has added a topic or a partition may be the only one that knows it yet.
+        for (topic, state, index, _) in self.topics.partitions().chain(self.logs.partitions()) {
+            let checked = match state {
+                MirrorState::Mirroring => check_partition(self.logs.partition(topic, index)),
+                MirrorState::Paused => Err("the topic is paused. Use --resume".to_owned()),
+                MirrorState::Stopping | MirrorState::Stopped => Ok(()),
+            };
+            checked.map_err(|reason| format!("{topic}-{index}: {reason}"))?;
+        }
+        if !self.offsets.covers_all_groups() {
+            return Err("a group coordinator of this cluster has not answered".to_owned());
+        }
+        self.offsets.groups.iter().try_for_each(|GroupStatus { group, topic, state, .. }| match state {
+            GroupState::Ready | GroupState::Local => Ok(()),
+            GroupState::Active => {
+                Err(format!("group {group} still reads {topic} at the source. Stop its members"))
+            }
+            GroupState::Behind => Err(format!("the offsets of group {group} in {topic} are not copied yet")),
+        })
+    }
+}
+
+fn check_partition(partition: Option<&PartitionStatus>) -> Result<(), String> {
+    Err(match partition.ok_or("its leader in this cluster has not answered")? {
+        PartitionStatus { problem: Some(problem), .. } => problem.to_string(),
+        PartitionStatus { lag: Some(lag @ 1..), .. } => format!("{lag} records are not copied yet"),
+        PartitionStatus { has_open_transactions: true, .. } => {
+            "a transaction is open at the source".to_owned()
+        }
+        PartitionStatus { is_complete: false, .. } => {
+            "the source or a replica has not confirmed the end".to_owned()
+        }
+        _ => return Ok(()),
+    })
+}
+
+/// The rounds of one planned switch.
+#[derive(Debug, Default)]
+pub struct Drain {
+    /// The offsets of the last round, and the end of the first round that had them.
+    quiet: Option<(Vec<Offset>, Vec<GroupStatus>, Millis)>,
+}
+
+impl Drain {
+    /// Judges a round that has run from `began` to `ended`.
+    ///
+    /// # Errors
+    /// The first reason why the switch must wait.
+    pub fn judge(&mut self, round: &Round, began: Millis, ended: Millis) -> Result<(), String> {
+        let before = self.quiet.take();
+        round.check()?;
+        let copies = round.logs.partitions().filter(|(_, state, ..)| state.is_copy());
+        let ends: Vec<Offset> = copies.filter_map(|(.., partition)| Some(partition?.offset)).collect();
+        let groups = round.offsets.groups.clone();
+        let since = before.filter(|it| it.0 == ends && it.1 == groups).map_or(ended, |it| it.2);
+        self.quiet = Some((ends, groups, since));
+        if began.since(since) < QUIET_MS {
+            return Err(
+                "the source must stay unchanged for a second. Stop its producers and consumers".to_owned()
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Note, Problem, TopicStatus};
+
+    fn ready() -> Round {
+        let mut round = Round::default();
+        let partitions = vec![Some(PartitionStatus { is_complete: true, ..PartitionStatus::default() })];
+        round.logs.topics.insert("t".into(), TopicStatus { state: "MIRRORING".into(), partitions });
+        let group =
+            GroupStatus { group: "g".into(), topic: "t".into(), state: GroupState::Ready, offset_sum: 0 };
+        round.offsets.groups.push(group);
+        round
+    }
+
+    fn partition(round: &mut Round) -> &mut PartitionStatus {
+        round.logs.topics.get_mut("t").and_then(|it| it.partitions[0].as_mut()).expect("reported")
+    }
+
+    fn switches(first: &Round, second: &Round, pause_ms: i64) -> bool {
+        let mut drain = Drain::default();
+        assert!(drain.judge(first, Millis(0), Millis(5000)).is_err());
+        drain.judge(second, Millis(5000 + pause_ms), Millis(9000)).is_ok()
+    }
+
+    #[test]
+    fn switches_only_when_the_source_has_rested() {
+        assert!(switches(&ready(), &ready(), QUIET_MS) && !switches(&ready(), &ready(), QUIET_MS - 1));
+        let changes: [fn(&mut Round); 2] =
+            [|it| partition(it).offset += 1, |it| it.offsets.groups[0].offset_sum += 1];
+        for change in changes {
+            let mut later = ready();
+            change(&mut later);
+            assert!(!switches(&ready(), &later, QUIET_MS));
+        }
+    }
+
+    #[test]
+    fn waits_when_anything_is_missing() {
+        let obstacles: [fn(&mut Round); 8] = [
+            |it| partition(it).is_complete = false,
+            |it| partition(it).has_open_transactions = true,
+            |it| partition(it).problem = Some(Problem::Recreated),
+            |it| it.offsets.groups[0].state = GroupState::Active,
+            |it| it.offsets.groups[0].state = GroupState::Behind,
+            |it| it.offsets.group_partitions.extend([(0, false)]),
+            |it| it.topics.notes.extend([Note::of_topic("u", "exists")]),
+            |it| it.topics.topics.extend([("new".into(), it.logs.topics["t"].clone())]),
+        ];
+        for (number, obstacle) in obstacles.into_iter().enumerate() {
+            let mut round = ready();
+            obstacle(&mut round);
+            assert!(!switches(&round, &round, QUIET_MS), "obstacle {number}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The requests of OttlaMirror and OttlaAlterMirror. They have no `Debug`, because settings hold secrets.
+
+use bytes::Bytes;
+use ottla_types::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{Values, acls::Acl};
+
+/// Encodes a message.
+pub fn to_json(message: &impl Serialize) -> Bytes {
+    serde_json::to_vec(message).expect("all keys are texts").into()
+}
+
+/// Decodes a message.
+///
+/// # Errors
+/// A text that does not quote the message.
+pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(json)
+        .map_err(|_| "a message about mirrors is malformed. Use one version for nodes and tools".to_owned())
+}
+
+/// A request to one broker. The answer is a list of [`Status`](crate::Status).
+#[derive(Serialize, Deserialize)]
+pub struct Query {
+    /// Name of the mirror. Empty for all.
+    pub mirror: String,
+    /// The work before the answer.
+    pub action: Action,
+}
+
+/// Work of a broker for a mirror.
+#[derive(Serialize, Deserialize)]
+pub enum Action {
+    /// None. Only this action is allowed without Alter on the cluster.
+    Describe,
+    /// Tries settings that are not stored yet.
+    Check(Values),
+    /// Copies topics, configs and ACLs now.
+    CopyTopics,
+    /// Copies the offsets of this broker's groups now.
+    CopyOffsets,
+    /// Asks the source for its end offsets, and secures the copies that have reached them.
+    Measure,
+    /// Writes and secures the markers of the topics that stop.
+    EndCopy,
+    /// Moves the offsets of this broker's groups back to these ends of partitions.
+    LowerOffsets(Vec<(String, i32, Offset)>),
+}
+
+/// A request to the controller. A repetition has no further effect.
+#[derive(Serialize, Deserialize)]
+pub struct Alteration {
+    /// Name of the mirror.
+    pub mirror: String,
+    /// The change.
+    pub change: Change,
+}
+
+/// A change of a mirror, or of the named topics.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Creates the mirror with these settings, for the cluster with this id.
+    Create(Values, String),
+    /// Replaces the settings. The cluster id must be the same.
+    Alter(Values, String),
+    /// Removes a mirror whose topics have all stopped.
+    Delete,
+    /// Makes writable topics of this cluster into copies, and lets new topics join again.
+    Start(Vec<String>),
+    /// Pauses the copying.
+    Pause(Vec<String>),
+    /// Ends a pause.
+    Resume(Vec<String>),
+    /// Begins the switch. Once no topic is copied, none joins.
+    Stop(Vec<String>),
+    /// Lets failed partitions go on.
+    Recover(Vec<(String, i32, Consent)>),
+    /// Ends the switch of topics, each with its first own epoch.
+    Finish(Vec<(String, LeaderEpoch)>),
+    /// Creates or updates a topic.
+    CopyTopic(TopicCopy),
+    /// Gives partitions a leader epoch above these.
+    RaiseEpochs(Vec<(String, i32, LeaderEpoch)>),
+    /// Creates ACLs.
+    AddAcls(Vec<Acl>),
+    /// Deletes the mirror's own ACLs, by the second halves of their ids.
+    RemoveAcls(Vec<u64>),
+}
+
+/// The wanted state of a copied topic.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicCopy {
+    /// Name in both clusters.
+    pub name: String,
+    /// Id at the source. It is zero before Kafka 2.8.
+    pub source_id: String,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// Highest leader epoch at the source.
+    pub source_epoch: LeaderEpoch,
+    /// The replication factor if the topic is new; -1 for the default. `None` for an update.
+    pub replicas: Option<i16>,
+    /// Changed configs. `None` removes a value.
+    pub configs: Vec<(String, Option<String>)>,
+}
+
+/// An operator's consent for one partition. It covers only the records that the operator was shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Consent {
+    /// The leader may remove records.
+    Truncate {
+        /// The first removed offset.
+        offset: Offset,
+        /// The highest leader epoch among the removed records.
+        epoch: LeaderEpoch,
+    },
+    /// The copy may lack records before this offset.
+    Skip(Offset),
+}

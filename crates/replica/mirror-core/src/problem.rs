@@ -1,0 +1,100 @@
+//! Reasons why a partition is not copied.
+//!
+//! No problem is stored. Each leader finds it again, so it ends as soon as its cause does.
+
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
+
+use crate::Consent;
+
+const COPY_ANEW: &str = "Keep the copy with --stop, or delete the topic here to copy it anew";
+
+/// The cause, with the remedy in its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[expect(missing_docs, reason = "the message of each variant shows the meaning of its fields")]
+pub enum Problem {
+    #[error("the leader compares its log with the source's")]
+    Unchecked,
+    #[error("{0}")]
+    Waiting(String),
+    #[error("the leader waits for a leader epoch above {0}")]
+    NeedsEpoch(LeaderEpoch),
+    #[error("the mirror's user may not read the topic. Allow Read at the source")]
+    Denied,
+    #[error("the source has no such partition, or hides it. Check its ACLs. {COPY_ANEW}")]
+    Missing,
+    #[error("the source has deleted the topic, and created another one with its name. {COPY_ANEW}")]
+    Recreated,
+    #[error("the source's log is not the one that was copied: they differ before offset {0}. {COPY_ANEW}")]
+    Differs(Offset),
+    #[error(
+        "the source lacks the {} records from offset {fork} on. Keep them with --stop, or move them into \
+         files with --recover --truncate",
+        end - fork
+    )]
+    Diverged { fork: Offset, end: Offset, epoch: LeaderEpoch },
+    #[error(
+        "the source lacks the records from offset {0} on. They cannot be removed here, because they may be \
+         compacted or in the bucket. {COPY_ANEW}"
+    )]
+    Settled(Offset),
+    #[error(
+        "the source has deleted the offsets {end} to {} before they were copied. Keep the copy with --stop, \
+         or go on without them with --recover --skip",
+        start - 1
+    )]
+    Expired { end: Offset, start: Offset },
+    #[error(
+        "the source has compacted offset {offset} while the copy was behind for longer than \
+         delete.retention.ms. Deleted keys could stay here. {COPY_ANEW}. Or accept that with --recover --skip"
+    )]
+    Compacted { offset: Offset, source_end: Offset },
+    #[error(
+        "the source has removed records from offset {0} on, and may have removed the outcome of an open \
+         transaction. {COPY_ANEW}"
+    )]
+    LostOutcome(Offset),
+    #[error("the source's batch at offset {0} is damaged: {1}. Let another replica lead it at the source")]
+    Damaged(Offset, String),
+    #[error(
+        "the source's batch at offset {0} has a format of before Kafka 0.11. Delete such records at the \
+         source, or use MirrorMaker for this topic"
+    )]
+    OldFormat(Offset),
+}
+
+impl Problem {
+    /// Returns the problem for the error code of a partition at the source.
+    pub fn of_code(code: ErrorCode) -> Self {
+        match code {
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED => Self::Denied,
+            _ => Self::Waiting(format!("the source has answered {code}")),
+        }
+    }
+
+    /// True if an operator must act. Other problems usually end by themselves.
+    pub fn is_failure(&self) -> bool {
+        !matches!(self, Self::Unchecked | Self::Waiting(_) | Self::NeedsEpoch(_))
+    }
+
+    /// Returns the consent with which the partition would go on.
+    pub fn consent(&self) -> Option<Consent> {
+        match *self {
+            Self::Diverged { fork, epoch, .. } => Some(Consent::Truncate { offset: fork, epoch }),
+            Self::Expired { start: to, .. } | Self::Compacted { source_end: to, .. } => {
+                Some(Consent::Skip(to))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the offset to which the leader may truncate, if `consent` covers this problem.
+    pub fn truncation(&self, consent: Option<Consent>) -> Option<Offset> {
+        let (Self::Diverged { fork, epoch, .. }, Consent::Truncate { offset, epoch: last }) =
+            (self, consent?)
+        else {
+            return None;
+        };
+        (*fork == offset && *epoch == last).then_some(offset)
+    }
+}

@@ -1,0 +1,106 @@
+//! A leader's knowledge of how far one copy is behind its source. All times are of the wall clock.
+
+use ottla_types::{Millis, Offset};
+
+use crate::{PartitionStatus, Problem};
+
+/// Age in milliseconds after which the source's end offset is out of date. The lag is unknown then.
+const FRESH_MS: i64 = 15_000;
+
+/// The progress of one partition. It outlasts connections, but not the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// `None` while batches are copied.
+    pub problem: Option<Problem>,
+    /// The source's high watermark, and the time at which it was seen.
+    source_end: Option<(Offset, Millis)>,
+    /// An earlier value of `source_end` that the copy has not reached yet.
+    goal: Option<(Offset, Millis)>,
+    /// The copy has all records that the source had at this time.
+    complete_at: Option<Millis>,
+    /// Timestamp of the last copied batch.
+    pub(crate) last_timestamp: Option<Millis>,
+    /// Time at which this leader has found the log without any batch.
+    pub(crate) blank_at: Option<Millis>,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        let problem = Some(Problem::Unchecked);
+        Self {
+            problem,
+            source_end: None,
+            goal: None,
+            complete_at: None,
+            last_timestamp: None,
+            blank_at: None,
+        }
+    }
+}
+
+impl Progress {
+    /// Notes the source's high watermark.
+    pub fn saw(&mut self, source_end: Offset, now: Millis) {
+        self.source_end = Some((source_end, now));
+    }
+
+    /// Notes that the copy equals the source up to `end`.
+    pub(crate) fn reached(&mut self, end: Offset, source_end: Offset, now: Millis) {
+        self.problem = None;
+        self.saw(source_end, now);
+        if end >= source_end {
+            self.goal = self.source_end;
+        }
+        match self.goal.take_if(|(goal, _)| *goal <= end) {
+            Some((_, at)) => self.complete_at = Some(at),
+            None => self.goal = self.goal.or(self.source_end),
+        }
+    }
+
+    /// Returns a time after which the source has got all records that the copy lacks. A new leader knows
+    /// only the timestamp of its last batch.
+    pub(crate) fn behind_since(&self, now: Millis) -> Option<Millis> {
+        self.complete_at.max(self.last_timestamp.filter(|time| (0..=now.0).contains(&time.0)))
+    }
+
+    /// Fills in the source's end and the lag. `status` already has the copy's offset and problem.
+    pub fn describe(&self, status: &mut PartitionStatus, now: Millis) {
+        let Some((source_end, seen_at)) = self.source_end else { return };
+        status.source_offset = Some(source_end);
+        status.source_age_ms = Some(now.since(seen_at).max(0));
+        if status.problem.is_none() && now.since(seen_at) <= FRESH_MS {
+            let lag = source_end.saturating_sub(status.offset).max(0);
+            status.lag = Some(lag);
+            let since = if lag == 0 { Some(now) } else { self.behind_since(now) };
+            status.lag_ms = since.map(|since| now.since(since).max(0));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(progress: &Progress, offset: Offset, now: i64) -> (Option<i64>, Option<i64>) {
+        let mut status = PartitionStatus { offset, ..PartitionStatus::default() };
+        progress.describe(&mut status, Millis(now));
+        (status.lag, status.lag_ms)
+    }
+
+    #[test]
+    fn counts_from_the_last_reached_end_when_always_behind() {
+        let mut progress = Progress::default();
+        progress.reached(5, 10, Millis(1000));
+        assert_eq!(lag(&progress, 5, 1000), (Some(5), None));
+        progress.reached(12, 20, Millis(2000));
+        assert_eq!(lag(&progress, 12, 2500), (Some(8), Some(1500)));
+    }
+
+    #[test]
+    fn knows_no_lag_when_the_source_is_silent() {
+        let mut progress = Progress::default();
+        progress.reached(10, 10, Millis(0));
+        assert_eq!(lag(&progress, 10, FRESH_MS), (Some(0), Some(0)));
+        assert_eq!(lag(&progress, 10, FRESH_MS + 1), (None, None));
+    }
+}

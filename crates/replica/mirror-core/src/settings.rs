@@ -1,0 +1,253 @@
+//! The settings of one mirror. Keys have the names of KIP-1279, or those of Kafka's clients.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+
+use ottla_config::{Pattern, SaslLogin, SecurityProtocol, TlsConfig, client_tls_config, closest};
+
+use crate::acls::AclRules;
+
+/// Texts by key.
+pub type Values = BTreeMap<String, String>;
+
+/// Maximum length of a value in bytes, as for other configs. Longer ones are refused.
+const MAX_VALUE: usize = 32_767;
+
+/// All keys, apart from [`TLS_KEYS`], with their defaults.
+const KEYS: &[(&str, &str)] = &[
+    ("bootstrap.servers", ""),
+    ("security.protocol", "PLAINTEXT"),
+    ("sasl.mechanism", ""),
+    ("sasl.jaas.config", ""),
+    ("topics.include", ".*"),
+    ("topics.exclude", "__.*"),
+    ("topic.properties.exclude", ""),
+    ("groups.include", ".*"),
+    ("groups.exclude", ""),
+    ("acls.include", "*"),
+    // With these, the source could lock this cluster's brokers out, or make a user its administrator.
+    ("acls.exclude", "CLUSTER||USER||DELEGATION_TOKEN"),
+    ("replication.factor", "-1"),
+    ("remote.storage.enable", "false"),
+    ("fetch.max.bytes", "1048576"),
+    ("fetch.response.max.bytes", "10485760"),
+    ("fetch.wait.max.ms", "1000"),
+    ("mirror.replication.throttled.rate", "0"),
+    ("refresh.topics.interval.ms", "30000"),
+    ("refresh.offsets.interval.ms", "5000"),
+];
+
+const TLS_KEYS: &[&str] = &[
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// A list of names and regular expressions.
+#[derive(Clone, Debug)]
+pub struct Patterns(Option<Pattern>);
+
+impl Patterns {
+    /// Reads a list with commas. `None` if it is malformed, or longer than 4 kB.
+    pub fn parse(list: &str) -> Option<Self> {
+        let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+        Some(Self(if items.is_empty() { None } else { Some(Pattern::new(&items.join("|"))?) }))
+    }
+
+    /// True if an item matches the whole name.
+    pub fn matches(&self, name: &str) -> bool {
+        self.0.as_ref().is_some_and(|pattern| pattern.matches(name))
+    }
+}
+
+/// Checked settings. The type has no `Debug`, because it holds secrets.
+pub struct Settings {
+    /// Hosts and ports of the source.
+    pub servers: Vec<(Arc<str>, u16)>,
+    /// `None` without TLS.
+    pub tls: Option<TlsConfig>,
+    /// `None` without SASL.
+    pub login: Option<SaslLogin>,
+    topics: [Patterns; 2],
+    groups: [Patterns; 2],
+    pub(crate) local_configs: Patterns,
+    /// The ACLs to copy.
+    pub acls: AclRules,
+    pub(crate) replication_factor: i16,
+    pub(crate) is_tiered: bool,
+    /// Bytes of one partition in a response, unless it has a backlog.
+    pub partition_bytes: usize,
+    /// Bytes of a response.
+    pub response_bytes: usize,
+    /// Longest wait of the source for new records, in milliseconds.
+    pub wait_ms: i32,
+    /// Bytes that each broker copies per second. `None` for no limit.
+    pub rate: Option<usize>,
+    /// Milliseconds between two copies of topics, configs and ACLs.
+    pub topics_ms: i64,
+    /// Milliseconds between two copies of the groups' offsets.
+    pub offsets_ms: i64,
+}
+
+impl Settings {
+    /// Checks the values.
+    ///
+    /// # Errors
+    /// The first wrong key, with its remedy. The text has no secret.
+    pub fn parse(values: &Values) -> Result<Self, String> {
+        values.iter().try_for_each(|(key, value)| check_key(key, value))?;
+        let from = Reader(values);
+        let protocol = SecurityProtocol::parse(from.text("security.protocol"))
+            .ok_or("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?;
+        let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
+        from.refuse_unless(has_tls, "ssl.")?;
+        from.refuse_unless(protocol.sasl(), "sasl.")?;
+        let rate = from.number("mirror.replication.throttled.rate", 0..=i64::MAX)?;
+        let is_tiered = from.text("remote.storage.enable").parse();
+        Ok(Self {
+            servers: from.text("bootstrap.servers").split(',').map(address).collect::<Result<_, _>>()?,
+            tls: has_tls.then(|| client_tls_config(&|key| values.get(key).map(String::as_str))),
+            login: protocol.sasl().then(|| from.login()).transpose()?,
+            topics: [from.patterns("topics.include")?, from.patterns("topics.exclude")?],
+            groups: [from.patterns("groups.include")?, from.patterns("groups.exclude")?],
+            local_configs: from.patterns("topic.properties.exclude")?,
+            acls: AclRules::parse(from.text("acls.include"), from.text("acls.exclude"))?,
+            replication_factor: from.number("replication.factor", -1..=i16::MAX.into())? as i16,
+            is_tiered: is_tiered.map_err(|_| "remote.storage.enable must be true or false")?,
+            partition_bytes: from.number("fetch.max.bytes", 1..=1 << 26)? as usize,
+            response_bytes: from.number("fetch.response.max.bytes", 1..=1 << 26)? as usize,
+            wait_ms: from.number("fetch.wait.max.ms", 10..=5_000)? as i32,
+            rate: (rate > 0).then_some(rate as usize),
+            topics_ms: from.number("refresh.topics.interval.ms", 100..=3_600_000)?,
+            offsets_ms: from.number("refresh.offsets.interval.ms", 100..=3_600_000)?,
+        })
+    }
+
+    /// True if a topic of the source joins the mirror. The topics with the brokers' own state never do.
+    pub fn selects_topic(&self, name: &str) -> bool {
+        let [include, exclude] = &self.topics;
+        include.matches(name) && !exclude.matches(name) && !ottla_types::is_protected_topic(name)
+    }
+
+    /// True if the offsets of this group are copied.
+    pub fn selects_group(&self, id: &str) -> bool {
+        let [include, exclude] = &self.groups;
+        include.matches(id) && !exclude.matches(id)
+    }
+
+    /// True if records that the source deletes are deleted here, too.
+    pub fn follows_deletions(&self) -> bool {
+        !self.local_configs.matches("retention.ms") && !self.local_configs.matches("retention.bytes")
+    }
+}
+
+fn check_key(key: &str, value: &str) -> Result<(), String> {
+    let known = || KEYS.iter().map(|(name, _)| *name).chain(TLS_KEYS.iter().copied());
+    if known().any(|name| name == key) {
+        let fits = value.len() <= MAX_VALUE;
+        return if fits { Ok(()) } else { Err(format!("{key} is longer than {MAX_VALUE} bytes")) };
+    }
+    // A broken line of a password or of a private key looks like a key, too.
+    let is_name = key.contains('.') && key.bytes().all(|byte| byte == b'.' || byte.is_ascii_lowercase());
+    if !is_name || key.len() > 100 {
+        return Err("a line has no known key. End each line of a long value with a backslash".to_owned());
+    }
+    Err(match closest(key, known()) {
+        Some(near) => format!("a mirror has no key {key}. Did you mean {near}?"),
+        None => format!("a mirror has no key {key}. Remove it. docs/mirrors.md lists the keys"),
+    })
+}
+
+fn address(text: &str) -> Result<(Arc<str>, u16), String> {
+    let parse = |text: &str| {
+        let (host, port) = text.split_once("://").map_or(text, |(_, rest)| rest).rsplit_once(':')?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let port = port.parse().ok()?;
+        (!host.is_empty() && !host.contains('@')).then(|| (host.into(), port))
+    };
+    parse(text.trim()).ok_or_else(|| "set bootstrap.servers to the source's HOST:PORT,...".to_owned())
+}
+
+struct Reader<'a>(&'a Values);
+
+impl Reader<'_> {
+    fn text(&self, key: &str) -> &str {
+        let default = || KEYS.iter().find(|(name, _)| *name == key).map_or("", |(_, default)| default);
+        self.0.get(key).map_or_else(default, |value| value.trim())
+    }
+
+    fn number(&self, key: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
+        let number = self.text(key).parse().ok().filter(|number| range.contains(number));
+        number.ok_or_else(|| format!("{key} must be a number from {} to {}", range.start(), range.end()))
+    }
+
+    fn patterns(&self, key: &str) -> Result<Patterns, String> {
+        Patterns::parse(self.text(key))
+            .ok_or_else(|| format!("{key} must be a list of regular expressions, of at most 4,000 bytes"))
+    }
+
+    /// Refuses keys that would promise a protection without an effect.
+    fn refuse_unless(&self, is_used: bool, prefix: &str) -> Result<(), String> {
+        match self.0.keys().find(|key| key.starts_with(prefix)) {
+            Some(key) if !is_used => Err(format!("{key} has no effect. Remove it, or set security.protocol")),
+            _ => Ok(()),
+        }
+    }
+
+    fn login(&self) -> Result<SaslLogin, String> {
+        // The other mechanisms would let a client choose files and URLs whose contents the broker sends away.
+        if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&self.text("sasl.mechanism")) {
+            return Err("set sasl.mechanism to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned());
+        }
+        // The parser's own error may quote a part of the password.
+        SaslLogin::of_client(&|key| self.0.get(key).map(|value| value.trim().to_owned())).map_err(|_| {
+            "set sasl.jaas.config to org.apache.kafka.common.security.scram.ScramLoginModule required \
+             username=\"...\" password=\"...\";"
+                .to_owned()
+        })
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn parse(lines: &[&str]) -> Result<Settings, String> {
+        let pairs = ["bootstrap.servers=a:1"].iter().chain(lines).filter_map(|line| line.split_once('='));
+        Settings::parse(&pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    }
+
+    #[test]
+    fn selects_no_state_of_brokers_when_all_topics_match() {
+        let settings = parse(&["topics.exclude=a, b.*"]).expect("valid");
+        let names = ["a", "ab", "bc", "__x", "__consumer_offsets", "__transaction_state"];
+        assert_eq!(names.map(|name| settings.selects_topic(name)), [false, true, false, true, false, false]);
+    }
+
+    #[test]
+    fn names_the_remedy_and_no_secret_when_a_key_is_wrong() {
+        let sasl = "security.protocol=SASL_PLAINTEXT";
+        let cases: [(&[&str], &str); 7] = [
+            (&["topic.include=a"], "Did you mean topics.include?"),
+            (&["hush="], "backslash"),
+            (&["bootstrap.servers=ann:hush@a:1"], "HOST:PORT"),
+            (&["ssl.truststore.password=hush"], "set security.protocol"),
+            (&[sasl, "sasl.mechanism=OAUTHBEARER"], "set sasl.mechanism"),
+            (&[sasl, "sasl.mechanism=PLAIN", "sasl.jaas.config=hush required;"], "set sasl.jaas.config"),
+            (&["groups.include=("], "regular expressions"),
+        ];
+        for (lines, remedy) in cases {
+            let error = parse(lines).err().expect("refused");
+            assert!(error.contains(remedy) && !error.contains("hush"), "{error}");
+        }
+    }
+}

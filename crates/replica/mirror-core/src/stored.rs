@@ -1,0 +1,123 @@
+//! Mirrors and their topics in the metadata. All of it is in hidden configs, so Kafka can read the records.
+//!
+//! The defaults of all brokers have `ottla.mirror.<name>.<key>`. A topic has `ottla.mirror.<key>`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_config::mirror::{PREFIX, TopicMirror};
+use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
+use ottla_types::{LeaderEpoch, Millis, MirrorState, ProducerId, TopicId};
+
+use crate::{Consent, Values, from_json};
+
+/// Key of a mirror: the source's cluster id.
+pub const CLUSTER_ID: &str = "source.cluster.id";
+/// Key of a mirror: see [`Mirror::acl_tag`].
+pub const ACL_TAG: &str = "acl.tag";
+/// Key of a mirror: see [`Mirror::is_stopped`].
+pub const STOPPED: &str = "stopped";
+/// Key of the cluster: see [`old_producer_ids`].
+pub const OLD_PRODUCER_IDS: &str = "ottla.mirror.old-producer-ids";
+/// Key of a topic: see [`MirroredTopic::source_id`].
+pub const SOURCE_ID: &str = "ottla.mirror.source.id";
+/// Key of a topic: see [`MirroredTopic::since`].
+pub const SINCE: &str = "ottla.mirror.since";
+/// Key of a topic: see [`MirroredTopic::was_writable`].
+pub const WAS_WRITABLE: &str = "ottla.mirror.was.writable";
+/// Key of a topic: see [`MirroredTopic::own_epoch`].
+pub const OWN_EPOCH: &str = "ottla.mirror.own.epoch";
+
+/// Returns the key of a topic that has the [`Consent`] for a partition.
+pub fn consent_key(partition: i32) -> String {
+    format!("{PREFIX}consent.{partition}")
+}
+
+/// Returns the number of producer ids that this cluster had issued before its first mirror. Later ids are far
+/// from those of any source.
+pub fn old_producer_ids(image: &Image) -> Option<ProducerId> {
+    image.configs.broker_default().get(OLD_PRODUCER_IDS)?.parse().ok()
+}
+
+/// A mirror.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Mirror {
+    /// The operator's settings.
+    pub values: Values,
+    /// Id of the source.
+    pub cluster_id: String,
+    /// First half of the ids of its ACLs.
+    pub acl_tag: u64,
+    /// True after the switch of all topics. No topic joins, and no ACL follows.
+    pub is_stopped: bool,
+}
+
+impl Mirror {
+    /// Returns all mirrors by name.
+    pub fn all(image: &Image) -> BTreeMap<String, Self> {
+        let mut all = BTreeMap::<String, Self>::new();
+        for (key, value) in image.configs.broker_default().iter() {
+            let Some((name, key)) = key.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')) else {
+                continue;
+            };
+            let mirror = all.entry(name.to_owned()).or_default();
+            match key {
+                CLUSTER_ID => mirror.cluster_id = value.to_string(),
+                ACL_TAG => mirror.acl_tag = value.parse().unwrap_or_default(),
+                STOPPED => mirror.is_stopped = true,
+                _ => drop(mirror.values.insert(key.to_owned(), value.to_string())),
+            }
+        }
+        all
+    }
+}
+
+/// A topic that a mirror copies, or has copied.
+#[derive(Clone, Debug)]
+pub struct MirroredTopic {
+    /// The topic in this cluster.
+    pub topic: Arc<Topic>,
+    /// Its state.
+    pub state: MirrorState,
+    /// Its id at the source. `None` until the mirror has found an existing topic there.
+    pub source_id: Option<TopicId>,
+    /// Wall clock at which it became a copy.
+    pub since: Millis,
+    /// True if it existed before that, as in a failback.
+    pub was_writable: bool,
+    /// Batches from this leader epoch on were written here. `None` before the switch.
+    pub own_epoch: Option<LeaderEpoch>,
+    configs: Arc<ConfigValues>,
+}
+
+impl MirroredTopic {
+    /// Returns a topic, if it belongs to this mirror.
+    pub fn find(image: &Image, mirror: &str, name: &str) -> Option<Self> {
+        let configs = image.topic_config(name);
+        let TopicMirror { state, .. } = TopicMirror::of(configs).filter(|it| *it.name == *mirror)?;
+        Some(Self {
+            topic: image.topic(name)?.clone(),
+            state,
+            source_id: configs.get(SOURCE_ID).and_then(|text| text.parse().ok()),
+            since: Millis(configs.get(SINCE).and_then(|text| text.parse().ok()).unwrap_or(0)),
+            was_writable: configs.contains_key(WAS_WRITABLE),
+            own_epoch: configs.get(OWN_EPOCH).and_then(|text| text.parse().ok()),
+            configs: configs.clone(),
+        })
+    }
+
+    /// Returns the topics of a mirror, sorted by name.
+    pub fn all(image: &Image, mirror: &str) -> Vec<Self> {
+        let topics = image.configs.iter().filter(|(resource, _)| resource.kind == ResourceType::TOPIC);
+        topics.filter_map(|(resource, _)| Self::find(image, mirror, &resource.name)).collect()
+    }
+
+    /// Returns the operator's last consent for a partition.
+    pub fn consent(&self, partition: i32) -> Option<Consent> {
+        from_json(self.configs.get(consent_key(partition).as_str())?.as_bytes()).ok()
+    }
+
+    /// True if the source's topic with this id is not the one that was copied.
+    pub fn is_other(&self, id: TopicId) -> bool {
+        self.source_id.is_some_and(|known| !known.is_zero() && !id.is_zero() && known != id)
+    }
+}

@@ -1,0 +1,146 @@
+//! The topics and configs that follow the source.
+
+use std::{cell::LazyCell, collections::BTreeMap};
+
+use ottla_config::{Scope, stored, table};
+use ottla_metadata::ConfigValues;
+use ottla_types::{LeaderEpoch, NodeId, TopicId};
+
+use crate::{Patterns, Settings, TopicCopy, Values};
+
+/// Keys that are copied even if the source's brokers set them. Another default would lose or refuse records.
+const ALWAYS: &[&str] = &[
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// Beginnings of the keys that depend on a cluster's own brokers and bucket.
+const LOCAL: &[&str] = &["follower.", "leader.", "local.", "min.insync.", "remote.", "unclean."];
+
+/// A topic in the source's metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceTopic {
+    /// Its id. It is zero before Kafka 2.8.
+    pub id: TopicId,
+    /// Leader and leader epoch by partition. Both can be -1.
+    pub leaders: BTreeMap<i32, (NodeId, LeaderEpoch)>,
+}
+
+/// The configs that a copy must have.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct CopiedConfigs {
+    values: Values,
+    /// Keys of the source's topic that this cluster does not accept.
+    pub skipped: Vec<String>,
+}
+
+fn is_local(key: &str) -> bool {
+    LOCAL.iter().any(|start| key.starts_with(start))
+}
+
+fn is_copied(settings: &Settings, key: &str) -> bool {
+    !is_local(key) && !settings.local_configs.matches(key)
+}
+
+/// Returns the first of these keys that follows the source, in a mirror with the settings `values`.
+pub fn first_copied<'a>(values: &Values, keys: &[&'a str]) -> Option<&'a str> {
+    let excluded = LazyCell::new(|| Patterns::parse(values.get("topic.properties.exclude")?));
+    keys.iter().copied().find(|key| !is_local(key) && !excluded.as_ref().is_some_and(|it| it.matches(key)))
+}
+
+impl CopiedConfigs {
+    /// Chooses among the source's values in effect. Each comes with true if the topic itself sets it.
+    ///
+    /// # Errors
+    /// The source has not told how long it keeps the records.
+    pub fn choose(settings: &Settings, entries: &[(&str, &str, bool)]) -> Result<Self, String> {
+        let mut configs = Self::default();
+        for &(key, text, is_own) in entries {
+            if is_copied(settings, key) && (is_own || ALWAYS.contains(&key)) {
+                match table::find(Scope::Topic, key).and_then(|known| stored::topic_value(known, text)) {
+                    Some(value) => drop(configs.values.insert(key.to_owned(), value.to_string())),
+                    None => configs.skipped.push(key.to_owned()),
+                }
+            }
+        }
+        let lacks = |key: &&str| is_copied(settings, key) && !configs.values.contains_key(*key);
+        match ["cleanup.policy", "retention.ms"].into_iter().find(lacks) {
+            Some(key) => Err(format!("the source names no valid {key}. Add it to topic.properties.exclude")),
+            None => Ok(configs),
+        }
+    }
+
+    /// Returns the changes for a copy that has the values `local`.
+    pub fn changes(&self, settings: &Settings, local: &ConfigValues) -> Vec<(String, Option<String>)> {
+        let set = self
+            .values
+            .iter()
+            .filter(|(key, value)| local.get(key.as_str()).is_none_or(|it| **it != ***value));
+        let removed = local.keys().filter(|key| {
+            table::find(Scope::Topic, key).is_some()
+                && is_copied(settings, key)
+                && !self.values.contains_key(&***key)
+        });
+        let set = set.map(|(key, value)| (key.clone(), Some(value.clone())));
+        set.chain(removed.map(|key| (key.to_string(), None))).collect()
+    }
+}
+
+impl SourceTopic {
+    /// Returns the number of partitions.
+    pub fn partition_count(&self) -> i32 {
+        i32::try_from(self.leaders.len()).unwrap_or(i32::MAX)
+    }
+
+    /// Returns the request that updates a copy of this topic.
+    pub fn update(&self, name: &str, configs: Vec<(String, Option<String>)>) -> TopicCopy {
+        TopicCopy {
+            name: name.to_owned(),
+            source_id: self.id.to_string(),
+            partitions: self.partition_count(),
+            source_epoch: self.leaders.values().map(|(_, epoch)| *epoch).fold(0, i32::max),
+            replicas: None,
+            configs,
+        }
+    }
+
+    /// Returns the request that creates a copy of this topic.
+    pub fn creation(&self, name: &str, settings: &Settings, configs: &CopiedConfigs) -> TopicCopy {
+        let mut changes = configs.changes(settings, &ConfigValues::new());
+        let is_compacted = configs.values.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+        if settings.is_tiered && !is_compacted {
+            changes.push(("remote.storage.enable".to_owned(), Some("true".to_owned())));
+        }
+        TopicCopy { replicas: Some(settings.replication_factor), ..self.update(name, changes) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::tests::parse;
+
+    #[test]
+    fn pins_retention_when_only_the_sources_brokers_set_it() {
+        let settings = parse(&["topic.properties.exclude=flush.*"]).expect("valid");
+        let entries = [
+            ("cleanup.policy", "delete", false),
+            ("retention.ms", "-1", false),
+            ("segment.ms", "5", false),
+            ("min.insync.replicas", "3", true),
+            ("message.format.version", "2.1", true),
+        ];
+        let configs = CopiedConfigs::choose(&settings, &entries).expect("complete");
+        assert_eq!(configs.skipped, ["message.format.version"]);
+        let keys = ["cleanup.policy", "flush.ms", "remote.storage.enable", "segment.ms", "ottla.mirror.name"];
+        let local = keys.map(|key| (key.into(), "delete".into())).into();
+        let expected = [("retention.ms".to_owned(), Some("-1".to_owned())), ("segment.ms".to_owned(), None)];
+        assert_eq!(configs.changes(&settings, &local), expected);
+        assert!(CopiedConfigs::choose(&settings, &entries[..1]).is_err());
+    }
+}

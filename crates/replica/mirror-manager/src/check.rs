@@ -1,0 +1,73 @@
+//! Tries the settings of a mirror before they are stored: the login, all addresses, and the rights.
+
+use futures::future::join_all;
+use ottla_client::{FetchOptions, Position};
+use ottla_mirror_core::{Note, Problem, Status, TopicStatus, Values};
+use ottla_types::{ErrorCode, TopicPartition};
+
+use crate::{
+    MirrorParts,
+    source::{Source, SourceView},
+};
+
+/// Most topics in one Fetch that tests the right to read. Further ones get another request.
+const MAX_TRIED: usize = 200;
+
+/// Returns the source's cluster id, the selected topics, and a note for each obstacle.
+pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorParts) -> Result<Status, String> {
+    let source = Source::open(name, values, parts)?;
+    let view = source.view(None).await?;
+    let mut status = Status { cluster_id: view.cluster_id.clone(), ..Status::default() };
+    // Many compose files have the same cluster id, so the id alone proves nothing.
+    let image = parts.image.get();
+    let is_own = |address| {
+        image.brokers.values().flat_map(|it| &it.listeners).any(|it| (it.host.clone(), it.port) == address)
+    };
+    if *view.cluster_id == *parts.cluster_id && view.brokers.iter().any(|it| is_own(it.address.clone())) {
+        return Err("bootstrap.servers leads to this cluster itself. Name the source".to_owned());
+    }
+    for listed in join_all(view.brokers.iter().map(|broker| source.groups(broker.id))).await {
+        listed?;
+    }
+    let names = view.topics.keys().map(String::as_str);
+    let names: Vec<&str> = names.filter(|name| source.settings.selects_topic(name)).collect();
+    for (name, configs) in names.iter().zip(source.configs(&names).await?) {
+        status.notes.extend(configs.err().map(|text| Note::of_topic(name, &text)));
+        let partitions = vec![None; view.topics[*name].leaders.len()];
+        status.topics.insert((*name).to_owned(), TopicStatus { partitions, ..TopicStatus::default() });
+    }
+    for names in names.chunks(MAX_TRIED) {
+        status.notes.extend(unreadable(&view, names).await?);
+    }
+    match source.acls().await {
+        Ok(acls) => status
+            .notes
+            .extend(acls.and_then(|acls| parts.check_authorizer(acls.len()).err()).map(Note::error)),
+        Err(text) => drop(status.notes.insert(Note::error(text))),
+    }
+    Ok(status)
+}
+
+/// Returns a note for each topic that the user may not read. Any broker tells that, also without a replica.
+async fn unreadable(view: &SourceView, names: &[&str]) -> Result<Vec<Note>, String> {
+    let broker = view.brokers.first().ok_or("the source names no running broker")?;
+    let beyond = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
+    let fetched = view.source.client.fetch(broker.id, beyond, FetchOptions::default()).await;
+    let fetched = fetched.map_err(|error| format!("cannot fetch from the source: {error}"))?;
+    let denied = fetched
+        .iter()
+        .filter(|(_, data)| ErrorCode(data.error_code) == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    Ok(denied.map(|(at, _)| Note::of_topic(&at.topic, &Problem::Denied.to_string())).collect())
+}
+
+impl MirrorParts {
+    /// Checks that this number of copied ACLs would have an effect.
+    pub(crate) fn check_authorizer(&self, acls: usize) -> Result<(), String> {
+        if acls == 0 || self.replicas.config().authorizer.is_enabled {
+            return Ok(());
+        }
+        let text = "the source has ACLs, but this cluster has no authorizer. Set authorizer.class.name. Or set \
+                    acls.include= in the mirror, so that every client can read the copies";
+        Err(text.to_owned())
+    }
+}

@@ -1,0 +1,313 @@
+//! Copies batches from one broker of the source, as a consumer with `read_uncommitted`.
+//!
+//! The followers' core keeps the session, and shares a response among the partitions. It has only the
+//! partitions with a cursor.
+
+mod align;
+mod message;
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_client::Address;
+use ottla_codec::messages::{FetchResponse, fetch_response::PartitionData};
+use ottla_config::MemoryPart;
+use ottla_mirror_core::{Cursor, Problem, Terms};
+use ottla_net::{blocking::block_in_place_if, peer::Peer};
+use ottla_replica_core::{
+    Holes,
+    fetcher::{Core, Limits, Position, SessionRequest, Step, Verdict},
+};
+use ottla_replica_manager::{FrameRef, LogEnd};
+use ottla_types::{
+    Backoff, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId, millis,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use self::message::Names;
+use crate::{
+    link::{Led, Link},
+    source::Source,
+};
+
+/// Pause before a partition is compared again.
+const RETRY: Backoff = Backoff::from_millis(50, 3_000);
+/// Milliseconds between two updates of the partitions without news.
+const UPKEEP_MS: i64 = 1_000;
+/// Longest wait of the source in milliseconds, while a partition waits for its followers.
+const HELD_WAIT_MS: i64 = 100;
+/// Pause in milliseconds after a response without records. A faulty source may answer at once.
+const IDLE_MS: i32 = 10;
+/// Longest pause in milliseconds that the source's quota can demand.
+const MAX_THROTTLE_MS: i32 = 60_000;
+/// Bytes of a response from which its appends leave the worker thread.
+const LONG_RESPONSE: usize = 1 << 20;
+
+/// A partition to copy.
+#[derive(Clone)]
+pub(crate) struct Job {
+    pub(crate) led: Arc<Led>,
+    pub(crate) terms: Terms,
+    pub(crate) source_id: TopicId,
+    /// Epoch of the source's leader. With it, each election there causes an error, and so a new cursor.
+    pub(crate) source_epoch: LeaderEpoch,
+}
+
+impl PartialEq for Job {
+    fn eq(&self, other: &Self) -> bool {
+        let facts = |job: &Self| (Arc::as_ptr(&job.led), job.terms, job.source_id, job.source_epoch);
+        facts(self) == facts(other)
+    }
+}
+
+/// The work of one fetcher.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Jobs {
+    pub(crate) partitions: Vec<Job>,
+    /// Number of the link's fetchers, which share its memory.
+    pub(crate) fetchers: usize,
+}
+
+struct Entry {
+    job: Job,
+    cursor: Option<Cursor>,
+    source_start: Offset,
+    backoff: Backoff,
+}
+
+pub(crate) struct Fetcher {
+    link: Arc<Link>,
+    source: Arc<Source>,
+    leader: NodeId,
+    peer: Peer,
+    core: Core,
+    entries: HashMap<TopicPartitionId, Entry>,
+    names: Names,
+    /// The partitions without a cursor, with the time of their next comparison.
+    unaligned: HashMap<TopicPartitionId, Millis>,
+    /// The partitions that wait for their followers.
+    held: HashSet<TopicPartitionId>,
+    /// The partitions that need a leader epoch above these.
+    low_epochs: Vec<(String, i32, LeaderEpoch)>,
+    next_upkeep: Millis,
+}
+
+fn position(cursor: &Cursor) -> Position {
+    let log_end = cursor.fetch_offset();
+    Position { log_start: -1, log_end, last_epoch: -1, has_hole: false, hole_epoch: Holes::NO_EPOCH }
+}
+
+impl Fetcher {
+    pub(crate) fn new(link: Arc<Link>, source: Arc<Source>, leader: NodeId, (host, port): &Address) -> Self {
+        Self {
+            peer: source.fetchers.separate(None, host, *port),
+            link,
+            source,
+            leader,
+            core: Core::new(UPKEEP_MS),
+            entries: HashMap::new(),
+            names: Names::default(),
+            unaligned: HashMap::new(),
+            held: HashSet::new(),
+            low_epochs: Vec::new(),
+            next_upkeep: Millis(0),
+        }
+    }
+
+    fn now(&self) -> Millis {
+        self.link.parts.clock.ticks()
+    }
+
+    pub(crate) async fn run(mut self, mut jobs: watch::Receiver<Jobs>) {
+        loop {
+            if jobs.has_changed().unwrap_or(false) {
+                let jobs = jobs.borrow_and_update().clone();
+                self.take_over(jobs);
+            }
+            Box::pin(self.raise_epochs()).await;
+            let has_new = Box::pin(self.align_due()).await;
+            let now = self.now();
+            self.held
+                .retain(|key| self.entries.get(key).is_some_and(|it| it.job.led.replica.awaits_followers()));
+            let mut until = self
+                .unaligned
+                .values()
+                .copied()
+                .fold(now.plus(self.source.settings.wait_ms.into()), Millis::min);
+            if !self.held.is_empty() {
+                self.core.throttle(now, |key| self.held.contains(key));
+                until = until.min(now.plus(HELD_WAIT_MS));
+            }
+            let wait_ms = until.since(now).max(0) as i32;
+            match self.core.next(now) {
+                Step::Fetch(request) => {
+                    Box::pin(self.fetch(&request, if has_new { 0 } else { wait_ms })).await
+                }
+                _ => {
+                    let wait = millis(HELD_WAIT_MS.min(wait_ms.into()));
+                    if let Ok(Err(_)) = timeout(wait, jobs.clone().changed()).await {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Replaces the jobs. Unchanged ones keep their cursors.
+    fn take_over(&mut self, jobs: Jobs) {
+        let now = self.now();
+        let mut former = std::mem::take(&mut self.entries);
+        self.names = Names::of(&jobs.partitions);
+        for job in jobs.partitions {
+            let key = job.led.replica.id();
+            let entry = former.remove(&key).filter(|entry| entry.job == job).unwrap_or_else(|| {
+                job.led.progress.lock().problem.get_or_insert(Problem::Unchecked);
+                job.led.aborted.lock().clear();
+                self.core.remove(&key);
+                self.unaligned.insert(key, now);
+                Entry { job, cursor: None, source_start: 0, backoff: RETRY }
+            });
+            self.entries.insert(key, entry);
+        }
+        for key in former.keys() {
+            self.core.remove(key);
+            self.unaligned.remove(key);
+        }
+        // A new session needs no names of the removed partitions.
+        self.core.interrupted(now);
+        let settings = &self.source.settings;
+        let memory = self.link.parts.replicas.config().memory.of(MemoryPart::Followers);
+        self.core.set_limits(Limits {
+            partition_bytes: settings.partition_bytes,
+            may_raise: true,
+            response_bytes: settings.response_bytes,
+            memory_bytes: (memory.min(settings.rate.unwrap_or(usize::MAX)) / jobs.fetchers.max(1)).max(1),
+            appenders: 1,
+        });
+    }
+
+    async fn fetch(&mut self, request: &SessionRequest, wait_ms: i32) {
+        let names = &self.names;
+        let asked = self.peer.ask(names.versions(), |version| names.request(version, request, wait_ms)).await;
+        let now = self.now();
+        let response = match asked {
+            Ok((_, it)) if self.core.answered(now, ErrorCode(it.error_code), it.session_id) => it,
+            Ok((_, it)) => return self.fail_all(&Problem::of_code(ErrorCode(it.error_code))),
+            Err(error) => {
+                self.core.unanswered(now);
+                let (host, port) = self.peer.address();
+                return self.fail_all(&Problem::Waiting(format!("cannot fetch from {host}:{port}: {error}")));
+            }
+        };
+        let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
+        let bytes = self.apply(response);
+        // A throttled response leaves out the partitions that have news.
+        if throttle_ms == 0 && self.next_upkeep <= now {
+            self.next_upkeep = now.plus(UPKEEP_MS);
+            self.upkeep();
+        }
+        let pause = millis(throttle_ms.max(if bytes == 0 { IDLE_MS } else { 0 })).max(self.charge(bytes));
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+    }
+
+    /// Returns the pause that `mirror.replication.throttled.rate` demands after a response.
+    fn charge(&self, bytes: usize) -> Duration {
+        let Some(rate) = self.source.settings.rate else { return Duration::ZERO };
+        let now = self.link.parts.clock.monotonic();
+        let mut until = self.link.throttled_until.lock();
+        *until = now.max(*until) + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        *until - now
+    }
+
+    /// Returns the bytes of all records.
+    fn apply(&mut self, response: FetchResponse) -> usize {
+        let partitions = self.names.partitions(response);
+        let sizes = partitions.iter().filter_map(|(key, data)| Some((*key, data.records.as_ref()?.len())));
+        let sizes: Vec<_> = sizes.filter(|(_, bytes)| *bytes > 0).collect();
+        self.core.received(&sizes, |_| false);
+        let bytes = sizes.iter().map(|(_, bytes)| bytes).sum();
+        let frame = FrameRef::new(bytes);
+        block_in_place_if(bytes >= LONG_RESPONSE, || {
+            for (key, data) in partitions {
+                let is_first = sizes.first().is_some_and(|(first, _)| *first == key);
+                if let Err(problem) = self.append(key, data, is_first, &frame) {
+                    self.fail(key, problem);
+                }
+            }
+        });
+        bytes
+    }
+
+    fn append(
+        &mut self,
+        key: TopicPartitionId,
+        data: PartitionData,
+        is_first: bool,
+        frame: &FrameRef,
+    ) -> Result<(), Problem> {
+        let is_asked = self.core.check(&key, ErrorCode::NONE, self.now()) != Verdict::Ignore;
+        let (true, Some(Entry { job, cursor: Some(cursor), source_start, backoff })) =
+            (is_asked, self.entries.get_mut(&key))
+        else {
+            return Ok(());
+        };
+        if data.error_code != 0 {
+            return Err(Problem::of_code(ErrorCode(data.error_code)));
+        }
+        let Led { replica, progress, .. } = &*job.led;
+        let wall = self.link.parts.clock.wall();
+        let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: cursor.log_end() };
+        let records = data.records.unwrap_or_default();
+        let accepted = cursor.accept(&records, data.high_watermark, &mut progress.lock(), wall);
+        if accepted.start.is_some() || !accepted.batches.is_empty() {
+            let appended = replica.append_copied(seen, accepted.start, &accepted.batches, frame);
+            appended.map_err(|error| Problem::Waiting(error.to_string()))?;
+            self.link.copied_bytes.add(accepted.batches.iter().map(|batch| batch.bytes.len() as u64).sum());
+            backoff.reset();
+            if replica.awaits_followers() {
+                self.held.insert(key);
+            }
+        }
+        accepted.problem.map_or(Ok(()), Err)?;
+        if is_first {
+            cursor.check_first(&records)?;
+        }
+        cursor.confirm(&mut progress.lock(), wall);
+        // The source would have refused a fetch below its start.
+        if data.log_start_offset <= cursor.fetch_offset() {
+            *source_start = data.log_start_offset;
+        }
+        self.core.progressed(&key, job.source_epoch, position(cursor));
+        Ok(())
+    }
+
+    /// Confirms the partitions that a session leaves out, and deletes what the source has deleted.
+    fn upkeep(&self) {
+        let wall = self.link.parts.clock.wall();
+        for (key, Entry { job, cursor, source_start, .. }) in &self.entries {
+            let (Some(cursor), false) = (cursor, self.held.contains(key)) else { continue };
+            let Led { replica, progress, .. } = &*job.led;
+            cursor.confirm(&mut progress.lock(), wall);
+            let is_same_log = progress.lock().problem.is_none();
+            if is_same_log && job.terms.follows_deletions && replica.view().log_start < *source_start {
+                replica.follow_source_start(*source_start);
+            }
+        }
+    }
+
+    /// Ends all cursors, because the source may have restarted with other logs.
+    fn fail_all(&mut self, problem: &Problem) {
+        let aligned = self.entries.iter().filter(|(_, entry)| entry.cursor.is_some());
+        for key in aligned.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.fail(key, problem.clone());
+        }
+    }
+}

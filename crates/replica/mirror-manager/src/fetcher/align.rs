@@ -1,0 +1,172 @@
+//! Gives partitions a new cursor, and handles the problems that end one.
+
+use std::collections::BTreeMap;
+
+use ottla_client::{Error, Spec, To, topic_name};
+use ottla_codec::messages::{
+    OffsetForLeaderEpochRequest,
+    offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
+};
+use ottla_mirror_core::{Change, Cursor, Problem, SourceLog};
+use ottla_replica_core::{CopiedLog, EpochEnd};
+use ottla_replica_manager::{CopyError, LogEnd};
+use ottla_service::block_in_place;
+use ottla_types::{ErrorCode, TopicPartition, TopicPartitionId};
+use tracing::warn;
+
+use super::{Fetcher, Job, position};
+use crate::requests::MAX_PARTITIONS;
+
+/// Milliseconds by which a comparison may come early, so that it shares the requests of others.
+const EARLY_MS: i64 = 40;
+
+type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
+
+impl Fetcher {
+    /// Compares the partitions whose pause is over. True if there were any.
+    pub(super) async fn align_due(&mut self) -> bool {
+        let now = self.now().plus(EARLY_MS);
+        let mut keys: Vec<_> = self.unaligned.extract_if(|_, at| *at <= now).map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        let mut due = Vec::new();
+        for key in keys {
+            let job = self.entries[&key].job.clone();
+            match job.led.replica.copied_log() {
+                Some(local) => due.push((job, local)),
+                None => self.fail(key, Problem::Waiting(CopyError::Disk.to_string())),
+            }
+        }
+        if due.is_empty() {
+            return false;
+        }
+        let logs = self.source_logs(&due).await;
+        block_in_place(|| {
+            for ((job, local), source) in due.iter().zip(logs) {
+                if let Err(problem) = source.and_then(|source| self.align(job, local, &source)) {
+                    self.fail(job.led.replica.id(), problem);
+                }
+            }
+        });
+        true
+    }
+
+    fn align(&mut self, job: &Job, local: &CopiedLog, source: &SourceLog) -> Result<(), Problem> {
+        let replica = &job.led.replica;
+        job.led.progress.lock().saw(source.end, self.link.parts.clock.wall());
+        let batch_at = |offset| {
+            let batch =
+                if offset < replica.view().local_start { None } else { replica.batches(offset).next() };
+            let unreadable = |error| Problem::Waiting(format!("cannot read the copy's last batch: {error}"));
+            Ok(batch.transpose().map_err(unreadable)?.map(|batch| batch.header))
+        };
+        let cursor = Cursor::align(job.terms, local, source, &batch_at)?;
+        self.core.assign(replica.id(), job.source_epoch, position(&cursor));
+        self.entries.entry(replica.id()).and_modify(|entry| entry.cursor = Some(cursor));
+        Ok(())
+    }
+
+    /// Returns the source's log for each of these partitions, which are sorted by topic.
+    async fn source_logs(&self, due: &[(Job, CopiedLog)]) -> Vec<Result<SourceLog, Problem>> {
+        let epoch_ends = match self.epoch_ends(due).await {
+            Ok(ends) => ends,
+            Err(Error::Unsupported { .. }) => EpochEnds::new(),
+            Err(error) => return vec![Err(Problem::Waiting(error.to_string())); due.len()],
+        };
+        let asked: Vec<_> =
+            due.iter().map(|(job, _)| (job.led.replica.name().clone(), self.leader)).collect();
+        let starts = self.source.client.offsets_at(asked.clone(), Spec::EARLIEST).await;
+        let ends = self.source.client.offsets_at(asked.clone(), Spec::LATEST).await;
+        let log = |at: &TopicPartition| {
+            let epoch_end = epoch_ends.get(at).copied().unwrap_or(Ok(EpochEnd::UNKNOWN))?;
+            Ok(SourceLog { start: starts[at]?, end: ends[at]?, epoch_end })
+        };
+        asked.iter().map(|(at, _)| log(at).map_err(Problem::of_code)).collect()
+    }
+
+    async fn epoch_ends(&self, due: &[(Job, CopiedLog)]) -> Result<EpochEnds, Error> {
+        let request = epochs_request(due);
+        let (_, response) = self.source.client.once_in(2..=4, To::Node(self.leader), |_| request).await?;
+        let mut ends = EpochEnds::new();
+        for topic in response.topics {
+            for one in topic.partitions {
+                let end = match ErrorCode(one.error_code) {
+                    ErrorCode::NONE => Ok(EpochEnd { epoch: one.leader_epoch, end_offset: one.end_offset }),
+                    // Before Kafka 2.3, only brokers may ask.
+                    ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Ok(EpochEnd::UNKNOWN),
+                    code => Err(code),
+                };
+                ends.insert(TopicPartition::new(topic.topic.as_str(), one.partition), end);
+            }
+        }
+        Ok(ends)
+    }
+
+    /// Ends the cursor of a partition, and plans its next comparison.
+    pub(super) fn fail(&mut self, key: TopicPartitionId, problem: Problem) {
+        let now = self.now();
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        entry.cursor = None;
+        entry.source_start = 0;
+        self.core.remove(&key);
+        self.unaligned.insert(key, now.plus(entry.backoff.next_wait().as_millis() as i64));
+        let problem = truncate_if_allowed(&entry.job, problem);
+        match problem {
+            Problem::NeedsEpoch(used) => {
+                self.low_epochs.push((entry.job.led.replica.name().topic.to_string(), key.partition, used));
+            }
+            Problem::Waiting(_) => self.link.doubt.notify_one(),
+            _ => {}
+        }
+        entry.job.led.report(problem);
+    }
+
+    /// Asks the controller for higher leader epochs. After a failure, the next comparison asks again.
+    pub(super) async fn raise_epochs(&mut self) {
+        for partitions in std::mem::take(&mut self.low_epochs).chunks(MAX_PARTITIONS) {
+            if let Err(error) = self.link.alter(Change::RaiseEpochs(partitions.to_vec())).await {
+                warn!("The mirror {} cannot raise leader epochs: {error}", self.link.name);
+            }
+        }
+    }
+}
+
+fn epochs_request(due: &[(Job, CopiedLog)]) -> OffsetForLeaderEpochRequest {
+    let topics =
+        due.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
+            let partitions = of_topic.iter().map(|(job, local)| {
+                // After a switch and a new start, the log can end with epochs that the source never had.
+                let known = if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
+                OffsetForLeaderPartition::default()
+                    .with_partition(job.led.replica.name().partition)
+                    .with_current_leader_epoch(job.source_epoch)
+                    .with_leader_epoch(local.last_epoch().min(known))
+            });
+            let name = topic_name(&of_topic[0].0.led.replica.name().topic);
+            OffsetForLeaderTopic::default().with_topic(name).with_partitions(partitions.collect())
+        });
+    OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
+}
+
+/// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
+fn truncate_if_allowed(job: &Job, problem: Problem) -> Problem {
+    let Problem::Diverged { fork, end, .. } = problem else { return problem };
+    let replica = &job.led.replica;
+    if replica.is_settled(fork) {
+        return Problem::Settled(fork);
+    }
+    let Some(offset) = problem.truncation(job.terms.consent) else { return problem };
+    let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: end };
+    match block_in_place(|| replica.truncate_copy(seen, offset)) {
+        Ok(path) => {
+            warn!(
+                "The mirror has removed the offsets {offset} to {} of {}. {} keeps them. Read the files with \
+                 kafka-dump-log, and delete the directory when you no longer need it",
+                end - 1,
+                replica.name(),
+                path.display()
+            );
+            Problem::NeedsEpoch(seen.leader_epoch)
+        }
+        Err(error) => Problem::Waiting(error.to_string()),
+    }
+}

@@ -1,0 +1,97 @@
+//! Writes a mirror's Fetch, and reads the response. The two clusters have different ids for each topic.
+
+use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
+
+use ottla_client::topic_name;
+use ottla_codec::messages::{
+    FetchRequest, FetchResponse, TopicName,
+    fetch_request::{FetchPartition, FetchTopic, ForgottenTopic},
+    fetch_response::PartitionData,
+};
+use ottla_replica_core::fetcher::SessionRequest;
+use ottla_types::{TopicId, TopicPartitionId};
+
+use super::Job;
+
+/// First version with sessions (KIP-227).
+const SESSIONS: i16 = 7;
+/// First version that names topics by id (KIP-516).
+const TOPIC_IDS: i16 = 13;
+
+/// The topics of a fetcher.
+#[derive(Default)]
+pub(super) struct Names {
+    /// Name and id at the source, by local id.
+    at_source: HashMap<TopicId, (TopicName, TopicId)>,
+    by_name: HashMap<Arc<str>, TopicId>,
+    by_source_id: HashMap<TopicId, TopicId>,
+}
+
+impl Names {
+    pub(super) fn of(jobs: &[Job]) -> Self {
+        let mut names = Self::default();
+        for Job { led, source_id, .. } in jobs {
+            let name = &led.replica.name().topic;
+            let id = led.replica.id().topic;
+            names.at_source.entry(id).or_insert_with(|| (topic_name(name), *source_id));
+            names.by_name.insert(name.clone(), id);
+            names.by_source_id.insert(*source_id, id);
+        }
+        names
+    }
+
+    pub(super) fn versions(&self) -> RangeInclusive<i16> {
+        SESSIONS..=if self.by_source_id.contains_key(&TopicId::ZERO) { TOPIC_IDS - 1 } else { TOPIC_IDS }
+    }
+
+    /// Returns the two fields that name a topic. The one that the version lacks is empty.
+    fn fields(&self, version: i16, topic: TopicId) -> (TopicName, TopicId) {
+        let (name, id) = self.at_source.get(&topic).cloned().unwrap_or_default();
+        if version >= TOPIC_IDS { (TopicName::default(), id) } else { (name, TopicId::ZERO) }
+    }
+
+    pub(super) fn request(&self, version: i16, request: &SessionRequest, wait_ms: i32) -> FetchRequest {
+        let size = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
+        let mut limits = request.partition_max_bytes.iter();
+        let topics = request.partitions.chunk_by(|a, b| a.0.topic == b.0.topic).map(|of_topic| {
+            let partitions = of_topic.iter().zip(&mut limits).map(|((key, fetch), limit)| {
+                FetchPartition::default()
+                    .with_partition(key.partition)
+                    .with_current_leader_epoch(fetch.leader_epoch)
+                    .with_fetch_offset(fetch.offset)
+                    .with_partition_max_bytes(size(*limit))
+            });
+            let (name, id) = self.fields(version, of_topic[0].0.topic);
+            FetchTopic::default().with_topic(name).with_topic_id(id.0).with_partitions(partitions.collect())
+        });
+        let forgotten = request.forgotten.chunk_by(|a, b| a.topic == b.topic).map(|keys| {
+            let (name, id) = self.fields(version, keys[0].topic);
+            let partitions = keys.iter().map(|key| key.partition).collect();
+            ForgottenTopic::default().with_topic(name).with_topic_id(id.0).with_partitions(partitions)
+        });
+        FetchRequest::default()
+            .with_max_wait_ms(wait_ms)
+            .with_min_bytes(1)
+            .with_max_bytes(size(request.max_bytes))
+            .with_session_id(request.session_id)
+            .with_session_epoch(request.session_epoch)
+            .with_topics(topics.collect())
+            .with_forgotten_topics_data(forgotten.collect())
+    }
+
+    /// Returns the partitions of a response by their local ids.
+    pub(super) fn partitions(&self, response: FetchResponse) -> Vec<(TopicPartitionId, PartitionData)> {
+        let mut found = Vec::new();
+        for answered in response.responses {
+            let topic = match answered.topic_id.is_nil() {
+                true => self.by_name.get(answered.topic.as_str()),
+                false => self.by_source_id.get(&TopicId(answered.topic_id)),
+            };
+            let Some(&topic) = topic else { continue };
+            let keyed =
+                |data: PartitionData| (TopicPartitionId { topic, partition: data.partition_index }, data);
+            found.extend(answered.partitions.into_iter().map(keyed));
+        }
+        found
+    }
+}

@@ -1,0 +1,239 @@
+//! Copies the offsets of the groups that this broker coordinates.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::future::join_all;
+use ottla_codec::messages::offset_fetch_response::OffsetFetchResponseTopic;
+use ottla_config::Creator;
+use ottla_coordinator_manager::{
+    Pending,
+    groups::{
+        CommitPartition, CommitTopic, CopyOffsets, ListGroups, LowerOffsets, NO_GENERATION, OffsetCommit,
+        OffsetCommitAnswer,
+    },
+};
+use ottla_mirror_core::{Action, GroupState, GroupStatus, Note, Status, stored::MirroredTopic};
+use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, millis};
+use tokio::time::sleep;
+
+use crate::{
+    link::Link,
+    source::{Source, SourceGroup, SourceView},
+};
+
+/// Most groups whose requests run at the same time.
+const AT_ONCE: usize = 64;
+
+/// The offsets of a group at the source.
+struct Fetched {
+    id: Arc<str>,
+    has_members: bool,
+    topics: Vec<OffsetFetchResponseTopic>,
+}
+
+async fn fetch(source: &Source, group: &SourceGroup, is_exact: bool) -> Result<Fetched, Note> {
+    let failed = |error| Note::error(format!("cannot read group {:?} at the source: {error}", group.id));
+    // A member commits before it leaves. In this order, a group without members has its last offsets.
+    let has_members = Box::pin(source.has_members(group)).await.map_err(failed)?;
+    let topics = Box::pin(source.offsets(group, is_exact)).await.map_err(failed)?;
+    Ok(Fetched { id: group.id.as_str().into(), has_members, topics })
+}
+
+impl Link {
+    pub(crate) async fn follow_groups(self: Arc<Self>) {
+        loop {
+            let interval = millis(self.connected().await.source.settings.offsets_ms);
+            if !self.is_stopped() {
+                Box::pin(self.copy_offsets(false)).await;
+            }
+            sleep(interval).await;
+        }
+    }
+
+    /// Returns the states of this broker's groups. `is_exact` is true for a planned switch.
+    pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
+        let _turn = self.groups_turn.lock().await;
+        let mut report = self.heading();
+        match if is_exact { self.refresh().await } else { Ok(self.connected().await) } {
+            Ok(view) => Box::pin(self.copy_groups(&view, is_exact, &mut report)).await,
+            Err(text) => drop(report.notes.insert(Note::error(text))),
+        }
+        self.keep(&self.groups_report, &report);
+        report
+    }
+
+    /// Returns each partition of `__consumer_offsets`, with true if this broker leads it.
+    fn group_partitions(&self) -> BTreeMap<i32, bool> {
+        let image = self.parts.image.get();
+        let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.iter());
+        partitions.map(|(index, it)| (index, it.leader == self.parts.replicas.node())).collect()
+    }
+
+    async fn copy_groups(&self, view: &SourceView, is_exact: bool, report: &mut Status) {
+        let mut groups = self.list_groups(view, report).await;
+        report.group_partitions = self.group_partitions();
+        if report.group_partitions.is_empty() && !groups.is_empty() {
+            (self.parts.create_offsets_topic)().await;
+            report.group_partitions.insert(0, false);
+        }
+        groups
+            .retain(|it| report.group_partitions.get(&self.parts.groups.partition_of(&it.id)) == Some(&true));
+        let mut fetched = Vec::new();
+        for groups in groups.chunks(AT_ONCE) {
+            for result in join_all(groups.iter().map(|group| fetch(&view.source, group, is_exact))).await {
+                fetched.extend(result.map_err(|note| report.notes.insert(note)));
+            }
+        }
+        if fetched.is_empty() {
+            return;
+        }
+        let logs = self.with_others(self.logs(), Action::Describe).await;
+        for groups in fetched.chunks(AT_ONCE) {
+            for (mut status, pending) in self.submit(groups, &logs) {
+                match is_local(pending.outcome().await) {
+                    Ok(true) => status.state = status.state.max(GroupState::Local),
+                    Ok(false) => {}
+                    Err(ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => {
+                        status.state = GroupState::Behind
+                    }
+                    Err(code) => {
+                        status.state = GroupState::Behind;
+                        let text =
+                            format!("this cluster refuses the offsets of group {:?}: {code}", status.group);
+                        report.notes.insert(Note::of_topic(&status.topic, &text));
+                    }
+                }
+                report.groups.push(status);
+            }
+        }
+    }
+
+    async fn list_groups(&self, view: &SourceView, report: &mut Status) -> Vec<SourceGroup> {
+        // No broker lists the groups of such a partition.
+        if view.topics.get(OFFSETS_TOPIC).is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))
+        {
+            report.notes.insert(Note::error("some groups have no coordinator at the source".to_owned()));
+        }
+        let mut all = Vec::new();
+        for listed in join_all(view.brokers.iter().map(|broker| view.source.groups(broker.id))).await {
+            let (groups, shared) = listed.unwrap_or_else(|text| {
+                self.doubt.notify_one();
+                report.notes.insert(Note::error(text));
+                Default::default()
+            });
+            all.extend(groups);
+            report.notes.extend(shared.iter().map(|id| {
+                Note::error(format!("the share group {id:?} cannot be copied. Add it to groups.exclude"))
+            }));
+        }
+        all
+    }
+
+    /// Passes the offsets in all topics that are still copied to the coordinators.
+    fn submit(&self, groups: &[Fetched], logs: &Status) -> Vec<(GroupStatus, Pending<OffsetCommitAnswer>)> {
+        let _committing = ottla_net::blocking::lock(&self.committing);
+        let image = self.parts.image.get();
+        let mut submitted = Vec::new();
+        for group in groups {
+            for offsets in &group.topics {
+                let topic = MirroredTopic::find(&image, &self.name, &offsets.name);
+                let Some(topic) = topic.filter(|topic| topic.state == MirrorState::Mirroring) else {
+                    continue;
+                };
+                let (status, partitions) = clamp(group, offsets, logs);
+                let commit = OffsetCommit {
+                    group_id: group.id.clone(),
+                    generation_id: NO_GENERATION,
+                    member_id: Arc::default(),
+                    group_instance_id: None,
+                    retention_time_ms: None,
+                    knows_member_epochs: true,
+                    topics: vec![CommitTopic {
+                        name: topic.topic.name.clone(),
+                        topic_id: topic.topic.id,
+                        partitions,
+                    }],
+                };
+                // A topic that the mirror has created has no earlier commits, whatever the clocks say.
+                let since_ms = if topic.was_writable { topic.since.0 } else { i64::MIN };
+                let creator = Creator::Mirror(&self.name);
+                let pending =
+                    self.parts.groups.submit_for(Some(&creator), &group.id, CopyOffsets { commit, since_ms });
+                submitted.push((status, pending));
+            }
+        }
+        submitted
+    }
+
+    /// Moves offsets back to these ends. The report has the topics' states from before that.
+    pub(crate) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
+        let mut report = self.logs();
+        // A copy that has seen an earlier state must reach the coordinator first.
+        drop(ottla_net::blocking::lock(&self.committing));
+        let ends = ends
+            .iter()
+            .filter(|(name, ..)| report.topics.get(name).is_some_and(|it| it.state().is_read_only()));
+        let ends = Arc::new(
+            ends.map(|(name, index, end)| (TopicPartition::new(name.as_str(), *index), *end)).collect(),
+        );
+        let all = self.group_partitions().into_keys().map(|partition| self.lower_in(partition, &ends));
+        report.group_partitions = join_all(all).await.into_iter().collect();
+        report
+    }
+
+    /// Returns the partition, with true if all its groups are done.
+    async fn lower_in(&self, partition: i32, ends: &Arc<BTreeMap<TopicPartition, Offset>>) -> (i32, bool) {
+        let groups = &self.parts.groups;
+        let listed = groups.submit_to(partition, ListGroups::new([].into_iter(), [].into_iter()));
+        let Ok(listed) = listed.outcome().await else { return (partition, false) };
+        let lowered = listed.into_iter().map(|group| {
+            groups
+                .submit_to(partition, LowerOffsets { group_id: group.group_id, ends: ends.clone() })
+                .outcome()
+        });
+        (partition, join_all(lowered).await.iter().all(|outcome| *outcome == Ok(ErrorCode::NONE)))
+    }
+}
+
+/// Returns the state of a group in a topic, and the offsets that the copy has reached.
+fn clamp(
+    group: &Fetched,
+    offsets: &OffsetFetchResponseTopic,
+    logs: &Status,
+) -> (GroupStatus, Vec<CommitPartition>) {
+    let topic = offsets.name.to_string();
+    let mut status =
+        GroupStatus { group: group.id.to_string(), topic, state: GroupState::Ready, offset_sum: 0 };
+    let mut partitions = Vec::new();
+    for one in offsets.partitions.iter().filter(|one| one.committed_offset >= 0 || one.error_code != 0) {
+        let wanted = one.committed_offset;
+        status.offset_sum = status.offset_sum.wrapping_add(wanted);
+        let log = logs.partition(&offsets.name, one.partition_index);
+        let state = match log.and_then(|log| Some((log, log.clamp(wanted, one.committed_leader_epoch)?))) {
+            _ if one.error_code != 0 => GroupState::Active,
+            None => GroupState::Behind,
+            Some((log, (offset, leader_epoch))) => {
+                let metadata = one.metadata.as_deref().unwrap_or_default().into();
+                partitions.push(CommitPartition {
+                    partition: one.partition_index,
+                    offset,
+                    leader_epoch,
+                    metadata,
+                });
+                log.group_state(wanted, group.has_members)
+            }
+        };
+        status.state = status.state.max(state);
+    }
+    (status, partitions)
+}
+
+/// True if the coordinator has kept an offset of this cluster's clients.
+fn is_local(outcome: Result<OffsetCommitAnswer, ErrorCode>) -> Result<bool, ErrorCode> {
+    let answer = outcome?;
+    answer.topics.into_iter().flatten().chain([answer.error]).try_fold(false, |is_local, code| match code {
+        ErrorCode::NONE => Ok(is_local),
+        ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => Ok(true),
+        code => Err(code),
+    })
+}

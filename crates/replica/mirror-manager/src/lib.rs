@@ -1,0 +1,27 @@
+//! The driver of mirrors, which copy another cluster with its offsets (docs/mirrors.md, docs/adr/0079).
+//!
+//! Each broker has one *link* to the source of each mirror. The rules are in `ottla-mirror-core`.
+//!
+//! | Module | Task | Runs on |
+//! |---|---|---|
+//! | `mirrors` | starts links, and answers queries | each broker |
+//! | `source`, `check` | send requests to the source | each broker |
+//! | `routes`, `fetcher` | copy batches | the leader of each partition |
+//! | `groups` | copies offsets | the coordinator of each group |
+//! | `topics` | copies topics, configs and ACLs | the running broker with the lowest id |
+//! | `switch` | makes topics writable | the same, with the help of leaders and coordinators |
+
+mod check;
+mod fetcher;
+mod groups;
+mod link;
+mod metrics;
+mod mirrors;
+pub mod requests;
+mod routes;
+mod source;
+mod switch;
+mod topics;
+
+pub use link::MirrorParts;
+pub use mirrors::Mirrors;

@@ -1,0 +1,301 @@
+//! The state that the tasks of one mirror share on one broker.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use ottla_client::{Client, Error, PeerOptions};
+use ottla_coordinator_manager::Coordinators;
+use ottla_membership::{broker_client, controller::ActiveController};
+use ottla_metadata::ImageCell;
+use ottla_metrics::Counter;
+use ottla_mirror_core::{
+    Action, Change, Note, PartitionStatus, Problem, Progress, Status, TopicStatus,
+    stored::{Mirror, MirroredTopic},
+};
+use ottla_replica_manager::{Replica, ReplicaManager};
+use ottla_types::{Backoff, Clock, MirrorState, NodeId, Offset, ProducerId, TopicPartitionId, millis};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+use tracing::{info, warn};
+
+use crate::{
+    requests,
+    source::{Source, SourceView},
+};
+
+/// Pause between two requests for the source's metadata. It grows while the answer stays the same.
+const REFRESH_PAUSE: Backoff = Backoff::from_millis(100, 2_000);
+
+/// Parts of a broker that mirrors use.
+pub struct MirrorParts {
+    /// Id of this cluster.
+    pub cluster_id: Arc<str>,
+    /// The metadata that this broker has applied.
+    pub image: Arc<ImageCell>,
+    /// This broker's replicas.
+    pub replicas: Arc<ReplicaManager>,
+    /// This broker's group coordinators.
+    pub groups: Arc<Coordinators>,
+    /// Asks the controller for `__consumer_offsets`. It logs a failure.
+    pub create_offsets_topic: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
+    /// Sends this broker's requests to the controller.
+    pub controller: ActiveController,
+    /// Settings of connections to the other brokers of this cluster.
+    pub peers: PeerOptions,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+    /// Returns a generator of random numbers, for logins.
+    pub random: fn() -> Box<dyn FnMut() -> u64 + Send>,
+}
+
+/// A partition that this broker leads.
+pub(crate) struct Led {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) progress: Mutex<Progress>,
+    /// The transactions that the switch has aborted.
+    pub(crate) aborted: Mutex<Vec<(Offset, ProducerId)>>,
+}
+
+impl Led {
+    /// Stores a problem, and logs each new kind of failure.
+    pub(crate) fn report(&self, problem: Problem) {
+        let before = self.progress.lock().problem.replace(problem.clone());
+        let kind = std::mem::discriminant;
+        if problem.is_failure() && before.as_ref().map(kind) != Some(kind(&problem)) {
+            warn!("The mirror cannot copy {}: {problem}. See kafka-cluster-mirrors", self.replica.name());
+        }
+    }
+}
+
+/// One mirror on this broker. A change of its settings replaces the link.
+pub(crate) struct Link {
+    pub(crate) name: String,
+    pub(crate) mirror: Mirror,
+    pub(crate) parts: Arc<MirrorParts>,
+    /// Empty while the settings cannot be used, as with a missing key store.
+    source: OnceLock<Arc<Source>>,
+    /// The source's last metadata, or the reason why there is none. `None` before the first attempt.
+    pub(crate) view: watch::Sender<Option<Result<Arc<SourceView>, String>>>,
+    /// Asks for newer metadata.
+    pub(crate) doubt: Notify,
+    pub(crate) led: Mutex<HashMap<TopicPartitionId, Arc<Led>>>,
+    /// The result of the last copy of topics.
+    pub(crate) topics_report: Mutex<Status>,
+    /// The result of the last copy of offsets.
+    pub(crate) groups_report: Mutex<Status>,
+    /// Orders the copies of topics, so that an older one cannot undo a newer one.
+    pub(crate) topics_turn: tokio::sync::Mutex<()>,
+    /// Does the same for offsets.
+    pub(crate) groups_turn: tokio::sync::Mutex<()>,
+    /// Held from the check of a topic's state until the coordinator has its offsets.
+    pub(crate) committing: Mutex<()>,
+    pub(crate) copied_bytes: Counter,
+    /// Monotonic time until which the throttle allows no fetch.
+    pub(crate) throttled_until: Mutex<Duration>,
+    brokers: Client,
+}
+
+impl Link {
+    pub(crate) fn new(name: String, mirror: Mirror, parts: Arc<MirrorParts>) -> Self {
+        let config = parts.replicas.config();
+        Self {
+            brokers: broker_client(parts.replicas.clone(), parts.peers.clone(), &config.listeners.to_brokers),
+            name,
+            mirror,
+            parts,
+            source: OnceLock::new(),
+            view: watch::Sender::new(None),
+            doubt: Notify::new(),
+            led: Mutex::default(),
+            topics_report: Mutex::default(),
+            groups_report: Mutex::default(),
+            topics_turn: tokio::sync::Mutex::default(),
+            groups_turn: tokio::sync::Mutex::default(),
+            committing: Mutex::default(),
+            copied_bytes: Counter::default(),
+            throttled_until: Mutex::default(),
+        }
+    }
+
+    pub(crate) async fn watch_source(self: Arc<Self>) {
+        let mut pause = REFRESH_PAUSE;
+        let mut before = None;
+        loop {
+            let view = self.refresh().await.ok();
+            if view != before {
+                pause.reset();
+            }
+            before = view;
+            sleep(pause.next_wait()).await;
+            if let Some(view) = &before {
+                let _ = timeout(millis(view.source.settings.topics_ms), self.doubt.notified()).await;
+            }
+        }
+    }
+
+    /// Asks the source for its metadata, and publishes the result.
+    pub(crate) async fn refresh(&self) -> Result<Arc<SourceView>, String> {
+        let result = Box::pin(self.look()).await;
+        match (self.view.send_replace(Some(result.clone())), &result) {
+            (Some(Err(_)), Ok(_)) => info!("The mirror {} reaches its source again", self.name),
+            (None | Some(Ok(_)), Err(error)) => warn!("The mirror {} copies nothing: {error}", self.name),
+            _ => {}
+        }
+        result
+    }
+
+    async fn look(&self) -> Result<Arc<SourceView>, String> {
+        let source = match self.source.get() {
+            Some(source) => source,
+            None => {
+                let source = Source::open(&self.name, &self.mirror.values, &self.parts)?;
+                self.source.get_or_init(|| source)
+            }
+        };
+        source.view(Some(&self.mirror.cluster_id)).await.map(Arc::new)
+    }
+
+    /// Waits until the source answers, and returns its last metadata.
+    pub(crate) async fn connected(&self) -> Arc<SourceView> {
+        let mut views = self.view.subscribe();
+        loop {
+            let view = views.borrow_and_update().clone();
+            match view {
+                Some(Ok(view)) => return view,
+                _ => drop(views.changed().await),
+            }
+        }
+    }
+
+    pub(crate) fn topics(&self) -> Vec<MirroredTopic> {
+        MirroredTopic::all(&self.parts.image.get(), &self.name)
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        Mirror::all(&self.parts.image.get()).get(&self.name).is_none_or(|mirror| mirror.is_stopped)
+    }
+
+    /// True if this broker does the work that only one needs to do. Two that overlap do no harm.
+    pub(crate) fn is_first_broker(&self) -> bool {
+        let first = self.parts.image.get().brokers.values().find(|it| it.is_active()).map(|it| it.id);
+        first == Some(self.parts.replicas.node()) && self.parts.replicas.has_session()
+    }
+
+    /// Returns the partitions of a topic that this broker leads.
+    pub(crate) fn led_in(&self, topic: &MirroredTopic) -> Vec<Arc<Led>> {
+        let Some(hosted) = self.parts.replicas.topic_by_id(topic.topic.id) else { return Vec::new() };
+        let mut known = self.led.lock();
+        let led = hosted.replicas().filter(|replica| replica.view().is_leader).map(|replica| {
+            let new = || {
+                Arc::new(Led {
+                    replica: replica.clone(),
+                    progress: Mutex::default(),
+                    aborted: Mutex::default(),
+                })
+            };
+            let led = known.entry(replica.id()).or_insert_with(new);
+            if !Arc::ptr_eq(&led.replica, replica) {
+                *led = new();
+            }
+            led.clone()
+        });
+        led.collect()
+    }
+
+    /// Returns a report that only names the mirror.
+    pub(crate) fn heading(&self) -> Status {
+        Status {
+            name: self.name.clone(),
+            servers: self.mirror.values.get("bootstrap.servers").cloned().unwrap_or_default(),
+            cluster_id: self.mirror.cluster_id.clone(),
+            ..Status::default()
+        }
+    }
+
+    /// Returns a report with the topics, and with the partitions that this broker leads.
+    pub(crate) fn logs(&self) -> Status {
+        let mut status = self.heading();
+        for topic in self.topics() {
+            let mut partitions = vec![None; topic.topic.partitions.len()];
+            for led in self.led_in(&topic) {
+                if let Some(place) = partitions.get_mut(led.replica.name().partition as usize) {
+                    *place = self.partition_status(&topic, &led);
+                }
+            }
+            let state = topic.state.name().to_owned();
+            status.topics.insert(topic.topic.name.to_string(), TopicStatus { state, partitions });
+        }
+        status
+    }
+
+    fn partition_status(&self, topic: &MirroredTopic, led: &Led) -> Option<PartitionStatus> {
+        let view = led.replica.view();
+        let log = led.replica.copied_log()?;
+        let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
+        let own_start = log.epochs.entries().iter().find(|(epoch, _)| is_own(*epoch));
+        let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
+        let progress = led.progress.lock();
+        let problem = progress.problem.clone().or(view.is_stale.then_some(Problem::Unchecked));
+        let mut status = PartitionStatus {
+            leader_epoch: view.leader_epoch,
+            offset,
+            last_epoch: log.epochs.epoch_of(offset - 1).unwrap_or(-1),
+            problem: if topic.state == MirrorState::Mirroring { problem } else { None },
+            has_open_transactions: log.has_open_transactions,
+            aborted: led.aborted.lock().clone(),
+            ..PartitionStatus::default()
+        };
+        progress.describe(&mut status, self.parts.clock.wall());
+        Some(status)
+    }
+
+    /// Returns all that this broker knows.
+    pub(crate) fn describe(&self) -> Status {
+        let mut status = Status::default();
+        if !self.is_stopped() {
+            status.merge(self.topics_report.lock().clone());
+            status.merge(self.groups_report.lock().clone());
+            let error = self.view.borrow().clone().and_then(Result::err);
+            status.notes.extend(error.map(Note::error));
+        }
+        status.merge(self.logs());
+        status
+    }
+
+    /// Adds the answers of the other running brokers to this broker's `status`.
+    pub(crate) async fn with_others(&self, mut status: Status, action: Action) -> Status {
+        let mut others: Vec<NodeId> =
+            self.parts.image.get().alive_brokers().map(|broker| broker.id).collect();
+        others.retain(|id| *id != self.parts.replicas.node());
+        for (id, answer) in requests::ask(&self.brokers, &others, &self.name, action).await {
+            match answer {
+                Ok(reports) => reports.into_iter().for_each(|report| status.merge(report)),
+                Err(error) => drop(status.notes.insert(Note::error(format!("broker {id}: {error}")))),
+            }
+        }
+        status
+    }
+
+    /// Sends a change to the controller, and waits until this broker's metadata has it.
+    pub(crate) async fn alter(&self, change: Change) -> Result<(), String> {
+        let response = Box::pin(self.parts.controller.send(requests::alteration(&self.name, change))).await;
+        let checked =
+            response.map_err(|code| Error::from_code(code, None)).and_then(|it| requests::check(&it));
+        checked.map_err(|error| requests::explain(&error))
+    }
+
+    /// Replaces a stored report, and logs its new notes.
+    pub(crate) fn keep(&self, place: &Mutex<Status>, report: &Status) {
+        let before = std::mem::replace(&mut *place.lock(), report.clone());
+        for note in report.notes.difference(&before.notes) {
+            warn!("The mirror {} is incomplete: {}", self.name, note.text);
+        }
+    }
+}

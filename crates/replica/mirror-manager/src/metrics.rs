@@ -1,0 +1,77 @@
+//! The metrics of mirrors. Each broker shows the partitions that it leads.
+
+use ottla_metrics::{Labels, Source, Text};
+use ottla_mirror_core::{PartitionStatus, Problem, Status};
+use ottla_types::MirrorState;
+
+use crate::Mirrors;
+
+/// A metric with one value for each topic.
+struct OfTopic {
+    name: &'static str,
+    help: &'static str,
+    is_shown: fn(MirrorState) -> bool,
+    /// Adds a partition to the value. `None` makes the value unknown.
+    add: fn(f64, &PartitionStatus) -> Option<f64>,
+}
+
+const OF_TOPICS: [OfTopic; 4] = [
+    OfTopic {
+        name: "ottla_mirror_lag_records",
+        help: "Offsets that the copy lacks; NaN if that is unknown",
+        is_shown: MirrorState::is_copy,
+        add: |sum, it| Some(sum + it.lag? as f64),
+    },
+    OfTopic {
+        name: "ottla_mirror_lag_seconds",
+        help: "Time since the copy had all records; NaN if that is unknown",
+        is_shown: MirrorState::is_copy,
+        add: |most, it| Some(most.max(it.lag_ms? as f64 / 1000.0)),
+    },
+    OfTopic {
+        name: "ottla_mirror_failed_partitions",
+        help: "Partitions that are not copied until an operator acts",
+        is_shown: MirrorState::is_copy,
+        add: |sum, it| Some(sum + f64::from(it.problem.as_ref().is_some_and(Problem::is_failure))),
+    },
+    OfTopic {
+        name: "ottla_mirror_left_behind_records",
+        help: "Offsets that only the source has after the switch; NaN if that is unknown",
+        is_shown: |state| !state.is_copy(),
+        add: |sum, it| Some(sum + it.lag? as f64),
+    },
+];
+
+impl Source for Mirrors {
+    fn write(&self, text: &mut Text) {
+        let links = self.links();
+        if links.is_empty() {
+            return;
+        }
+        let reports: Vec<Status> = links.iter().map(|link| link.describe()).collect();
+        let of_mirror = |name: &str| Labels::new(&[("mirror", &name)]);
+        for metric in &OF_TOPICS {
+            let mut family = text.gauge(metric.name, metric.help);
+            for report in &reports {
+                for (name, topic) in
+                    report.topics.iter().filter(|(_, topic)| (metric.is_shown)(topic.state()))
+                {
+                    let mut led = topic.partitions.iter().flatten().peekable();
+                    if led.peek().is_some() {
+                        let value = led.try_fold(0.0, metric.add).unwrap_or(f64::NAN);
+                        family.sample(&of_mirror(&report.name).with("topic", name), value);
+                    }
+                }
+            }
+        }
+        let mut family =
+            text.gauge("ottla_mirror_errors", "Errors about the source, its topics, groups or ACLs");
+        for report in &reports {
+            family.sample(&of_mirror(&report.name), report.notes.iter().filter(|note| note.is_error).count());
+        }
+        let mut family = text.counter("ottla_mirror_copied_bytes_total", "Bytes of the copied batches");
+        for link in &links {
+            family.sample(&of_mirror(&link.name), link.copied_bytes.get());
+        }
+    }
+}

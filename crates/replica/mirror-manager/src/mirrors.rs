@@ -1,0 +1,100 @@
+//! The mirrors of one broker. Without any, one task waits for the metadata.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::BoxFuture};
+use ottla_metadata::Image;
+use ottla_mirror_core::{Action, Query, Status, stored::Mirror};
+use ottla_service::Task;
+use parking_lot::Mutex;
+use tracing::info;
+
+use crate::{MirrorParts, check::check, link::Link};
+
+/// Longest time for the action of a query. The sender then gets an error, before its own timeout.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Runs a link for each mirror in the metadata.
+pub struct Mirrors {
+    parts: Arc<MirrorParts>,
+    links: Mutex<BTreeMap<String, Arc<Link>>>,
+}
+
+impl Mirrors {
+    /// Starts to follow the metadata. All links stop with the task.
+    pub fn start(parts: MirrorParts) -> (Arc<Self>, Task) {
+        let mirrors = Arc::new(Self { parts: Arc::new(parts), links: Mutex::default() });
+        let task = Task::start("mirrors", mirrors.clone().follow());
+        (mirrors, task)
+    }
+
+    async fn follow(self: Arc<Self>) {
+        let mut tasks = BTreeMap::new();
+        let mut images = self.parts.image.watch();
+        loop {
+            let image = images.get();
+            self.apply(&image, &mut tasks);
+            let defaults = image.configs.broker_default().clone();
+            drop(image);
+            images.until(|image| !Arc::ptr_eq(&defaults, image.configs.broker_default())).await;
+        }
+    }
+
+    fn apply(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 6]>) {
+        let stored = Mirror::all(image);
+        let mut links = self.links.lock();
+        links.retain(|name, link| {
+            stored
+                .get(name)
+                .is_some_and(|it| it.values == link.mirror.values && it.acl_tag == link.mirror.acl_tag)
+        });
+        tasks.retain(|name, _| links.contains_key(name));
+        for (name, mirror) in stored {
+            links.entry(name.clone()).or_insert_with(|| {
+                info!("The mirror {name} connects to cluster {}", mirror.cluster_id.escape_debug());
+                let link = Arc::new(Link::new(name.clone(), mirror, self.parts.clone()));
+                tasks.insert(name, start_tasks(&link));
+                link
+            });
+        }
+    }
+
+    pub(crate) fn links(&self) -> Vec<Arc<Link>> {
+        self.links.lock().values().cloned().collect()
+    }
+
+    /// Carries out a query. The list is empty if this broker does not know the mirror.
+    pub fn answer(&self, query: Query) -> BoxFuture<'static, Result<Vec<Status>, String>> {
+        let mut links = self.links();
+        links.retain(|link| query.mirror.is_empty() || link.name == query.mirror);
+        let parts = self.parts.clone();
+        let work = async move {
+            let status = match (query.action, links.first()) {
+                (Action::Check(values), _) => check(&query.mirror, &values, &parts).boxed().await?,
+                (Action::Describe, _) | (_, None) => {
+                    return Ok(links.iter().map(|it| it.describe()).collect());
+                }
+                (Action::CopyTopics, Some(link)) => link.copy_topics().boxed().await,
+                (Action::CopyOffsets, Some(link)) => link.copy_offsets(true).boxed().await,
+                (Action::Measure, Some(link)) => link.measure().boxed().await?,
+                (Action::EndCopy, Some(link)) => link.end_copies().await,
+                (Action::LowerOffsets(ends), Some(link)) => link.lower_offsets(&ends).await,
+            };
+            Ok(vec![status])
+        };
+        let late = || Err(format!("the source or a coordinator has not answered in {ACTION_TIMEOUT:?}"));
+        async move { tokio::time::timeout(ACTION_TIMEOUT, work).await.unwrap_or_else(|_| late()) }.boxed()
+    }
+}
+
+/// Each job has its own task, so that a dead source cannot delay a switch.
+fn start_tasks(link: &Arc<Link>) -> [Task; 6] {
+    [
+        Task::start("mirror-source", link.clone().watch_source().boxed()),
+        Task::start("mirror-routes", link.clone().route().boxed()),
+        Task::start("mirror-topics", link.clone().follow_topics().boxed()),
+        Task::start("mirror-groups", link.clone().follow_groups().boxed()),
+        Task::start("mirror-switch", link.clone().finish_switches().boxed()),
+        Task::start("mirror-ends", link.clone().watch_ends().boxed()),
+    ]
+}

@@ -1,0 +1,61 @@
+//! Sends the two private requests. Brokers and `kafka-cluster-mirrors` use them.
+
+use futures::future::{BoxFuture, join_all};
+use ottla_client::{Client, Error, To};
+use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaConsoleResponse, OttlaMirrorRequest};
+use ottla_mirror_core::{Action, Alteration, Change, Query, Status, from_json, to_json};
+use ottla_types::{ErrorCode, NodeId};
+
+/// Most partitions in one request. Callers split longer lists.
+pub const MAX_PARTITIONS: usize = 5_000;
+
+/// The reports of one broker, or the reason why there are none.
+pub type Answer = (NodeId, Result<Vec<Status>, Error>);
+
+/// Sends a query to these brokers at the same time, once.
+pub fn ask<'a>(
+    client: &'a Client,
+    brokers: &[NodeId],
+    mirror: &str,
+    action: Action,
+) -> BoxFuture<'a, Vec<Answer>> {
+    let request = OttlaMirrorRequest { json: to_json(&Query { mirror: mirror.to_owned(), action }) };
+    let answers = brokers.iter().map(|&id| {
+        let request = request.clone();
+        async move { (id, ask_one(client, id, request).await) }
+    });
+    Box::pin(join_all(answers))
+}
+
+async fn ask_one(client: &Client, id: NodeId, request: OttlaMirrorRequest) -> Result<Vec<Status>, Error> {
+    let (_, response) = client.once_in(0..=0, To::Node(id), |_| request).await?;
+    check(&response)?;
+    from_json(&response.report).map_err(|text| Error::from_code(ErrorCode::INVALID_REQUEST, Some(&text)))
+}
+
+/// Sends a change to the controller, through any broker.
+///
+/// # Errors
+/// The controller's refusal, or the reason why it has not answered.
+pub async fn alter(client: &Client, mirror: &str, change: Change) -> Result<(), Error> {
+    let request = alteration(mirror, change);
+    let answer = |_, response| check(&response).map_err(Error::retriable_if_temporary);
+    client.call("the controller", To::Any, |_| request.clone(), answer).await
+}
+
+pub(crate) fn alteration(mirror: &str, change: Change) -> OttlaAlterMirrorRequest {
+    OttlaAlterMirrorRequest { json: to_json(&Alteration { mirror: mirror.to_owned(), change }) }
+}
+
+pub(crate) fn check(response: &OttlaConsoleResponse) -> Result<(), Error> {
+    Error::check(response.error_code, str::from_utf8(&response.report).ok())
+}
+
+/// Returns the text of an error. The code of a refusal would tell nothing more.
+pub fn explain(error: &Error) -> String {
+    match error {
+        Error::Code { code: ErrorCode::INVALID_REQUEST, message: Some(text), .. } => text.clone(),
+        Error::Unsupported { .. } => format!("{error}. All brokers must run a version of Ottla with mirrors"),
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,224 @@
+//! Requests to the source cluster, in versions that Kafka 2.1 and all later ones have.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_client::{Client, ClientOptions, ConfigScope, Error, Node, PeerOptions, Resource, To, text};
+use ottla_codec::messages::{
+    DescribeGroupsRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, OffsetFetchRequest,
+    offset_fetch_response::OffsetFetchResponseTopic,
+};
+use ottla_config::{ConfigSource, MemoryPart};
+use ottla_mirror_core::{
+    Settings, Values,
+    acls::Acl,
+    topics::{CopiedConfigs, SourceTopic},
+};
+use ottla_net::{
+    Tls,
+    peer::{Connections, Login, PeerSecurity},
+};
+use ottla_sasl_providers::SystemCredentials;
+use ottla_service::block_in_place;
+use ottla_types::{ErrorCode, NodeId, TopicId, is_topic_name};
+
+use crate::MirrorParts;
+
+/// Longest time without progress of a request, and for all attempts of a call. Then it fails.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest time without any packet. A link between regions stalls for longer than one within a cluster.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
+/// First version of Metadata whose leader epochs are always current (KAFKA-9212).
+const RELIABLE_EPOCHS: i16 = 9;
+/// Most topics in one DescribeConfigs. Further ones get another request.
+const MAX_DESCRIBED: usize = 200;
+
+/// The connections to a source.
+pub(crate) struct Source {
+    pub(crate) settings: Settings,
+    pub(crate) client: Client,
+    /// Makes the fetchers' own connections, because their requests wait for records.
+    pub(crate) fetchers: Connections<NodeId>,
+}
+
+/// The metadata of a source.
+pub(crate) struct SourceView {
+    pub(crate) source: Arc<Source>,
+    pub(crate) cluster_id: String,
+    pub(crate) brokers: Vec<Node>,
+    pub(crate) topics: BTreeMap<String, SourceTopic>,
+}
+
+impl PartialEq for SourceView {
+    fn eq(&self, other: &Self) -> bool {
+        self.brokers == other.brokers && self.topics == other.topics
+    }
+}
+
+/// A selected group of the source.
+pub(crate) struct SourceGroup {
+    pub(crate) id: String,
+    coordinator: NodeId,
+    /// Empty before Kafka 2.6.
+    state: String,
+}
+
+impl Source {
+    /// Checks the settings, and reads their key stores. The first request connects.
+    pub(crate) fn open(name: &str, values: &Values, parts: &MirrorParts) -> Result<Arc<Self>, String> {
+        let settings = block_in_place(|| Settings::parse(values))?;
+        let tls = settings.tls.clone().map(|tls| block_in_place(|| Tls::new("mirror", tls, false)));
+        let tls = tls.transpose().map_err(|error| error.problem().to_string())?;
+        let login = settings.login.clone().map(|login| {
+            Login::new(Arc::new(login), SystemCredentials::new(parts.clock.clone()), (parts.random)())
+        });
+        let peers = PeerOptions {
+            client_id: format!("ottla-mirror-{name}").into(),
+            request_timeout: TIMEOUT,
+            network_timeout: NETWORK_TIMEOUT,
+            security: Arc::new(PeerSecurity::new(tls, login)),
+            is_optional: true,
+            ..PeerOptions::default()
+        };
+        let memory = parts.replicas.config().memory.of(MemoryPart::Followers);
+        let fetchers = Connections::new(peers.clone(), memory.min(4 * settings.response_bytes));
+        let bootstrap = settings.servers.clone();
+        let options = ClientOptions { bootstrap, controllers: false, peers, timeout: TIMEOUT, notice: None };
+        Ok(Arc::new(Self { settings, client: Client::new(options), fetchers }))
+    }
+
+    /// Asks for the metadata. Fails if the cluster has another id than `expected`.
+    pub(crate) async fn view(self: &Arc<Self>, expected: Option<&str>) -> Result<SourceView, String> {
+        let request = |_| MetadataRequest::default().with_topics(None);
+        let answer = |version, response| Ok::<_, Error>(self.read(version, response));
+        let view = self.client.call("Metadata", To::Any, request, answer).await;
+        let view = view.map_err(|error| format!("cannot reach the source: {error}"))?;
+        if let Some(expected) = expected.filter(|id| **id != view.cluster_id) {
+            return Err(format!(
+                "cluster {} answers in place of the source {expected}. Correct bootstrap.servers with --alter",
+                view.cluster_id
+            ));
+        }
+        self.client.set_nodes(view.brokers.clone());
+        Ok(view)
+    }
+
+    fn read(self: &Arc<Self>, version: i16, response: MetadataResponse) -> SourceView {
+        let brokers = response.brokers.iter().map(|broker| {
+            let address = (broker.host.as_str().into(), u16::try_from(broker.port).unwrap_or(0));
+            Node { id: broker.node_id.0, address, rack: None, fenced: false }
+        });
+        let mut brokers: Vec<Node> = brokers.collect();
+        brokers.sort_by_key(|broker| broker.id);
+        let topics =
+            response.topics.iter().filter(|topic| !topic.partitions.is_empty()).filter_map(|topic| {
+                let leaders = topic.partitions.iter().map(|it| {
+                    (
+                        it.partition_index,
+                        (it.leader_id.0, if version >= RELIABLE_EPOCHS { it.leader_epoch } else { -1 }),
+                    )
+                });
+                let name = topic.name.as_ref().filter(|name| is_topic_name(name))?.to_string();
+                Some((name, SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect() }))
+            });
+        let cluster_id = response.cluster_id.as_deref().unwrap_or_default().escape_debug().to_string();
+        SourceView { source: self.clone(), cluster_id, brokers, topics: topics.collect() }
+    }
+
+    /// Returns the configs to copy for each topic, in their order.
+    pub(crate) async fn configs(
+        &self,
+        topics: &[&str],
+    ) -> Result<Vec<Result<CopiedConfigs, String>>, String> {
+        let mut all = Vec::new();
+        for names in topics.chunks(MAX_DESCRIBED) {
+            let resources: Vec<_> =
+                names.iter().map(|name| Resource::new(ConfigScope::Topic, *name)).collect();
+            let described = self.client.describe_configs(&resources, None, false).await;
+            for config in described.map_err(|error| format!("cannot read the source's configs: {error}"))? {
+                let config = config.map_err(|error| format!("DescribeConfigs fails at the source: {error}"));
+                all.push(config.and_then(|config| {
+                    let entries = config.0.iter().filter_map(|entry| {
+                        let is_own = entry.config_source == ConfigSource::DynamicTopic as i8;
+                        Some((entry.name.as_str(), entry.value.as_deref()?, is_own))
+                    });
+                    CopiedConfigs::choose(&self.settings, &entries.collect::<Vec<_>>())
+                }));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the ACLs to copy. `None` if the source has no authorizer, or if ACLs are not copied.
+    pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<Acl>>, String> {
+        if self.settings.acls.is_off() {
+            return Ok(None);
+        }
+        let resources = match self.client.acls(None).await {
+            Err(error) if error.code() == ErrorCode::SECURITY_DISABLED => return Ok(None),
+            listed => listed.map_err(|error| {
+                format!("cannot list the source's ACLs: {error}. Allow Describe on that cluster, or set acls.include=")
+            })?,
+        };
+        let all = resources.iter().flat_map(|resource| {
+            resource.acls.iter().map(|acl| Acl {
+                resource_type: resource.resource_type,
+                name: resource.resource_name.to_string(),
+                pattern_type: resource.pattern_type,
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
+                operation: acl.operation,
+                permission: acl.permission_type,
+            })
+        });
+        Ok(Some(all.filter(|acl| self.settings.acls.selects(acl)).collect()))
+    }
+
+    /// Returns the selected groups that one broker coordinates. Share groups come apart, by their ids.
+    pub(crate) async fn groups(
+        &self,
+        coordinator: NodeId,
+    ) -> Result<(Vec<SourceGroup>, Vec<String>), String> {
+        let failed = |error| format!("cannot list the groups of the source's broker {coordinator}: {error}");
+        let listed = self.client.once_in(0..=5, To::Node(coordinator), |_| ListGroupsRequest::default());
+        let (_, mut response) = listed.await.map_err(failed)?;
+        Error::check(response.error_code, None).map_err(failed)?;
+        response.groups.retain(|group| self.settings.selects_group(&group.group_id));
+        let shared = response.groups.extract_if(.., |group| group.group_type.eq_ignore_ascii_case("share"));
+        let shared = shared.map(|group| group.group_id.to_string()).collect();
+        let groups = response.groups.iter().map(|group| SourceGroup {
+            id: group.group_id.to_string(),
+            coordinator,
+            state: group.group_state.to_string(),
+        });
+        Ok((groups.collect(), shared))
+    }
+
+    /// Returns all offsets of a group. With `is_exact`, those in an open transaction have an error.
+    pub(crate) async fn offsets(
+        &self,
+        group: &SourceGroup,
+        is_exact: bool,
+    ) -> Result<Vec<OffsetFetchResponseTopic>, Error> {
+        let request = |version| {
+            let request = OffsetFetchRequest::default().with_group_id(text(&group.id).into());
+            request.with_topics(None).with_require_stable(is_exact && version >= 7)
+        };
+        let (_, response) = self.client.once_in(2..=7, To::Node(group.coordinator), request).await?;
+        Error::check(response.error_code, None).map(|()| response.topics)
+    }
+
+    /// True if a group has members.
+    pub(crate) async fn has_members(&self, group: &SourceGroup) -> Result<bool, Error> {
+        if !group.state.is_empty() {
+            return Ok(!["Empty", "Dead"].contains(&group.state.as_str()));
+        }
+        let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(&group.id).into()]);
+        let (_, response) = self.client.once_in(0..=5, To::Node(group.coordinator), request).await?;
+        response.groups.iter().try_for_each(|group| Error::check(group.error_code, None))?;
+        Ok(response.groups.iter().any(|group| !group.members.is_empty()))
+    }
+}

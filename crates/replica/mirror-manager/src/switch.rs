@@ -1,0 +1,196 @@
+//! The steps of a switch. Each can be repeated, also by another leader or by another first broker.
+//!
+//! 1. Leaders write their markers, and secure their logs.
+//! 2. Coordinators lower the offsets that are beyond the copy.
+//! 3. The controller makes the topic writable.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use ottla_client::Spec;
+use ottla_mirror_core::{Action, Change, Status, stored};
+use ottla_replica_manager::Ticket;
+use ottla_service::block_in_place;
+use ottla_types::{Backoff, FirstFew, MirrorState, Offset, TopicPartition, millis};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::{
+    link::{Led, Link},
+    requests::MAX_PARTITIONS,
+    source::SourceView,
+};
+
+/// Pause before the steps are repeated.
+const RETRY: Backoff = Backoff::from_millis(20, 1_000);
+/// Longest wait for syncs and followers. A slower partition is reported as incomplete.
+const SECURE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest time in milliseconds between two looks at the ends of paused and stopped topics.
+const WATCH_MS: i64 = 5_000;
+
+impl Link {
+    pub(crate) async fn finish_switches(self: Arc<Self>) {
+        let mut images = self.parts.image.watch();
+        loop {
+            let configs = images.get().configs.clone();
+            let mut pause = RETRY;
+            let mut last_error = None;
+            while self.topics().iter().any(|topic| topic.state == MirrorState::Stopping) {
+                if self.is_first_broker()
+                    && let Err(text) = Box::pin(self.finish_ready()).await
+                    && last_error.replace(text.clone()) != last_error
+                {
+                    warn!("The switch of the mirror {} waits: {text}", self.name);
+                }
+                sleep(pause.next_wait()).await;
+            }
+            images.until(|image| !Arc::ptr_eq(&configs, &image.configs)).await;
+        }
+    }
+
+    /// Makes those topics writable whose leaders are all ready.
+    async fn finish_ready(&self) -> Result<(), String> {
+        let topics = self.topics();
+        let (own, mut ready) =
+            tokio::join!(self.end_copies(), self.with_others(self.heading(), Action::EndCopy));
+        ready.merge(own);
+        ready
+            .topics
+            .retain(|_, topic| topic.state() == MirrorState::Stopping && topic.all(|it| it.is_complete));
+        let ends: Vec<_> = ready
+            .partitions()
+            .filter_map(|(name, _, index, it)| Some((name.to_owned(), index, it?.offset)))
+            .collect();
+        for ends in ends.chunks(MAX_PARTITIONS) {
+            let lowered =
+                self.with_others(self.lower_offsets(ends).await, Action::LowerOffsets(ends.to_vec())).await;
+            if !lowered.covers_all_groups() {
+                return Err("a group coordinator of this cluster is not ready".to_owned());
+            }
+            // A broker that has not seen the switch yet may still copy offsets.
+            ready.topics.retain(|name, _| lowered.topics.get(name).is_some_and(|it| !it.state().is_copy()));
+        }
+        let finished: Vec<_> = topics
+            .iter()
+            .filter(|it| ready.topics.contains_key(&*it.topic.name))
+            .filter_map(|it| Some((it.topic.name.to_string(), it.own_epoch?)))
+            .collect();
+        for topics in finished.chunks(MAX_PARTITIONS) {
+            self.alter(Change::Finish(topics.to_vec())).await?;
+            info!(
+                "The mirror {} has made topics writable: {}, such as {}",
+                self.name,
+                topics.len(),
+                topics[0].0
+            );
+        }
+        ready.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
+    }
+
+    /// Writes the markers of the stopping partitions that this broker leads.
+    pub(crate) async fn end_copies(&self) -> Status {
+        let old_ids = stored::old_producer_ids(&self.parts.image.get()).unwrap_or(i64::MAX);
+        let mut topics = self.topics();
+        topics.retain(|topic| topic.state == MirrorState::Stopping);
+        let end_copy = |led: Arc<Led>| {
+            let name = led.replica.name();
+            let epoch = led.replica.view().leader_epoch;
+            let mut aborted = |first, producer| {
+                warn!(
+                    "The switch has aborted the transaction of producer {producer} in {name}, from offset {first} on"
+                );
+                led.aborted.lock().push((first, producer));
+            };
+            led.replica.end_copy(old_ids, &mut aborted).ok()?;
+            Some((name.clone(), led.replica.secure_copy(epoch)?))
+        };
+        let tickets = block_in_place(|| {
+            topics.iter().flat_map(|topic| self.led_in(topic)).filter_map(end_copy).collect()
+        });
+        self.secured(tickets).await
+    }
+
+    /// Compares the partitions that this broker leads with the source's present ends.
+    pub(crate) async fn measure(&self) -> Result<Status, String> {
+        let view = self.refresh().await?;
+        let tickets = self.source_ends(&view, |_| true).await.into_iter().filter_map(|(led, end)| {
+            let local = Some(led.replica.view()).filter(|it| it.leads_copy && it.log_end == end)?;
+            Some((led.replica.name().clone(), led.replica.secure_copy(local.leader_epoch)?))
+        });
+        let tickets = tickets.collect();
+        Ok(self.secured(tickets).await)
+    }
+
+    /// Returns a report in which a partition is complete if its tickets have succeeded.
+    async fn secured(&self, tickets: Vec<(TopicPartition, [Ticket; 2])>) -> Status {
+        let (partitions, tickets): (Vec<_>, Vec<_>) = tickets.into_iter().unzip();
+        let codes = Ticket::wait_all(tickets.as_flattened(), SECURE_TIMEOUT).await;
+        let mut report = self.logs();
+        for (at, codes) in partitions.iter().zip(codes.chunks(2)) {
+            let topic = report.topics.get_mut(&*at.topic);
+            if let Some(Some(status)) = topic.and_then(|it| it.partitions.get_mut(at.partition as usize)) {
+                status.is_complete = codes.iter().all(|code| code.is_ok());
+            }
+        }
+        report
+    }
+
+    /// Asks the source for the ends of the partitions that this broker leads, and notes them.
+    async fn source_ends(
+        &self,
+        view: &SourceView,
+        is_wanted: fn(MirrorState) -> bool,
+    ) -> Vec<(Arc<Led>, Offset)> {
+        let mut partitions = BTreeMap::new();
+        let mut leaders = Vec::new();
+        for topic in self.topics().iter().filter(|topic| is_wanted(topic.state)) {
+            let Some(theirs) = view.topics.get(&*topic.topic.name).filter(|it| !topic.is_other(it.id)) else {
+                continue;
+            };
+            for led in self.led_in(topic) {
+                let at = led.replica.name().clone();
+                // A source with our epoch has become a copy of this topic, for a failback.
+                if let Some(&(leader, epoch)) = theirs.leaders.get(&at.partition)
+                    && topic.own_epoch.is_none_or(|own| epoch < own)
+                {
+                    leaders.push((at.clone(), leader));
+                    partitions.insert(at, led);
+                }
+            }
+        }
+        let mut found = Vec::new();
+        for (at, end) in view.source.client.offsets_at(leaders, Spec::LATEST).await {
+            match (partitions.remove(&at), end) {
+                (Some(led), Ok(end)) => {
+                    led.progress.lock().saw(end, self.parts.clock.wall());
+                    found.push((led, end));
+                }
+                _ => self.doubt.notify_one(),
+            }
+        }
+        found
+    }
+
+    /// Watches the partitions without a fetcher. After a switch, growth shows a forgotten producer.
+    pub(crate) async fn watch_ends(self: Arc<Self>) {
+        let mut reported = 0;
+        loop {
+            let view = self.connected().await;
+            if !self.source_ends(&view, |state| state != MirrorState::Mirroring).await.is_empty() {
+                let mut grown = FirstFew::default();
+                for (topic, state, index, status) in self.logs().partitions() {
+                    if state == MirrorState::Stopped && status.is_some_and(|it| it.lag > Some(0)) {
+                        grown.push(format_args!("{topic}-{index}"));
+                    }
+                }
+                if std::mem::replace(&mut reported, grown.count()) < reported {
+                    warn!(
+                        "The source of the mirror {} has records that the switch has left behind: {grown}. Move \
+                         its remaining producers to this cluster",
+                        self.name
+                    );
+                }
+            }
+            sleep(millis(view.source.settings.offsets_ms.min(WATCH_MS))).await;
+        }
+    }
+}

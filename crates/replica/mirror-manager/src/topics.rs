@@ -1,0 +1,150 @@
+//! Copies the source's ACLs, topics, partitions and configs.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use ottla_config::mirror::TopicMirror;
+use ottla_metadata::Image;
+use ottla_mirror_core::{
+    Action, Change, Note, Status, TopicCopy, acls, stored::MirroredTopic, topics::CopiedConfigs,
+};
+use ottla_types::{MirrorState, millis};
+use tokio::time::sleep;
+
+use crate::{link::Link, source::SourceView};
+
+/// Most changes of topics that wait for the controller at the same time.
+const AT_ONCE: usize = 32;
+/// Time between two checks whether this broker must take over.
+const STANDBY: Duration = Duration::from_secs(1);
+
+impl Link {
+    pub(crate) async fn follow_topics(self: Arc<Self>) {
+        loop {
+            let interval = millis(self.connected().await.source.settings.topics_ms);
+            if self.is_first_broker() && !self.is_stopped() {
+                Box::pin(self.copy_topics()).await;
+                sleep(interval).await;
+            } else {
+                self.keep(&self.topics_report, &Status::default());
+                sleep(STANDBY).await;
+            }
+        }
+    }
+
+    /// Returns the topics after the copy, and a note for everything that was left out.
+    pub(crate) async fn copy_topics(&self) -> Status {
+        let _turn = self.topics_turn.lock().await;
+        let mut report = self.heading();
+        if let Err(text) = Box::pin(self.try_copy_topics(&mut report)).await {
+            report.notes.insert(Note::error(text));
+        }
+        self.keep(&self.topics_report, &report);
+        report.merge(self.logs());
+        report
+    }
+
+    async fn try_copy_topics(&self, report: &mut Status) -> Result<(), String> {
+        let view = self.refresh().await?;
+        let names = self.select(&view, report);
+        if self.is_stopped() {
+            return Ok(());
+        }
+        // A new topic must not be readable before its ACLs are here.
+        let acl_error = Box::pin(self.copy_acls(&view)).await.err();
+        let may_create = acl_error.is_none();
+        report
+            .notes
+            .extend(acl_error.map(|text| Note::error(format!("{text}. No new topic joins until then"))));
+        let configs = view.source.configs(&names).await?;
+        let logs = self.with_others(self.logs(), Action::Describe).await;
+        let image = self.parts.image.get();
+        let mut changes = Vec::new();
+        for (name, configs) in names.into_iter().zip(configs) {
+            match configs {
+                Ok(configs) => changes.extend(self.plan_topic(&image, &view, &logs, (name, configs), report)),
+                Err(text) => drop(report.notes.insert(Note::of_topic(name, &text))),
+            }
+        }
+        changes.retain(|change| may_create || change.replicas.is_none());
+        while !changes.is_empty() {
+            let next = changes.split_off(changes.len().saturating_sub(AT_ONCE));
+            report
+                .notes
+                .extend(join_all(next.into_iter().map(|it| self.copy_topic(it))).await.into_iter().flatten());
+        }
+        Ok(())
+    }
+
+    /// Returns the source's topics that are copied, or that join now.
+    fn select<'a>(&self, view: &'a SourceView, report: &mut Status) -> Vec<&'a str> {
+        let image = self.parts.image.get();
+        let mut names = Vec::new();
+        for (name, theirs) in &view.topics {
+            let is_selected = view.source.settings.selects_topic(name);
+            let owner = TopicMirror::of(image.topic_config(name)).filter(|it| it.state.is_read_only());
+            if is_selected && owner.is_none() && image.topic(name).is_some() {
+                report.writable.insert(name.clone());
+            }
+            match MirroredTopic::find(&image, &self.name, name) {
+                Some(copy) if copy.state == MirrorState::Mirroring && !copy.is_other(theirs.id) => {
+                    names.push(name.as_str())
+                }
+                None if is_selected && image.topic(name).is_none() => names.push(name.as_str()),
+                None if is_selected => {
+                    let text =
+                        "it exists in this cluster. Make it a copy with --start, or add it to topics.exclude";
+                    report.notes.insert(Note::of_topic(name, text));
+                }
+                _ => {}
+            }
+        }
+        names
+    }
+
+    fn plan_topic(
+        &self,
+        image: &Image,
+        view: &SourceView,
+        logs: &Status,
+        (name, configs): (&str, CopiedConfigs),
+        report: &mut Status,
+    ) -> Option<TopicCopy> {
+        if !configs.skipped.is_empty() {
+            let text = format!("this cluster does not accept {}", configs.skipped.join(", ").escape_debug());
+            report.notes.insert(Note { is_error: false, ..Note::of_topic(name, &text) });
+        }
+        let settings = &view.source.settings;
+        let theirs = &view.topics[name];
+        let Some(copy) = MirroredTopic::find(image, &self.name, name) else {
+            return Some(theirs.creation(name, settings, &configs));
+        };
+        let count = copy.topic.partition_count();
+        let update = theirs.update(name, configs.changes(settings, image.topic_config(name)));
+        let has_changed = !update.configs.is_empty() || update.partitions > count;
+        // The retention of another topic with the same name could delete this one's records.
+        let is_same_topic = logs.topics.get(name).is_some_and(|it| it.all(|it| it.problem.is_none()));
+        if copy.source_id.is_some() && is_same_topic {
+            return has_changed.then_some(update);
+        }
+        if has_changed {
+            let text = "its configs and partitions follow the source once all partitions are MIRRORING";
+            report.notes.insert(Note::of_topic(name, text));
+        }
+        copy.source_id.is_none().then(|| TopicCopy { partitions: count, configs: Vec::new(), ..update })
+    }
+
+    async fn copy_topic(&self, change: TopicCopy) -> Option<Note> {
+        let name = change.name.clone();
+        self.alter(Change::CopyTopic(change)).await.err().map(|text| Note::of_topic(&name, &text))
+    }
+
+    async fn copy_acls(&self, view: &SourceView) -> Result<(), String> {
+        let Some(wanted) = view.source.acls().await? else { return Ok(()) };
+        self.parts.check_authorizer(wanted.len())?;
+        for change in acls::changes(&wanted, &self.parts.image.get().security.acls, self.mirror.acl_tag) {
+            self.alter(change).await.map_err(|text| format!("cannot copy the ACLs: {text}"))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! OttlaMirror: the state of this broker's mirrors, and the steps of a switch (ADR 0079). This is a private
+//! API.
+//!
+//! The state needs Describe on the cluster. All steps need Alter.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use ottla_codec::messages::{OttlaConsoleResponse, OttlaMirrorRequest};
+use ottla_mirror_core::{Action, Note, Query, Status, from_json, to_json};
+use ottla_security_core::acl::{Operation, Resource};
+use ottla_types::ErrorCode;
+
+use crate::{Authorization, Handler, Reply, RequestContext};
+
+/// Maximum bytes of a request about mirrors. A larger one is refused before it is parsed.
+pub(super) const MAX_JSON: usize = 2 << 20;
+
+/// Answers a query with this broker's report about each mirror, or with the text of an error.
+pub type MirrorQueries = Arc<dyn Fn(Query) -> BoxFuture<'static, Result<Vec<Status>, String>> + Send + Sync>;
+
+pub(crate) struct OttlaMirror(pub(crate) MirrorQueries);
+
+impl Handler for OttlaMirror {
+    type Request = OttlaMirrorRequest;
+    type Response = OttlaConsoleResponse;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+    fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
+        Authorization::require(ctx, Operation::Describe, Resource::CLUSTER, |code| refusal(code, ""))
+    }
+
+    fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        if request.json.len() > MAX_JSON {
+            return Reply::Now(refusal(ErrorCode::MESSAGE_TOO_LARGE, ""));
+        }
+        let query: Query = match from_json(&request.json) {
+            Ok(query) => query,
+            Err(text) => return Reply::Now(refusal(ErrorCode::INVALID_REQUEST, &text)),
+        };
+        if !matches!(query.action, Action::Describe) && !ctx.allows(Operation::Alter, Resource::CLUSTER) {
+            return Reply::Now(refusal(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ""));
+        }
+        let answer = (self.0)(query);
+        let ctx = ctx.clone();
+        let reply = Reply::later(async move {
+            match answer.await {
+                Ok(mut mirrors) => {
+                    mirrors.iter_mut().for_each(|status| hide(&ctx, status));
+                    OttlaConsoleResponse { error_code: 0, report: to_json(&mirrors) }
+                }
+                Err(text) => refusal(ErrorCode::INVALID_REQUEST, &text),
+            }
+        });
+        reply.before_next_request()
+    }
+}
+
+/// Removes the topics and groups that the client may not describe. A client with Alter could give itself the
+/// ACLs to see them.
+fn hide(ctx: &RequestContext, status: &mut Status) {
+    if !ctx.would_allow(Operation::Alter, Resource::CLUSTER) {
+        status.retain_topics(&|name| ctx.would_allow(Operation::Describe, Resource::topic(name)));
+        status.groups.retain(|it| ctx.would_allow(Operation::Describe, Resource::group(&it.group)));
+        // A note can name any group.
+        if std::mem::take(&mut status.notes).iter().any(|note| note.is_error) {
+            let text = "something is not copied. A user with Alter on the cluster can see the cause";
+            status.notes.insert(Note::error(text.to_owned()));
+        }
+    }
+}
+
+pub(super) fn refusal(code: ErrorCode, text: &str) -> OttlaConsoleResponse {
+    OttlaConsoleResponse { error_code: code.0, report: Bytes::copy_from_slice(text.as_bytes()) }
+}

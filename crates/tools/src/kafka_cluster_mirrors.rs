@@ -1,0 +1,134 @@
+//! `kafka-cluster-mirrors`: copies another cluster with its offsets, and switches over (docs/mirrors.md).
+//!
+//! The names are those of KIP-1279. No release of Kafka has the tool, so its output is our own.
+
+mod change;
+mod describe;
+mod meter;
+mod mirror;
+mod stop;
+
+use anyhow::{Result, anyhow};
+use ottla_mirror_core::{Change, Patterns};
+use serde_json::json;
+
+use self::mirror::Mirror;
+use crate::{
+    cluster,
+    console::Console,
+    exception::Exit,
+    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    wait,
+};
+
+/// Seconds after which a switch gives up, unless `--timeout` is given.
+const DEFAULT_TIMEOUT: u32 = 300;
+
+static SYNTAX: Syntax = Syntax {
+    about: "This tool copies another cluster into this one, with the same offsets, and switches over.",
+    options: &[
+        flag("alter", "Replaces all settings of a mirror by those of --mirror-config."),
+        SERVERS,
+        CONFIG,
+        flag("create", "Checks the source, creates a mirror, and begins to copy."),
+        flag("delete", "Removes a mirror whose topics have stopped. The topics stay."),
+        flag("describe", "Shows the state and lag of each partition, and the groups."),
+        flag("drain", "With --stop: first waits until nothing is missing, and until the source rests."),
+        flag("failed", "With --describe: shows only failed partitions."),
+        flag("json", "Prints the state as JSON. Other lines go to standard error."),
+        flag("list", "Lists the mirrors."),
+        value("mirror", "NAME", "The mirror."),
+        value("mirror-config", "FILE", "File with the source's bootstrap.servers, and further settings."),
+        flag("pause", "Pauses the copying. The topics stay read-only."),
+        flag(
+            "recover",
+            "Shows how failed partitions can go on. Changes them only with --truncate or --skip.",
+        ),
+        flag("resume", "Ends a pause."),
+        flag("skip", "With --recover: goes on without the records that the source has removed."),
+        flag("start", "Makes existing --topics of this cluster into read-only copies, as for a failback."),
+        flag("stop", "Makes the topics writable at once. It works without the source."),
+        value("timeout", "SECONDS", "With --stop: gives up after this time. The default is 300."),
+        value("topics", "PATTERN,...", "Only these topics."),
+        flag("truncate", "With --recover: moves the records that the source lacks into files."),
+        flag("watch", "With --describe: first shows the progress until the copy has caught up."),
+    ],
+};
+
+/// Each action with its required options, and its other ones.
+const ACTIONS: [(&str, &[&str], &[&str]); 10] = [
+    ("create", &["mirror", "mirror-config"], &[]),
+    ("alter", &["mirror", "mirror-config"], &[]),
+    ("list", &[], &[]),
+    ("describe", &[], &["mirror", "topics", "failed", "watch"]),
+    ("pause", &["mirror"], &["topics"]),
+    ("resume", &["mirror"], &["topics"]),
+    ("stop", &["mirror"], &["topics", "drain", "timeout"]),
+    ("start", &["mirror", "topics"], &[]),
+    ("recover", &["mirror"], &["topics", "truncate", "skip"]),
+    ("delete", &["mirror"], &[]),
+];
+
+pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
+    let given = SYNTAX.parse(args)?;
+    let action = action(&given)?;
+    match wait(Box::pin(run(action, &given, console))) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Exit::code(cluster::UNHEALTHY)),
+        Err(error) => {
+            if given.has("json") {
+                console.line(format_args!("{:#}", json!({ "error": error.to_string() })));
+            }
+            Err(Exit::refused(format!("error: {error}\n")))
+        }
+    }
+}
+
+fn action(given: &Given) -> Result<&'static str, Exit> {
+    let Some((action, required, optional)) = ACTIONS.into_iter().find(|(name, ..)| given.has(name)) else {
+        return Err(given.usage(format!("Give one of --{}.", ACTIONS.map(|(name, ..)| name).join(", --"))));
+    };
+    given.require(&["bootstrap-server"])?;
+    given.require(required)?;
+    let allowed = [&[action, "bootstrap-server", "command-config", "json"], required, optional].concat();
+    match given.names().find(|name| !allowed.contains(name)) {
+        Some(other) => Err(given.usage(format!("--{other} cannot be used with --{action}."))),
+        None => given.refuse_if(given.values("mirror") == [""], "--mirror needs a name.").map(|()| action),
+    }
+}
+
+/// Returns false if the mirror needs attention.
+async fn run(action: &str, given: &Given, console: &mut Console) -> Result<bool> {
+    let value = |name| given.value(name).map_err(|error| anyhow!("{error}"));
+    let patterns = |list| Patterns::parse(list).ok_or_else(|| anyhow!("--topics needs regular expressions"));
+    let timeout = given.number("timeout").map_err(|error| anyhow!("{error}"))?.unwrap_or(DEFAULT_TIMEOUT);
+    let mut mirror = Mirror {
+        client: cluster::client(
+            value("bootstrap-server")?.unwrap_or_default(),
+            value("command-config")?,
+            &[],
+        )?,
+        name: value("mirror")?.unwrap_or_default().to_owned(),
+        topics: value("topics")?.map(patterns).transpose()?,
+        is_json: given.has("json"),
+        console,
+    };
+    let file = value("mirror-config")?.unwrap_or_default();
+    let is_healthy = match action {
+        "describe" => return mirror.describe(given.has("failed"), given.has("watch")).await,
+        "list" => mirror.list().await?,
+        "create" => mirror.configure(file, Change::Create).await?,
+        "alter" => mirror.configure(file, Change::Alter).await?,
+        "pause" => mirror.set_state("Paused", Change::Pause).await?,
+        "resume" => mirror.set_state("Resumed", Change::Resume).await?,
+        "stop" => mirror.stop(given.has("drain"), timeout).await?,
+        "start" => mirror.start().await?,
+        "recover" => mirror.recover(given.has("truncate"), given.has("skip")).await?,
+        _ => mirror.delete().await?,
+    };
+    if mirror.is_json {
+        let mirrors = mirror.describe_all().await?;
+        mirror.print_json(&mirrors, false);
+    }
+    Ok(is_healthy)
+}

@@ -1,0 +1,166 @@
+//! The actions that change a mirror, apart from the switch.
+
+use anyhow::{Result, anyhow, bail};
+use ottla_mirror_core::{Action, Change, Consent, Problem, Settings, Status, Values};
+use ottla_mirror_manager::requests::MAX_PARTITIONS;
+use ottla_types::TopicPartition;
+use tokio::time::sleep;
+
+use super::{Mirror, mirror::POLL};
+use crate::{client, cluster::count};
+
+/// Most looks at partitions that are being compared. Then the tool shows them as they are.
+const MAX_POLLS: usize = 100;
+/// Most topics in one request of `--start`. Further ones get another request.
+const MAX_STARTED: usize = 50;
+
+impl Mirror<'_> {
+    /// Creates or alters the mirror, after each broker has tried the settings.
+    pub(super) async fn configure(
+        &mut self,
+        file: &str,
+        change: fn(Values, String) -> Change,
+    ) -> Result<bool> {
+        let values = client::Settings::load(Some(file))
+            .map_err(|_| anyhow!("cannot read the properties in {file}"))?;
+        let values: Values = values.into_pairs().into_iter().collect();
+        Settings::parse(&values).map_err(|text| anyhow!("{file}: {text}"))?;
+        let source = self.ask(Action::Check(values.clone())).await?;
+        if !source.notes.is_empty() {
+            let texts: Vec<&str> = source.notes.iter().map(|note| note.text.as_str()).collect();
+            bail!("nothing was changed, because the mirror would not work:\n  {}", texts.join("\n  "));
+        }
+        self.alter(change(values, source.cluster_id.clone())).await?;
+        let topics = count(source.topics.len(), "topic");
+        let partitions = count(source.partitions().count(), "partition");
+        self.say(format!(
+            "The mirror {} selects {topics} with {partitions} of cluster {}.",
+            self.name, source.cluster_id
+        ));
+        self.say("Follow it with --describe --watch, and switch with --stop --drain.");
+        Ok(self.say_problems(&Status { notes: self.copy_topics().await?.notes, ..Status::default() }))
+    }
+
+    /// Lets the first broker copy the topics now. That broker may not know a new mirror yet.
+    async fn copy_topics(&self) -> Result<Status> {
+        for _ in 0..10 {
+            sleep(POLL).await;
+            if let Ok(status) = self.ask(Action::CopyTopics).await {
+                return Ok(status);
+            }
+        }
+        self.ask(Action::CopyTopics).await
+    }
+
+    pub(super) async fn set_state(&mut self, verb: &str, change: fn(Vec<String>) -> Change) -> Result<bool> {
+        let changed = self.alter_copies(&self.chosen().await?, change).await?;
+        self.say(format!("{verb} {}.", count(changed, "topic")));
+        Ok(true)
+    }
+
+    pub(super) async fn delete(&mut self) -> Result<bool> {
+        self.alter(Change::Delete).await?;
+        self.say(format!("Deleted the mirror {}. Its topics, offsets and ACLs stay.", self.name));
+        Ok(true)
+    }
+
+    pub(super) async fn start(&mut self) -> Result<bool> {
+        let found = self.ask(Action::CopyTopics).await?;
+        let names = Vec::from_iter(found.writable);
+        if names.is_empty() && !found.topics.values().any(|topic| topic.state().is_copy()) {
+            let reason = found.notes.first().map(|note| note.text.as_str());
+            bail!(
+                "{}",
+                reason.unwrap_or(
+                    "--topics matches no topic that both clusters have, and that the mirror selects"
+                )
+            );
+        }
+        Box::pin(self.check_no_transactions(&names)).await?;
+        for names in names.chunks(MAX_STARTED) {
+            self.alter(Change::Start(names.to_vec())).await?;
+        }
+        self.say(format!(
+            "Made {} read-only. The leaders compare them with the source.",
+            count(names.len(), "topic")
+        ));
+        self.copy_topics().await?;
+        self.say_outcome(&|_| false).await
+    }
+
+    /// A copy takes no marker of this cluster, so the commit of an open transaction would be lost.
+    async fn check_no_transactions(&self, sorted_names: &[String]) -> Result<()> {
+        let mut partitions = Vec::new();
+        for topic in
+            self.client.topics().await?.iter().filter(|it| sorted_names.binary_search(&it.name).is_ok())
+        {
+            partitions
+                .extend(topic.partitions.iter().map(|it| TopicPartition::new(topic.name.as_str(), it.index)));
+        }
+        for (at, producers) in self.client.producers(&partitions, None).await? {
+            if producers.iter().any(|producer| producer.current_txn_start_offset >= 0) {
+                bail!("{at} has an open transaction. Stop its producer, and wait for transaction.timeout.ms");
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
+        let status = self.chosen().await?;
+        let given = |problem: &Problem| {
+            problem
+                .consent()
+                .filter(|consent| if matches!(consent, Consent::Skip(_)) { skips } else { truncates })
+        };
+        let consents = status.partitions().filter_map(|(topic, _, index, partition)| {
+            Some((topic.to_owned(), index, given(partition?.problem.as_ref()?)?))
+        });
+        let consents: Vec<_> = consents.collect();
+        if consents.is_empty() {
+            self.say("Nothing was changed.");
+            return Ok(self.say_problems(&status));
+        }
+        for consents in consents.chunks(MAX_PARTITIONS) {
+            self.give(consents).await?;
+        }
+        self.say_outcome(&|problem| given(problem).is_some()).await
+    }
+
+    async fn give(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {
+        let ends = consents.iter().filter_map(|(topic, index, consent)| match consent {
+            Consent::Truncate { offset, .. } => Some((topic.clone(), *index, *offset)),
+            Consent::Skip(_) => None,
+        });
+        // A group that has read the removed records would skip those that take their offsets.
+        if !self.ask(Action::LowerOffsets(ends.collect())).await?.covers_all_groups() {
+            bail!("a group coordinator of this cluster is not ready. Repeat the command");
+        }
+        self.alter(Change::Recover(consents.to_vec())).await?;
+        for (topic, index, consent) in consents {
+            self.say(match consent {
+                Consent::Truncate { offset, .. } => format!(
+                    "{topic}-{index}: the records from offset {offset} on go to {topic}-{index}.*-stray in the leader's log dir."
+                ),
+                Consent::Skip(offset) => format!("{topic}-{index}: the copy may lack records before offset {offset}."),
+            });
+        }
+        Ok(())
+    }
+
+    /// Waits until each partition is copied or has failed, and prints the problems. `is_mended` is true for
+    /// failures that are about to end.
+    async fn say_outcome(&mut self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
+        for _ in 0..MAX_POLLS {
+            sleep(POLL).await;
+            let status = self.ask(Action::Describe).await?;
+            let lasts = |problem: &Problem| problem.is_failure() && !is_mended(problem);
+            if status.partitions().all(|(.., it)| it.is_some_and(|it| it.problem.as_ref().is_none_or(lasts)))
+            {
+                break;
+            }
+        }
+        // The configs have waited for the comparison.
+        self.ask(Action::CopyTopics).await?;
+        Ok(self.say_problems(&self.ask(Action::Describe).await?))
+    }
+}

@@ -1,0 +1,57 @@
+//! Progress on standard error: one changing line on a terminal, and a line now and then elsewhere.
+
+use std::time::Duration;
+
+use indicatif::{HumanDuration, ProgressBar, ProgressFinish};
+use ottla_mirror_core::Status;
+use ottla_types::{Clock, Millis, SystemClock};
+
+use crate::console;
+
+/// Milliseconds between two lines without a terminal. A shorter wait prints none.
+const LINE_MS: i64 = 5_000;
+
+pub(super) struct Meter {
+    clock: SystemClock,
+    bar: ProgressBar,
+    printed: Millis,
+    /// The highest lag so far, with its time.
+    peak: (i64, Millis),
+}
+
+impl Meter {
+    pub(super) fn new() -> Self {
+        let clock = SystemClock::new();
+        let now = clock.ticks();
+        Self {
+            clock,
+            bar: ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear),
+            printed: now,
+            peak: (0, now),
+        }
+    }
+
+    pub(super) fn now(&self) -> Millis {
+        self.clock.ticks()
+    }
+
+    /// Shows the lag of the copies and the time left. Without a lag, it shows `reason`.
+    pub(super) fn show(&mut self, mirrors: &[Status], reason: &str) {
+        let now = self.now();
+        let copies = mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.is_copy());
+        let lag = copies.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
+        self.peak = self.peak.max((lag, now));
+        let (peak, since) = self.peak;
+        let seconds = now.since(since) as f64 / 1000.0 * lag as f64 / (peak - lag) as f64;
+        let text = match Duration::try_from_secs_f64(seconds) {
+            _ if lag == 0 => format!("Waiting: {reason}"),
+            Ok(left) => format!("{lag} records to copy, about {} left", HumanDuration(left)),
+            Err(_) => format!("{lag} records to copy, and the lag does not shrink yet"),
+        };
+        if self.bar.is_hidden() && now.since(self.printed) >= LINE_MS {
+            self.printed = now;
+            console::error(&format!("{text}\n"));
+        }
+        self.bar.set_message(text);
+    }
+}

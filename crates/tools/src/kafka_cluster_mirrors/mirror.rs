@@ -1,0 +1,108 @@
+//! Asks the brokers about a mirror, and joins their answers.
+
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
+
+use anyhow::{Result, anyhow, bail};
+use ottla_client::Client;
+use ottla_mirror_core::{Action, Change, Note, Patterns, Status};
+use ottla_mirror_manager::requests::{self, MAX_PARTITIONS, explain};
+use ottla_types::NodeId;
+
+use crate::console::{self, Console};
+
+/// Time between two looks at a change that is under way.
+pub(super) const POLL: Duration = Duration::from_millis(200);
+
+/// The mirror and the topics that the command line names.
+pub(super) struct Mirror<'a> {
+    pub(super) client: Client,
+    /// Empty for all mirrors.
+    pub(super) name: String,
+    pub(super) topics: Option<Patterns>,
+    pub(super) is_json: bool,
+    pub(super) console: &'a mut Console,
+}
+
+impl Mirror<'_> {
+    /// Prints a line for people.
+    pub(super) fn say(&mut self, text: impl Display) {
+        if self.is_json {
+            return console::error(&format!("{text}\n"));
+        }
+        self.console.line(text);
+        self.console.flush();
+    }
+
+    /// Returns the joined reports by mirror. A broker without an answer becomes a note.
+    async fn ask_all(&self, action: Action) -> Result<Vec<Status>> {
+        let mut brokers: Vec<NodeId> =
+            self.client.cluster().await?.nodes.iter().map(|node| node.id).collect();
+        if matches!(action, Action::CopyTopics) {
+            brokers = brokers.into_iter().min().into_iter().collect();
+        }
+        let mut mirrors = BTreeMap::<String, Status>::new();
+        let mut errors = Vec::new();
+        for (id, answer) in requests::ask(&self.client, &brokers, &self.name, action).await {
+            let reports = answer.map_err(|error| errors.push(format!("broker {id}: {}", explain(&error))));
+            for report in reports.unwrap_or_default() {
+                mirrors.entry(report.name.clone()).or_default().merge(report);
+            }
+        }
+        if let Some(error) = errors.first()
+            && mirrors.is_empty()
+        {
+            bail!("{error}");
+        }
+        for status in mirrors.values_mut() {
+            status.notes.extend(errors.iter().cloned().map(Note::error));
+            status.retain_topics(&|name| self.topics.as_ref().is_none_or(|topics| topics.matches(name)));
+        }
+        Ok(mirrors.into_values().collect())
+    }
+
+    pub(super) async fn describe_all(&self) -> Result<Vec<Status>> {
+        Box::pin(self.ask_all(Action::Describe)).await
+    }
+
+    /// Returns the joined report about the named mirror.
+    pub(super) async fn ask(&self, action: Action) -> Result<Status> {
+        let status = Box::pin(self.ask_all(action)).await?.pop();
+        status.ok_or_else(|| anyhow!("there is no mirror {}. See --list", self.name))
+    }
+
+    /// Returns the state of the chosen topics. Fails if `--topics` matches none.
+    pub(super) async fn chosen(&self) -> Result<Status> {
+        let status = self.ask(Action::Describe).await?;
+        if self.topics.is_some() && status.topics.is_empty() {
+            bail!("--topics matches no topic of the mirror {}. See --describe", self.name);
+        }
+        Ok(status)
+    }
+
+    pub(super) async fn alter(&self, change: Change) -> Result<()> {
+        Box::pin(requests::alter(&self.client, &self.name, change))
+            .await
+            .map_err(|error| anyhow!(explain(&error)))
+    }
+
+    /// Changes the topics of `status` that are copies, in steps that fit into the metadata log. Returns their
+    /// number.
+    pub(super) async fn alter_copies(
+        &self,
+        status: &Status,
+        change: fn(Vec<String>) -> Change,
+    ) -> Result<usize> {
+        let copies: Vec<_> = status.topics.iter().filter(|(_, topic)| topic.state().is_copy()).collect();
+        let mut names = Vec::new();
+        let mut partitions = 0;
+        for (name, topic) in &copies {
+            if partitions >= MAX_PARTITIONS {
+                self.alter(change(std::mem::take(&mut names))).await?;
+                partitions = 0;
+            }
+            names.push((*name).clone());
+            partitions += topic.partitions.len();
+        }
+        self.alter(change(names)).await.map(|()| copies.len())
+    }
+}

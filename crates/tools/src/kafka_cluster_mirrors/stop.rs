@@ -1,0 +1,154 @@
+//! `--stop`: the planned switch, and the one for an emergency.
+
+use anyhow::{Result, bail};
+use ottla_mirror_core::{
+    Action, Change, GroupState, Status,
+    drain::{Drain, Round},
+};
+use ottla_types::{FirstFew, Millis, MirrorState};
+use tokio::time::sleep;
+
+use super::{Mirror, meter::Meter, mirror::POLL};
+use crate::cluster::{count, few};
+
+impl Mirror<'_> {
+    /// Returns false if a planned switch has left records behind.
+    pub(super) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
+        let mut meter = Meter::new();
+        let deadline = meter.now().plus(i64::from(timeout_s) * 1000);
+        let mut status = self.chosen().await?;
+        // This changes nothing, but shows a missing permission before the long wait.
+        self.alter(Change::Resume(Vec::new())).await?;
+        // A new topic can join until the last one has stopped.
+        loop {
+            if is_planned {
+                status = Box::pin(self.drain(&mut meter, deadline)).await?;
+            }
+            self.alter_copies(&status, Change::Stop).await?;
+            for local in status.groups.iter().filter(|it| it.state == GroupState::Local) {
+                self.say(format!(
+                    "Group {:?} keeps the offsets in {} that it has in this cluster.",
+                    local.group, local.topic
+                ));
+            }
+            status = self.wait_until_writable(&status, &mut meter, deadline).await?;
+            if !status.topics.values().any(|topic| topic.state().is_copy()) {
+                break;
+            }
+        }
+        drop(meter);
+        self.say(format!(
+            "Switched {}. Clients can write to this cluster now.",
+            count(status.topics.len(), "topic")
+        ));
+        if is_planned {
+            status = self.ask(Action::Measure).await.unwrap_or(status);
+        }
+        let is_exact = self.say_losses(&status, is_planned);
+        Ok(is_exact || !is_planned)
+    }
+
+    /// Waits until nothing is missing. Returns the topics for which that holds.
+    async fn drain(&self, meter: &mut Meter, deadline: Millis) -> Result<Status> {
+        let mut drain = Drain::default();
+        loop {
+            let began = meter.now();
+            let (logs, verdict) = match self.round().await {
+                Ok(round) => {
+                    let verdict = drain.judge(&round, began, meter.now());
+                    (Status { groups: round.offsets.groups, ..round.logs }, verdict)
+                }
+                Err(error) => (Status::default(), Err(error.to_string())),
+            };
+            let Err(reason) = verdict else { return Ok(logs) };
+            if meter.now() >= deadline {
+                bail!("the time is over, and the topics are still copies: {reason}");
+            }
+            meter.show(&[logs], &reason);
+            sleep(2 * POLL).await;
+        }
+    }
+
+    async fn round(&self) -> Result<Round> {
+        Ok(Round {
+            topics: self.ask(Action::CopyTopics).await?,
+            offsets: self.ask(Action::CopyOffsets).await?,
+            logs: self.ask(Action::Measure).await?,
+        })
+    }
+
+    async fn wait_until_writable(
+        &self,
+        stopped: &Status,
+        meter: &mut Meter,
+        deadline: Millis,
+    ) -> Result<Status> {
+        loop {
+            sleep(POLL).await;
+            let reason = match self.ask(Action::Describe).await {
+                Ok(status) => {
+                    let waiting =
+                        status.topics.iter().filter(|(_, topic)| topic.state() != MirrorState::Stopped);
+                    let waiting =
+                        few(waiting.map(|(name, _)| name).filter(|name| stopped.topics.contains_key(*name)));
+                    if waiting.count() == 0 {
+                        return Ok(status);
+                    }
+                    format!(
+                        "all leaders, min.insync.replicas and all group coordinators are needed for {waiting}"
+                    )
+                }
+                Err(error) => error.to_string(),
+            };
+            if meter.now() >= deadline {
+                bail!("the time is over, but the brokers go on with the switch: {reason}");
+            }
+            meter.show(&[], &reason);
+        }
+    }
+
+    /// Prints what may be lost. Returns true if no loss is known.
+    fn say_losses(&mut self, status: &Status, is_planned: bool) -> bool {
+        let mut is_exact = true;
+        let mut unseen = FirstFew::default();
+        let mut oldest_ms = None;
+        for (topic, _, index, partition) in status.partitions() {
+            let partition = partition.cloned().unwrap_or_default();
+            oldest_ms = oldest_ms.max(partition.source_age_ms);
+            match partition.source_offset {
+                None => unseen.push(format_args!("{topic}-{index}")),
+                Some(end) if end > partition.offset => {
+                    is_exact = false;
+                    self.say(format!(
+                        "{topic}-{index}: only the source has the offsets {} to {}.",
+                        partition.offset,
+                        end - 1
+                    ));
+                }
+                Some(_) => {}
+            }
+            for (first, producer) in partition.aborted {
+                is_exact = false;
+                self.say(format!(
+                    "{topic}-{index}: aborted the transaction of producer {producer} from offset {first} on. \
+                     Other partitions may have its commit."
+                ));
+            }
+        }
+        if !is_planned {
+            if let Some(ms) = oldest_ms {
+                self.say(format!(
+                    "Records that the source has got in the last {} s may be missing.",
+                    ms / 1000 + 1
+                ));
+            }
+            if unseen.count() > 0 {
+                self.say(format!(
+                    "The loss is unknown for {unseen}: the leader has never reached the source."
+                ));
+            }
+            self.say("Groups continue at their last copied offsets, and may repeat records.");
+        }
+        is_exact
+    }
+}
