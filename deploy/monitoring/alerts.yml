@@ -227,3 +227,19 @@ groups:
         expr: increase(ottla_schema_validation_failed_waits_total[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} could not read new schemas to check records, so producers may have to wait. Its log has the cause"
+      - alert: MirrorBehind
+        # NaN differs from itself, and stands for an unknown lag.
+        expr: ottla_mirror_lag_seconds > 60 or ottla_mirror_lag_seconds != ottla_mirror_lag_seconds
+        for: 5m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} is behind in {{ $labels.topic }}, or cannot reach its source. See kafka-cluster-mirrors --describe"
+      - alert: MirrorFailed
+        expr: ottla_mirror_failed_partitions > 0 or ottla_mirror_errors > 0
+        for: 5m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} cannot copy a partition, topic, group or ACL. kafka-cluster-mirrors --describe has the remedy"
+      - alert: MirrorLeftRecordsBehind
+        expr: ottla_mirror_left_behind_records > 0
+        for: 1m
+        annotations:
+          summary: "The source of the mirror {{ $labels.mirror }} has records in {{ $labels.topic }} that this cluster lacks. Move its remaining producers"

@@ -43,6 +43,8 @@ class Relay:
         self.late_error: int | None = None
         #: The API whose requests end their connections.
         self.lost: int | None = None
+        #: Changes the bytes of each response, except for those to Produce.
+        self.change = lambda response: response
 
     def to(self, broker) -> "Relay":
         """Starts to forward connections to this broker."""
@@ -94,7 +96,7 @@ class Relay:
                             pass  # the client waits in vain, and connects again
                         return
                     if _key(request) != PRODUCE:
-                        client.sendall(frame(_ask(broker, request)))
+                        client.sendall(frame(self.change(_ask(broker, request))))
                         self._ended = self._late is not None and (self._ended or _key(request) == END_TXN)
                         continue
                     for what, one in self._gather(client, broker, request):

@@ -1,0 +1,274 @@
+"""A mirror copies batches, topics, configs and offsets, and clients cannot change the copy."""
+
+import pytest
+
+from harness import mirroring, tiering
+from harness.checks import metrics
+from harness.clients import rdkafka, registry
+from harness.mirroring import (
+    POLICY_VIOLATION,
+    Mirror,
+    bounds,
+    commit,
+    committed,
+    filled,
+    until_committed,
+    until_copied,
+    write,
+)
+from harness.nodes import compaction, view
+from harness.waiting import until
+from harness.wire import requests
+from harness.wire.connection import Connection
+from harness.wire.groups import Client
+from harness.wire.raw import build_batch
+
+pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
+
+
+def config(broker, key: str) -> str | None:
+    return view.config_by(broker, view.TOPIC_CONFIGS, "orders", key)
+
+
+def test_keeps_all_bytes_when_batches_are_compressed(pair):
+    source, destination = pair(destination={"compression.type": "gzip", "log.message.timestamp.type": "LogAppendTime"})
+    filled(source, "orders")
+    for codec in ("gzip", "snappy", "lz4", "zstd"):
+        rdkafka.produce(source.bootstrap, "orders", [{"value": codec * 200}] * 20, compression_type=codec)
+    Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    assert {batch.codec for batch in copy} == {0, 1, 2, 3, 4}
+    counter = metrics.sample("ottla_mirror_copied_bytes_total", mirror="old")
+    until("the counter", lambda: metrics.of(destination)[counter] == sum(len(batch.data) for batch in copy))
+
+
+def test_hides_records_when_transactions_abort_or_stay_open(pair):
+    source, destination = pair()
+    history = tiering.History(source, filled(source, "orders", 0))
+    for producer in (1, 2, 1):
+        history.write(producer)
+    history.end(1, commit=False)
+    history.end(2, commit=True)
+    history.write(3)
+    history.fill(5)
+    Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    assert [at for at, _ in tiering.consume(destination, "orders")] == [5, 6, 7, 8, 9]
+
+    history.end(3, commit=True)
+    until_copied(source, destination, "orders")
+    history.leader = destination
+    history.check()
+
+
+def test_has_the_same_start_when_the_source_deletes_records(pair):
+    source, destination = pair()
+    starts = {"inside-a-batch": 7, "emptied": 10, "whole": 0}
+    for topic, start in starts.items():
+        tiering.delete_records(source, filled(source, topic), start)
+    Mirror(source, destination).create()
+    for topic, start in starts.items():
+        until_copied(source, destination, topic)
+        tiering.fill(source, topic, 10)
+        until_copied(source, destination, topic)
+        tiering.check(destination, topic, start, 20)
+
+    for start in (12, 20):
+        tiering.delete_records(source, "whole", start)
+        until_copied(source, destination, "whole")
+
+
+def test_keeps_the_gaps_when_the_source_is_compacted(pair):
+    source, destination = pair(compaction.BUSY, {"log.cleaner.enable": "false"})
+    filled(source, "orders", 0, compaction.COMPACTED)
+    compaction.produce(source.bootstrap, "orders", map(compaction.record, range(500)))
+    records = compaction.compacted(source, "orders")
+    assert len(records) < 500
+    Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    assert [compaction.facts(one) for one in rdkafka.read_all(destination.bootstrap, "orders")] == records
+
+
+def test_follows_when_topics_partitions_and_configs_change(pair):
+    source, destination = pair({"log.retention.ms": "-1"}, {"log.retention.ms": "1000"})
+    Mirror(source, destination).create({"topics.exclude": "__.*,private.*"})
+    filled(source, "private-notes")
+    filled(source, "orders", config={"segment.ms": "7200000", "unclean.leader.election.enable": "true"})
+    until_copied(source, destination, "orders")
+    assert (config(destination, "retention.ms"), config(destination, "segment.ms")) == ("-1", "7200000")
+    assert config(destination, "unclean.leader.election.enable") == "false"
+
+    Client(source).grow("orders", 2)
+    tiering.fill(source, "orders", 5, partition=1)
+    until_copied(source, destination, "orders", 1)
+
+    tiering.configure(source, "orders", {"segment.ms": None, "retention.ms": "86400000"})
+    for key in ("retention.ms", "segment.ms"):
+        until(key, lambda: config(destination, key) == config(source, key))
+    assert Client(destination).partition_count("private-notes") == 0
+
+
+def test_refuses_changes_when_the_topic_is_a_copy(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    with Connection(destination) as connection:
+        growth = {"Topics": [{"Name": "orders", "Count": 2, "Assignments": None}], "TimeoutMs": 30_000}
+        [grown] = connection.ask("CreatePartitions", 3, growth)["Results"]
+        deletion = {"Topics": [{"Name": "orders", "Partitions": [{"Offset": 5}]}], "TimeoutMs": 30_000}
+        deleted = requests.only_partition(connection.ask("DeleteRecords", 2, deletion), "orders")
+    written = tiering.append(destination, "orders", build_batch([b"local"]))
+    assert [one["ErrorCode"] for one in (written, grown, deleted)] == [POLICY_VIOLATION] * 3
+    # The response to DeleteRecords has no text.
+    assert "mirror old" in written["ErrorMessage"] and "mirror old" in grown["ErrorMessage"]
+    mirror.run("--delete", code=mirroring.ERROR)
+    assert bounds(destination, "orders") == (0, 10)
+
+
+def test_refuses_a_config_when_it_follows_the_source(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create({"topic.properties.exclude": "segment.ms"})
+    until_copied(source, destination, "orders")
+    changes = [requests.alter_configs(view.TOPIC_CONFIGS, "orders", {"retention.ms": value}) for value in ("1", None)]
+    changes.append(("AlterConfigs", 2, {"Resources": [{"ResourceType": view.TOPIC_CONFIGS, "ResourceName": "orders"}]}))
+    with Connection(destination) as connection:
+        assert [connection.ask(*one)["Responses"][0]["ErrorCode"] for one in changes] == [tiering.INVALID_CONFIG] * 3
+    tiering.configure(destination, "orders", {"segment.ms": "7200000"})
+    mirror.run("--stop")
+    tiering.configure(destination, "orders", {"retention.ms": "-1"})
+
+
+def test_keeps_its_hidden_keys_when_clients_alter_configs(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    Mirror(source, destination).create({"topic.properties.exclude": ".*"})
+    until_copied(source, destination, "orders")
+    client = Client(destination)
+    for kind, name in ((view.TOPIC_CONFIGS, "orders"), (view.BROKER_CONFIGS, "")):
+        assert "ottla.mirror." not in str(client.ask(*requests.describe_configs(4, kind, name, None)))
+        for value in ("STOPPED", None):
+            [result] = client.ask(*requests.alter_configs(kind, name, {"ottla.mirror.state": value}))["Responses"]
+            assert result["ErrorCode"] == tiering.INVALID_CONFIG, result
+        # AlterConfigs removes all keys that it does not name. The cluster must keep min.insync.replicas.
+        only = {"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": "min.insync.replicas", "Value": "1"}]}
+        assert client.ask("AlterConfigs", 2, {"Resources": [only]})["Responses"][0]["ErrorCode"] == 0
+    hidden = {"ottla.mirror.name": "old", "ottla.mirror.state": "MIRRORING"}
+    assert tiering.try_create(destination, "forged", hidden)["ErrorCode"] == tiering.INVALID_CONFIG
+    client.catch_up()
+    assert write(destination, "orders")[0] == POLICY_VIOLATION
+    tiering.fill(source, "orders", 5)
+    until_copied(source, destination, "orders")
+
+
+def test_copies_only_other_topics_when_one_is_paused(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    mirror.run("--pause", "--topics", "orders")
+    mirror.until_partition("orders", state="PAUSED")
+    tiering.fill(source, "orders", 5)
+    until_copied(source, destination, filled(source, "witness"))
+    assert write(destination, "orders")[0] == POLICY_VIOLATION
+    assert bounds(destination, "orders") == (0, 10)
+    mirror.run("--resume")
+    until_copied(source, destination, "orders")
+
+
+def test_goes_on_when_either_cluster_restarts(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    for broker, stop in (
+        (destination, destination.kill),
+        (source, source.terminate),
+        (destination, destination.terminate),
+    ):
+        stop()
+        broker.start()
+        end = tiering.fill(source, "orders", 5)
+        commit(source, "readers", "orders", end)
+        copy = until_copied(source, destination, "orders")
+        until_committed(destination, "readers", "orders", end)
+        assert write(destination, "orders")[0] == POLICY_VIOLATION
+    assert copy[0].leader_epoch < copy[-1].leader_epoch
+    tiering.check(destination, "orders", 0, 25)
+
+
+def test_copies_offsets_unless_a_client_has_committed_here(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    for group in ("excluded", "local", "readers"):
+        commit(source, group, "orders", 4, "first")
+    mirror = Mirror(source, destination).create({"groups.exclude": "ex.*"})
+    for group in ("local", "readers"):
+        until_committed(destination, group, "orders", 4, "first")
+    commit(destination, "local", "orders", 5, "mine")
+    # The stored offsets must tell which of them are copies.
+    assert destination.terminate() == 0
+    destination.start()
+
+    commit(source, "local", "orders", 9)
+    for offset in (8, 2):
+        commit(source, "readers", "orders", offset, "später")
+        until_committed(destination, "readers", "orders", offset, "später")
+    mirror.until_group("readers", "READY")
+    mirror.until_group("local", "LOCAL")
+    assert committed(destination, "local", "orders") == (5, "mine")
+    assert committed(destination, "excluded", "orders") == (-1, "")
+
+
+def test_registers_schemas_only_when_the_mirror_has_stopped(pair):
+    source, destination = pair(registry.address(), registry.address())
+    old, new = registry.Api(source), registry.Api(destination)
+    first = old.register("first", registry.record("First"))
+    # A running registry has created its own topic.
+    assert new.get("/subjects") == []
+    mirror = Mirror(source, destination).create(code=mirroring.NEEDS_ATTENTION)
+    mirror.run("--start", "--topics", registry.TOPIC)
+    second = old.register("second", registry.record("Second"))
+    until("the copied subjects", lambda: new.get("/subjects") == ["first", "second"])
+    assert (new.name_of(first), new.name_of(second)) == ("First", "Second")
+    assert new.register("first", registry.record("First")) == first
+    assert new.answered("POST", "/subjects/third/versions", registry.record("Third")).error == (422, 42205)
+
+    mirror.run("--stop", "--drain")
+    assert new.register("third", registry.record("Third")) > second
+
+
+def test_reads_from_the_store_when_the_copy_is_tiered(pair, tmp_path):
+    source, destination = pair(tiering.properties(tmp_path / "old"), tiering.properties(tmp_path / "new"))
+    history = tiering.History(source, tiering.create(source, "orders")).mix()
+    small = {"remote.storage.enable": "true", "topic.properties.exclude": "internal.segment.bytes"}
+    mirror = Mirror(source, destination).create(small)
+    until_copied(source, destination, "orders")
+    tiering.configure(
+        destination, "orders", {key: tiering.TIERED[key] for key in ("internal.segment.bytes", "local.retention.bytes")}
+    )
+    tiering.until_remote(destination, "orders", history.fill(5) - 5)
+    until_copied(source, destination, "orders")
+
+    mirror.run("--stop", "--drain")
+    history.leader = destination
+    history.mix().check()
+
+
+@pytest.mark.long
+def test_copies_one_batch_when_the_throttle_allows_no_more(pair):
+    source, destination = pair()
+    for topic in ("slow", "quick"):
+        filled(source, topic, 500)
+    # With one byte per second, a batch lasts longer than any test.
+    slow = Mirror(source, destination, "slow").create(
+        {"topics.include": "slow", "mirror.replication.throttled.rate": "1"}
+    )
+    tiering.until_offset(destination, "slow", tiering.LATEST, tiering.BATCH_RECORDS)
+    Mirror(source, destination, "quick").create({"topics.include": "quick"})
+    until_copied(source, destination, "quick")
+    assert sum(file.stat().st_size for file in destination.segments("slow")) == tiering.BATCH_BYTES
+
+    slow.configure("--alter", {"topics.include": "slow"})
+    until_copied(source, destination, "slow")

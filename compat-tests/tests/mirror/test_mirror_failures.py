@@ -1,0 +1,151 @@
+"""The source is foreign input. A partition that cannot follow keeps its copy, and names the cause."""
+
+import shutil
+
+import pytest
+
+from harness import tiering
+from harness.mirroring import (
+    NEEDS_ATTENTION,
+    Mirror,
+    bounds,
+    commit,
+    filled,
+    log_of,
+    until_committed,
+    until_copied,
+    write,
+)
+from harness.nodes import compaction
+from harness.waiting import until
+from harness.wire.groups import Client
+from harness.wire.raw import batches
+
+pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
+
+
+def pause(mirror: Mirror) -> None:
+    mirror.run("--pause")
+    mirror.until_partition("orders", state="PAUSED")
+
+
+def test_keeps_the_copy_when_the_source_recreates_the_topic(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    Client(source).drop("orders")
+    assert "no such partition" in mirror.until_failed("orders")
+    filled(source, "orders", 20)
+    until("the new cause", lambda: "created another one" in mirror.until_failed("orders"))
+    assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
+    assert log_of(destination, "orders") == copy
+
+    Client(destination).drop("orders")
+    until_copied(source, destination, "orders")
+
+
+def test_skips_only_with_consent_when_records_expire_ahead(pair):
+    source, destination = pair()
+    filled(source, "orders", partitions=2)
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    pause(mirror)
+    tiering.fill(source, "orders", 20)
+    tiering.delete_records(source, "orders", 22)
+    mirror.run("--resume")
+    assert "deleted the offsets 10 to 21" in mirror.until_failed("orders")
+    tiering.fill(source, "orders", 5, partition=1)
+    until_copied(source, destination, "orders", 1)
+    assert "Nothing was changed" in mirror.run("--recover", "--truncate", code=NEEDS_ATTENTION)
+    assert log_of(destination, "orders") == copy
+
+    mirror.run("--recover", "--skip")
+    until_copied(source, destination, "orders")
+    tiering.check(destination, "orders", 22, 30)
+
+
+def test_cuts_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path):
+    source, destination = pair()
+    commit(source, "readers", filled(source, "orders"), 8)
+    assert source.terminate() == 0
+    shutil.copytree(source.data, tmp_path / "earlier")
+    commit(source, "readers", "orders", tiering.fill(source.start(), "orders", 5, size=50))
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    until_committed(destination, "readers", "orders", 15)
+    source.kill()
+    shutil.rmtree(source.data)
+    (tmp_path / "earlier").rename(source.data)
+    # The second start gives the new records a new leader epoch, as an unclean election does.
+    assert source.start().terminate() == 0
+    tiering.fill(source.start(), "orders", 10)
+    reason = mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
+    assert "lacks the 5 records from offset 10 on" in reason
+    assert log_of(destination, "orders") == copy
+
+    mirror.run("--recover", "--truncate")
+    until_copied(source, destination, "orders")
+    until_committed(destination, "readers", "orders", 8)
+    [kept] = destination.data.glob("orders-0.*-stray/*.log")
+    assert copy[-1] in batches(kept.read_bytes())
+
+
+def test_cuts_nothing_when_a_started_topic_is_unrelated(pair):
+    source, destination = pair()
+    own = {}
+    for topic, count in {"shorter": 5, "equal": 10, "longer": 15}.items():
+        filled(source, topic)
+        tiering.fill(destination, filled(destination, topic, 0), count, size=50)
+        own[topic] = log_of(destination, topic)
+    mirror = Mirror(source, destination).create(code=NEEDS_ATTENTION)
+    mirror.run("--start", "--topics", ".*", code=NEEDS_ATTENTION)
+    for topic in own:
+        assert "is not the one that was copied" in mirror.until_failed(topic)
+    assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
+    mirror.run("--stop")
+    assert {topic: log_of(destination, topic) for topic in own} == own
+    assert write(destination, "longer") == (0, 15)
+
+
+@pytest.mark.long
+def test_fails_when_a_tombstone_is_compacted_during_a_pause(pair):
+    source, destination = pair(compaction.BUSY, {"log.cleaner.enable": "false"})
+    filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "100"})
+    assert write(source, "orders", b"deleted later", key=b"gone") == (0, 0)
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    pause(mirror)
+    assert write(source, "orders", None, key=b"gone") == (0, 1)
+
+    def is_gone() -> bool:
+        compaction.produce(source.bootstrap, "orders", map(compaction.record, range(200)))
+        return b"gone" not in compaction.last_per_key(compaction.compacted(source, "orders"))
+
+    until("the removal of the tombstone", is_gone)
+    mirror.run("--resume")
+    assert "has compacted offset 1 " in mirror.until_failed("orders")
+    assert log_of(destination, "orders") == copy
+
+    mirror.run("--recover", "--skip")
+    tiering.until_offset(destination, "orders", tiering.LATEST, bounds(source, "orders")[1])
+    assert tiering.consume(destination, "orders") == [(0, b"deleted later"), *tiering.consume(source, "orders")]
+
+
+@pytest.mark.long
+def test_stops_before_a_batch_when_it_arrives_damaged(relayed, new_broker):
+    source, relay = relayed
+    destination = new_broker().start()
+    filled(source, "orders", partitions=2)
+    assert write(source, "orders", b"sound value") == (0, 10)
+    tiering.fill(source, "orders", 5)
+    relay.change = lambda response: response.replace(b"sound value", b"wrong value")
+    mirror = Mirror(source, destination).create()
+    assert "batch at offset 10 is damaged" in mirror.until_failed("orders")
+    tiering.fill(source, "orders", 5, partition=1)
+    until_copied(source, destination, "orders", 1)
+    tiering.check(destination, "orders", 0, 10)
+
+    relay.change = lambda response: response
+    until_copied(source, destination, "orders")
+    mirror.until_partition("orders", state="MIRRORING", lag=0)

@@ -1,0 +1,157 @@
+"""Apache Kafka as the source, and as the successor of a destination."""
+
+import pytest
+
+from harness import mirroring, tiering
+from harness.clients import rdkafka
+from harness.clients.applications import WordCount, program
+from harness.mirroring import (
+    Mirror,
+    commit,
+    committed,
+    filled,
+    log_of,
+    producer_id,
+    until_committed,
+    until_copied,
+    write,
+)
+from harness.nodes import kafka3
+from harness.ports import free_port
+from harness.waiting import until
+from harness.wire import transactional
+from harness.wire.groups import Client, hand_over
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="no release of Kafka has mirrors"),
+    pytest.mark.long,
+    pytest.mark.heavy,
+    pytest.mark.timeout(600),
+]
+
+
+@pytest.fixture
+def brokers(new_broker):
+    """Kafka as the source, and Ottla as the destination."""
+    return mirroring.started(
+        *(new_broker(mirroring.SMALL | kafka3.PATIENT, target=kind) for kind in ("kafka", "ottla"))
+    )
+
+
+@pytest.fixture(params=["2.4.1", "2.7.2"])
+def old_kafka(request, new_broker, tmp_path):
+    """A broker with ZooKeeper, and without topic ids."""
+    port = free_port()
+    broker = new_broker(target="kafka")
+    broker.version = kafka3.installed(request.param)
+    broker.properties = {key: value for key, value in broker.properties.items() if key != "process.roles"}
+    broker.properties |= mirroring.SMALL | {
+        "broker.id": "1",
+        "listeners": f"PLAINTEXT://{broker.bootstrap}",
+        "zookeeper.connect": f"127.0.0.1:{port}",
+        "zookeeper.session.timeout.ms": "60000",
+    }
+    broker.write_config()
+    values = {"clientPortAddress": "127.0.0.1", "clientPort": port, "dataDir": tmp_path, "admin.enableServer": "false"}
+    file = mirroring.write_properties(tmp_path / "zookeeper.properties", values)
+    with program(broker.version, tmp_path / "zookeeper.log", "org.apache.zookeeper.server.ZooKeeperServerMain", file):
+        broker.spawn()
+        until("the start of Kafka", lambda: "[KafkaServer id=1] started" in broker.log)
+        yield broker
+
+
+def test_counts_exactly_when_streams_moves_from_kafka(brokers, tmp_path):
+    source, destination = brokers
+    # With an earlier producer here, the switch writes markers into the application's topics.
+    producer_id(destination)
+    words = WordCount(source, "words", tmp_path)
+    mirror = Mirror(source, destination).create()
+    words.feed(1000)
+    with words.instance(name="before"):
+        words.until_counted(100)
+    words.feed(200)
+    mirror.run("--stop", "--drain")
+    source.kill()
+
+    words.broker = destination
+    words.feed(200)
+    with words.instance(name="after"):
+        words.until_counted(words.lines)
+    words.check()
+
+    mirror.run("--delete")
+    hand_over(destination, Client(destination), "kafka")
+    words.feed(200)
+    with words.instance(name="back"):
+        words.until_counted(words.lines)
+    words.check()
+
+
+def test_continues_when_a_java_consumer_moves_from_kafka(brokers, new_member):
+    source, destination = brokers
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    before = new_member(source.bootstrap, "readers", "orders", "java")
+    until_committed(source, "readers", "orders", 10)
+    before.leave()
+    tiering.fill(source, "orders", 10)
+    mirror.run("--stop", "--drain")
+    assert log_of(destination, "orders") == log_of(source, "orders")
+
+    after = new_member(destination.bootstrap, "readers", "orders", "java", auto_offset_reset="none")
+    until_committed(destination, "readers", "orders", tiering.fill(destination, "orders", 10))
+    until("the records", lambda: len(after.seen()) >= 20)
+    assert before.seen() + after.seen() == [tiering.value(at).decode() for at in range(30)]
+
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
+def test_starts_kafka_when_the_switch_has_reset_producers(pair, is_killed):
+    source, destination = pair(destination=kafka3.PATIENT)
+    commit(source, "readers", filled(source, "orders"), 7, "copied")
+    early = [producer_id(destination) for _ in range(2)]
+    for producer, epoch in zip(early, (0, 3)):
+        assert write(source, "orders", b"old", producer_id=producer, epoch=epoch, sequence=0)[0] == 0
+    mirror = Mirror(source, destination).create()
+    mirror.run("--stop", "--drain")
+    mirror.run("--delete")
+    copy = log_of(destination, "orders")
+    assert {marker.producer_id for marker in copy[len(log_of(source, "orders")) :]} == set(early)
+
+    client = Client(destination)
+    if is_killed:
+        destination.kill()
+    hand_over(destination, client, "kafka")
+    assert log_of(destination, "orders") == copy
+    until_committed(destination, "readers", "orders", 7, "copied")
+    for producer in [*early, producer_id(destination)]:
+        assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0)[0] == 0
+    assert [value for _, value in tiering.consume(destination, "orders")[10:]] == [b"old"] * 2 + [b"new"] * 3
+
+
+def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):
+    source, destination = old_kafka, new_broker(mirroring.SMALL).start()
+    for topic in ("orders", "recreated"):
+        rdkafka.create_topic(source.bootstrap, topic)
+        rdkafka.produce(source.bootstrap, topic, [{"value": "old" * 100}] * 10, compression_type="zstd")
+    mirror = Mirror(source, destination).create()
+    producer = transactional.Client(source, "writer")
+    for value in (b"aborted", b"committed"):
+        assert (producer.add("orders"), producer.produce("orders", value), producer.end(value == b"committed")) == (
+            0,
+            0,
+            0,
+        )
+    commit(source, "readers", "orders", 7, "copied")
+    mirror.run("--stop", "--drain", "--topics", "orders")
+    assert log_of(destination, "orders") == log_of(source, "orders")
+    assert committed(destination, "readers", "orders") == (7, "copied")
+    assert write(destination, "orders") == (0, 14)
+    assert tiering.consume(destination, "orders")[10:] == [(12, b"committed"), (14, b"new")]
+
+    # Without topic ids, only the batches show that this is another topic.
+    copy = until_copied(source, destination, "recreated")
+    admin = rdkafka.admin(source.bootstrap)
+    admin.delete_topics(["recreated"])["recreated"].result()
+    rdkafka.produce(source.bootstrap, "recreated", [{"value": "other"}] * 20, batch_num_messages=5)
+    until("the cause", lambda: "is not the one that was copied" in mirror.until_failed("recreated"))
+    assert log_of(destination, "recreated") == copy

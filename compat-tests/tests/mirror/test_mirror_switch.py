@@ -1,0 +1,172 @@
+"""The planned switch, and the one for an emergency."""
+
+import math
+
+import pytest
+
+from harness import tiering
+from harness.checks import metrics
+from harness.clients import rdkafka
+from harness.mirroring import (
+    ERROR,
+    NEEDS_ATTENTION,
+    POLICY_VIOLATION,
+    Mirror,
+    bounds,
+    commit,
+    committed,
+    filled,
+    log_of,
+    producer_id,
+    until_committed,
+    until_copied,
+    write,
+)
+from harness.waiting import until
+
+pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
+
+
+def gauge(broker, name: str) -> float:
+    return metrics.of(broker)[metrics.sample(f"ottla_mirror_{name}", mirror="old", topic="orders")]
+
+
+def read(broker, last: int) -> list[int]:
+    """Reads as a member of a group up to an offset, commits, and returns the offsets."""
+    client = rdkafka.consumer(broker.bootstrap, "readers")
+    client.subscribe(["orders"])
+    messages = rdkafka.read(client, lambda seen: seen.get(0) == last)
+    client.commit(asynchronous=False)
+    client.close()
+    return [message.offset() for message in messages]
+
+
+def test_loses_and_repeats_nothing_when_the_switch_drains(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    # Only the switch itself can find the later topic and offsets.
+    mirror = Mirror(source, destination).create(
+        {f"refresh.{kind}.interval.ms": "3600000" for kind in ("topics", "offsets")}
+    )
+    before = read(source, 9)
+    tiering.fill(source, "orders", 10)
+    filled(source, "late")
+    assert "Switched 2 topics" in mirror.run("--stop", "--drain")
+    for topic in ("orders", "late"):
+        assert log_of(destination, topic) == log_of(source, topic)
+    assert write(destination, "orders") == (0, 20)
+    assert before + read(destination, 20) == list(range(21))
+
+
+def test_gives_up_the_drain_when_a_transaction_stays_open(pair):
+    source, destination = pair()
+    history = tiering.History(source, filled(source, "orders", 0))
+    history.write(7)
+    mirror = Mirror(source, destination).create()
+    mirror.until_partition("orders", offset=5, lag=0)
+    assert "orders-0: a transaction is open" in mirror.run("--stop", "--drain", "--timeout", "2", code=ERROR)
+    assert write(destination, "orders")[0] == POLICY_VIOLATION
+    history.end(7, commit=True)
+    until_copied(source, destination, "orders")
+
+
+def test_stays_writable_when_start_finds_an_open_transaction(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    history = tiering.History(destination, filled(destination, "orders", 0))
+    history.write(7)
+    mirror = Mirror(source, destination).create(code=NEEDS_ATTENTION)
+    assert "transaction" in mirror.run("--start", "--topics", "orders", code=ERROR)
+    history.end(7, commit=True)
+    assert write(destination, "orders") == (0, 6)
+
+
+def test_follows_the_same_source_when_a_switch_is_undone(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    mirror.run("--stop")
+    tiering.fill(destination, "orders", 3, size=50)
+    tiering.fill(source, "orders", 10)
+    assert "lacks the 3 records from offset 10 on" in mirror.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    mirror.run("--recover", "--truncate")
+    until_copied(source, destination, "orders")
+
+
+def test_aborts_and_names_the_loss_when_the_source_is_dead(pair):
+    source, destination = pair()
+    history = tiering.History(source, filled(source, "orders"))
+    history.write(7)
+    commit(source, "readers", "orders", 10)
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    until_committed(destination, "readers", "orders", 10)
+    mirror.run("--pause")
+    mirror.until_partition("orders", state="PAUSED")
+    history.end(7, commit=True)
+    commit(source, "readers", "orders", history.fill(5))
+    mirror.until_partition("orders", source_offset=21)
+    source.kill()
+
+    output = mirror.run("--stop")
+    assert "orders-0: only the source has the offsets 15 to 20." in output
+    assert "orders-0: aborted the transaction of producer 7 from offset 10 on." in output
+    assert log_of(destination, "orders")[:-1] == copy
+    assert write(destination, "orders") == (0, 16)
+    assert [at for at, _ in tiering.consume(destination, "orders")] == [*range(10), 16]
+    assert 10 <= committed(destination, "readers", "orders")[0] <= 16
+
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["running", "killed"])
+def test_drops_no_record_when_both_clusters_issued_an_id(pair, is_killed):
+    source, destination = pair()
+    filled(source, "orders", 0)
+    early = [producer_id(destination) for _ in range(2)]
+    copied = [producer_id(source) for _ in range(4)]
+    assert early == copied[:2]
+    # A local batch would look like a duplicate of the first producer's, and the second producer would fence it.
+    for producer, epoch in zip(copied, (0, 3, 0, 0)):
+        assert write(source, "orders", b"old", producer_id=producer, epoch=epoch, sequence=0)[0] == 0
+    Mirror(source, destination).create().run("--stop", "--drain")
+    if is_killed:
+        destination.kill()
+        tiering.until_served(destination.start(), "orders")
+
+    for producer in [*early, producer_id(destination), producer_id(destination)]:
+        _, end = bounds(destination, "orders")
+        for _ in ("write", "retry"):
+            assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0) == (0, end)
+    assert [value for _, value in tiering.consume(destination, "orders")] == [b"old"] * 4 + [b"new"] * 4
+
+
+def test_reports_records_when_a_producer_was_forgotten(pair):
+    source, destination = pair()
+    filled(source, "orders", 0)
+    copied = producer_id(source)
+    assert write(source, "orders", producer_id=copied, epoch=0, sequence=0) == (0, 0)
+    mirror = Mirror(source, destination).create()
+    mirror.run("--stop", "--drain")
+    # This cluster never had a producer, so it needs no marker.
+    assert write(destination, "orders", producer_id=producer_id(destination), epoch=0, sequence=0) == (0, 1)
+
+    tiering.fill(source, "orders", 5)
+    mirror.until_partition("orders", state="STOPPED", lag=5)
+    assert "orders-0: the source has later records" in mirror.run("--describe", code=NEEDS_ATTENTION)
+    assert gauge(destination, "left_behind_records") == 5
+    until("the warning", lambda: "records that the switch has left behind" in destination.log)
+    assert bounds(destination, "orders") == (0, 2)
+
+
+def test_knows_no_lag_when_the_source_is_away(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    mirror.until_partition("orders", state="MIRRORING", offset=10, source_offset=10, lag=0, lag_ms=0)
+    assert gauge(destination, "lag_records") == gauge(destination, "lag_seconds") == 0
+    source.kill()
+    mirror.until_partition("orders", state="WAITING", lag=None, lag_ms=None)
+    assert math.isnan(gauge(destination, "lag_records")) and math.isnan(gauge(destination, "lag_seconds"))
+    mirror.run("--describe", code=NEEDS_ATTENTION)
+    source.start()
+    mirror.until_partition("orders", state="MIRRORING", lag=0)
