@@ -300,7 +300,7 @@ impl Replica {
     }
 
     /// Asks the dir's sync threads to sync all records of the log.
-    pub(crate) fn sync_ticket(&self) -> Ticket {
+    pub fn sync_ticket(&self) -> Ticket {
         let place = self.place();
         let end = place.reader.log_end();
         if place.reader.recovery_point() >= end {

@@ -13,12 +13,14 @@ use ottla_coordinator_manager::{
     },
 };
 use ottla_mirror_core::{Action, GroupState, GroupStatus, Note, Status, stored::MirroredTopic};
+use ottla_replica_manager::Ticket;
 use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, millis};
 use tokio::time::sleep;
 
 use crate::{
     link::Link,
     source::{Source, SourceGroup, SourceView},
+    switch::SECURE_TIMEOUT,
 };
 
 /// Most groups whose requests run at the same time.
@@ -59,7 +61,22 @@ impl Link {
             Err(text) => drop(report.notes.insert(Note::error(text))),
         }
         self.keep(&self.groups_report, &report);
+        if is_exact {
+            self.sync_offsets(&mut report).await;
+        }
         report
+    }
+
+    /// Syncs the partitions of `__consumer_offsets` that are done in `report`. One that fails is not done.
+    /// Nothing writes these offsets again after a switch, so they must outlive a power cut on all nodes.
+    async fn sync_offsets(&self, report: &mut Status) {
+        let done = report.group_partitions.iter_mut().filter(|(_, is_done)| **is_done);
+        let syncs = done.map(|(index, is_done)| async move {
+            let replica = self.parts.replicas.by_name(&TopicPartition::new(OFFSETS_TOPIC, *index));
+            let ticket = replica.map(|replica| replica.sync_ticket());
+            *is_done = Ticket::wait_all(ticket.as_slice(), SECURE_TIMEOUT).await[..] == [ErrorCode::NONE];
+        });
+        join_all(syncs).await;
     }
 
     /// Returns each partition of `__consumer_offsets`, with true if this broker leads it.
@@ -178,6 +195,7 @@ impl Link {
         );
         let all = self.group_partitions().into_keys().map(|partition| self.lower_in(partition, &ends));
         report.group_partitions = join_all(all).await.into_iter().collect();
+        self.sync_offsets(&mut report).await;
         report
     }
 

@@ -23,7 +23,7 @@ use crate::{
 /// Pause before the steps are repeated.
 const RETRY: Backoff = Backoff::from_millis(20, 1_000);
 /// Longest wait for syncs and followers. A slower partition is reported as incomplete.
-const SECURE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const SECURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time in milliseconds between two looks at the ends of paused and stopped topics.
 const WATCH_MS: i64 = 5_000;
 
