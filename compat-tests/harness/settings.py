@@ -34,6 +34,9 @@ PORTS = tuple(int(p) for p in os.environ.get("COMPAT_PORTS", "24000-31999").spli
 #: The time in seconds over which the soak within a memory limit spreads its loads.
 SOAK_SECONDS = float(os.environ.get("COMPAT_SOAK_SECONDS", "1200"))
 
+#: The number of switches in the long campaign of mirrors.
+MIRROR_SWITCHES = int(os.environ.get("COMPAT_MIRROR_SWITCHES", "100"))
+
 #: The timeout in seconds for events that must happen. It only ends a hanging test and is never measured. On a slow
 #: machine, tests take longer, but do not fail.
 PATIENCE = float(os.environ.get("COMPAT_PATIENCE", "100"))

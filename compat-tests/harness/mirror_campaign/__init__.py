@@ -1,0 +1,1 @@
+"""Two clusters that mirror each other in turn, and switch under faults."""
