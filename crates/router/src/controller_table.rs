@@ -63,6 +63,7 @@ pub struct ControllerServices {
 #[must_use]
 pub fn controller_table(services: &ControllerServices) -> Table {
     let mut inner = lines();
+    inner.extend(private_lines());
     inner.retain(|line| envelope::is_forwarded(line.served.key));
     let inner = Arc::new(Table::of(inner, services));
     let mut lines = lines();
@@ -76,6 +77,7 @@ fn private_lines() -> Vec<Line<ControllerServices>> {
     vec![
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
+        line(|s| ottla_alter_mirror::OttlaAlterMirror::new(s.quorum.clone())),
         line(|s| {
             let sender = s.raft_sender.clone();
             ottla_raft::OttlaRaft::new(s.quorum.clone(), sender, s.cluster_id.clone(), s.node_id)
@@ -211,7 +213,6 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
             image: s.image.clone(),
         }),
         line(|s| update_features::UpdateFeatures::new(s.quorum.clone())),
-        line(|s| ottla_alter_mirror::OttlaAlterMirror::new(s.quorum.clone())),
         line(|s| unregister_broker::UnregisterBroker::new(s.quorum.clone())),
         line(|s| alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),

@@ -86,7 +86,7 @@ impl View {
     /// True if this leader must append an empty batch, after a follower has found no batch from `from` on.
     ///
     /// Lost files or a truncation can leave a log that ends in a gap. No follower can then reach its end and
-    /// get in sync, so no write with acks=all may ever close the gap. In a copy, the source's next batch does.
+    /// get in sync, so no write with acks=all may ever close the gap. A mirror closes it with a later batch.
     pub fn needs_empty_batch(&self, from: Offset) -> bool {
         self.is_leader && !self.leads_copy && from < self.log_end && self.epoch_start == self.log_end
     }
