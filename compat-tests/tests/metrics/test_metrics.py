@@ -8,6 +8,7 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from harness import mirroring
 from harness.checks.metrics import Monitored, parse, sample
 from harness.clients import registry
 from harness.clients.rdkafka import commit, create_topic
@@ -48,6 +49,15 @@ def balanced(tmp_path):
     broker.kill()
 
 
+def add_mirror(source: Broker, destination: Broker) -> None:
+    """Copies two topics, and switches one. Each of the two states has its own metrics."""
+    topics = [mirroring.filled(source, name) for name in ("copied", "switched")]
+    mirror = mirroring.Mirror(source, destination).create()
+    for topic in topics:
+        mirroring.until_copied(source, destination, topic)
+    mirror.run("--stop", "--drain", "--topics", "switched")
+
+
 def wanted() -> list[tuple[str, set[str]]]:
     """Returns the metrics in the list, each with its labels."""
     lines = [line.split() for line in DASHBOARDS.read_text().splitlines() if line and not line.startswith("#")]
@@ -78,12 +88,13 @@ def test_dashboards_find_their_metrics(monitored):
 
 
 @pytest.mark.only("ottla", reason="the files are for Ottla")
-def test_own_dashboard_and_alerts_find_their_metrics(balanced):
+def test_own_dashboard_and_alerts_find_their_metrics(balanced, new_broker):
     panels = json.loads((OWN / "grafana-dashboard.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries += re.findall(r"expr: (.*)", (OWN / "alerts.yml").read_text())
     asked = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", " ".join(queries)))
     use(balanced.broker, "own")
+    add_mirror(new_broker().start(), balanced.broker)
     sharing = ShareGroup(Client(balanced.broker), "sharing")
     jobs = sharing.client.create("jobs", 1)
     sharing.write(jobs)
