@@ -7,6 +7,7 @@ from bench.rows import (
     cluster,
     compaction,
     groups,
+    mirrors,
     network,
     node,
     partitions,
@@ -38,6 +39,9 @@ GROUPS = {
     "tiered": tiered.copies_and_reads,
     "tiered-s3": tiered.s3_over_tls,
     "tiered-replica": tiered.new_replica,
+    "mirror-cost": mirrors.cost,
+    "mirror-distant": mirrors.distant,
+    "mirror-switch": mirrors.switch,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
     "cluster-partitions": cluster.many_partitions,
@@ -68,6 +72,7 @@ SUITES = {
     "queues": ["share-consumers", "failing-jobs"],
     "compaction": ["compaction"],
     "tiered": ["tiered", "tiered-s3", "tiered-replica"],
+    "mirrors": ["mirror-cost", "mirror-distant", "mirror-switch"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }
 #: The suites that need a certain version of Kafka.
