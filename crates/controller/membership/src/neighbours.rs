@@ -363,6 +363,8 @@ mod tests {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         stream.readable().await.expect("a probe");
         sleep(3 * PROBE).await;
+        // After a stall, both timers fire at once. The watcher must see its timeout before the answer.
+        sleep(PROBE).await;
         answer_probe(&mut stream).await.expect("a late answer");
         stream.readable().await.expect("another probe, though no request waits");
         assert!(!losses.is_in_doubt(|id| id == 2));
