@@ -10,7 +10,7 @@ import os
 import select
 import subprocess
 import time
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -58,6 +58,10 @@ def launch(
         )
 
 
+#: Some tools never close their admin client, which then uses CPU time in all later tests. With more, the JVM ends.
+_MAX_LEAKED_CLIENTS = 4
+
+
 class Jvm:
     """A running java/host/ToolHost with the jars of one Kafka version in its class path."""
 
@@ -74,6 +78,8 @@ class Jvm:
         command = " ".join([main, _encode(stdin), *map(_encode, arguments)]) + "\n"
         self.process.stdin.write(command.encode())
         status, out, err = self._line(main, patience).split(" ")
+        if self._admin_clients() > _MAX_LEAKED_CLIENTS:
+            self.close()
         return Outcome(int(status), _decode(out), _decode(err))
 
     def alone(self, main: str, *arguments: str) -> Outcome:
@@ -85,6 +91,14 @@ class Jvm:
             timeout=150,
         )
         return Outcome(done.returncode, done.stdout, done.stderr)
+
+    def _admin_clients(self) -> int:
+        count = 0
+        tasks = Path(f"/proc/{self.process.pid}/task")
+        for thread in os.listdir(tasks):
+            with suppress(OSError):
+                count += (tasks / thread / "comm").read_text().startswith("kafka-admin")
+        return count
 
     def _is_in_another_network(self) -> bool:
         """True if the caller has entered or left a private network since the JVM's start."""
