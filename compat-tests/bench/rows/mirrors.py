@@ -93,6 +93,8 @@ def switch(run: Run) -> None:
     with _pair(run) as (source, destination):
         ends = _fill(source, partitions, batches=1, records=2)
         mirroring.commit(source, _GROUP, _TOPIC, 1)
+        # After this, the switch must write and sync a marker in each partition.
+        mirroring.producer_id(destination)
         mirror = _create_mirror(source, destination)
         _watch(destination, ends, [])
         mirror.until_group(_GROUP, "READY")
@@ -101,7 +103,7 @@ def switch(run: Run) -> None:
         mirror.run("--stop", "--drain")
         took = time.monotonic() - began
         with Connection(destination) as connection:
-            assert _append(connection, partitions, build_batch([_VALUE])) == ends, "the switch has moved a log end"
+            assert _append(connection, partitions, build_batch([_VALUE])) == [end + 1 for end in ends]
         assert mirroring.committed(destination, _GROUP, _TOPIC) == (1, ""), "the switch has lost the group's offset"
     run.record(f"planned switch of {partitions} partitions, s", took)
 

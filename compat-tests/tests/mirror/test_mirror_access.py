@@ -9,6 +9,7 @@ from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, filled, until_copi
 from harness.nodes import acls, sasl, view
 from harness.nodes.certificates import trust_store
 from harness.nodes.secure_cluster import SCRAM, USERS
+from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection, Place
@@ -75,13 +76,17 @@ def test_creates_nothing_when_a_password_or_right_is_wrong(clusters):
     until_copied(*source.brokers, *destination.brokers, "orders")
 
 
-def test_keeps_local_acls_when_those_of_the_source_change(clusters):
-    source, destination = clusters
+def test_keeps_local_acls_when_those_of_the_source_change(new_cluster, source_kind):
+    source, destination = clusters = [
+        new_cluster("1", kind=kind, secure=True, overrides=mirroring.SMALL).start() for kind in (source_kind, "ottla")
+    ]
+    filled(source.brokers[0], "orders")
     for cluster, topic in ((source, "orders"), (source, "both"), (destination, "both"), (destination, "local")):
         allow(cluster, "read", "topic", topic)
     allow(source, "alter", "cluster", "kafka-cluster")
     local = rights(destination)
     managed_by("app", *clusters).create(login(source, "node", mechanism=SCRAM))
+    until_copied(*source.brokers, *destination.brokers, "orders")
     allow(source, "read", "group", "later")
     until("the copied ACLs", lambda: rights(destination) == local | {("read", "orders"), ("read", "later")})
 
@@ -137,3 +142,11 @@ def test_shows_no_secret_when_it_reports_and_audits(clusters):
         line = rf"{change}.*OttlaAlterMirror request\. Asked by User:app .*\(ottla\.audit\)"
         until(f"the audit line with {change}", lambda: re.search(line, node.log))
     assert [text for text in [*shown, *node.log.splitlines()] if USERS["app"] in text] == []
+
+
+def test_creates_nothing_when_a_broker_is_unreachable(pair):
+    address = f"127.0.0.1:{free_port()}"
+    source, destination = pair({"advertised.listeners": f"PLAINTEXT://{address}"})
+    mirror = Mirror(source, destination)
+    assert address in mirror.configure("--create", code=ERROR)
+    assert source.bootstrap not in mirror.run("--list")

@@ -1,8 +1,11 @@
 """A mirror copies batches, topics, configs and offsets, and clients cannot change the copy."""
 
+import re
+import time
+
 import pytest
 
-from harness import mirroring, tiering
+from harness import mirroring, restores, tiering
 from harness.checks import metrics
 from harness.clients import rdkafka, registry
 from harness.mirroring import (
@@ -22,6 +25,7 @@ from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.groups import Client
 from harness.wire.raw import build_batch
+from harness.wire.share import ACCEPT, ShareGroup, ack, delivered
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
 
@@ -30,8 +34,10 @@ def config(broker, key: str) -> str | None:
     return view.config_by(broker, view.TOPIC_CONFIGS, "orders", key)
 
 
-def test_keeps_all_bytes_when_batches_are_compressed(pair):
-    source, destination = pair(destination={"compression.type": "gzip", "log.message.timestamp.type": "LogAppendTime"})
+def test_keeps_all_bytes_when_batches_are_compressed(pair, source_kind):
+    source, destination = pair(
+        destination={"compression.type": "gzip", "log.message.timestamp.type": "LogAppendTime"}, kind=source_kind
+    )
     filled(source, "orders")
     for codec in ("gzip", "snappy", "lz4", "zstd"):
         rdkafka.produce(source.bootstrap, "orders", [{"value": codec * 200}] * 20, compression_type=codec)
@@ -42,8 +48,8 @@ def test_keeps_all_bytes_when_batches_are_compressed(pair):
     until("the counter", lambda: metrics.of(destination)[counter] == sum(len(batch.data) for batch in copy))
 
 
-def test_hides_records_when_transactions_abort_or_stay_open(pair):
-    source, destination = pair()
+def test_hides_records_when_transactions_abort_or_stay_open(pair, source_kind):
+    source, destination = pair(kind=source_kind)
     history = tiering.History(source, filled(source, "orders", 0))
     for producer in (1, 2, 1):
         history.write(producer)
@@ -78,8 +84,8 @@ def test_has_the_same_start_when_the_source_deletes_records(pair):
         until_copied(source, destination, "whole")
 
 
-def test_keeps_the_gaps_when_the_source_is_compacted(pair):
-    source, destination = pair(compaction.BUSY, {"log.cleaner.enable": "false"})
+def test_keeps_the_gaps_when_the_source_is_compacted(pair, source_kind):
+    source, destination = pair(compaction.BUSY, {"log.cleaner.enable": "false"}, kind=source_kind)
     filled(source, "orders", 0, compaction.COMPACTED)
     compaction.produce(source.bootstrap, "orders", map(compaction.record, range(500)))
     records = compaction.compacted(source, "orders")
@@ -89,8 +95,8 @@ def test_keeps_the_gaps_when_the_source_is_compacted(pair):
     assert [compaction.facts(one) for one in rdkafka.read_all(destination.bootstrap, "orders")] == records
 
 
-def test_follows_when_topics_partitions_and_configs_change(pair):
-    source, destination = pair({"log.retention.ms": "-1"}, {"log.retention.ms": "1000"})
+def test_follows_when_topics_partitions_and_configs_change(pair, source_kind):
+    source, destination = pair({"log.retention.ms": "-1"}, {"log.retention.ms": "1000"}, kind=source_kind)
     Mirror(source, destination).create({"topics.exclude": "__.*,private.*"})
     filled(source, "private-notes")
     filled(source, "orders", config={"segment.ms": "7200000", "unclean.leader.election.enable": "true"})
@@ -272,3 +278,82 @@ def test_copies_one_batch_when_the_throttle_allows_no_more(pair):
 
     slow.configure("--alter", {"topics.include": "slow"})
     until_copied(source, destination, "slow")
+
+
+@pytest.mark.long
+def test_stays_below_the_rate_when_it_is_throttled(pair):
+    source, destination = pair()
+    filled(source, "orders", 50, partitions=4)
+    rate, began = 10 * tiering.BATCH_BYTES, time.monotonic()
+    Mirror(source, destination).create({"mirror.replication.throttled.rate": str(rate)})
+
+    def is_copied() -> bool:
+        size = sum(file.stat().st_size for index in range(4) for file in destination.segments("orders", index))
+        # The bytes of one second come at once. A slow machine can only stay further below the limit.
+        assert size <= rate * (time.monotonic() - began + 1)
+        return size == 4 * rate
+
+    until("all batches", is_copied)
+
+
+def test_repeats_nothing_when_a_share_group_reads_the_copy(pair):
+    source, destination = pair()
+    filled(source, "orders", 5)
+    Mirror(source, destination).create()
+
+    def join(member: str):
+        until_copied(source, destination, "orders")
+        client = Client(destination)
+        client.topic_names[client.ask(*requests.metadata(12, "orders"))["Topics"][0]["TopicId"]] = "orders"
+        return ShareGroup(client, "workers", {"share.auto.offset.reset": "earliest"}).consumer("orders", member)
+
+    session = join("a")
+    for first in (0, 5):
+        assert session.take(5) == delivered(first, first + 4)
+        assert session.acknowledge(ack(first, first + 4, ACCEPT)) == 0
+        # The next batch has another epoch, although the copy's leader has not changed.
+        assert source.terminate() == 0
+        tiering.fill(source.start(), "orders", 5)
+    assert destination.terminate() == 0
+    destination.start()
+    assert join("b").take(5) == delivered(10, 14)
+
+
+@pytest.mark.long
+def test_goes_on_when_the_copy_is_restored_from_its_bucket(pair, tmp_path):
+    source, destination = pair(destination=tiering.properties(tmp_path / "store") | restores.BACKUPS)
+    history = tiering.History(source, filled(source, "orders", 0))
+    mirror = Mirror(source, destination).create(
+        {"remote.storage.enable": "true", "topic.properties.exclude": "internal.segment.bytes"}
+    )
+    until_copied(source, destination, "orders")
+    tiering.configure(
+        destination, "orders", {key: tiering.TIERED[key] for key in ("internal.segment.bytes", "local.retention.bytes")}
+    )
+    # The bucket ends within this transaction, which the restore must not abort.
+    history.write(7)
+    for _ in range(6):
+        history.fill(5)
+        until_copied(source, destination, "orders")
+    history.end(7, commit=True)
+    commit(source, "readers", "orders", 5)
+    tiering.until_remote(destination, "orders", 30)
+    until_committed(destination, "readers", "orders", 5)
+    restores.lose(destination)
+
+    commit(source, "readers", "orders", end := history.fill(5))
+    restores.restore(destination, "--offsets", "newest")
+    until_copied(source, destination.start(), "orders")
+    until_committed(destination, "readers", "orders", end)
+    mirror.run("--stop", "--drain")
+    history.leader = destination
+    history.check()
+
+
+@pytest.mark.long
+def test_shows_the_time_left_when_the_drain_takes_long(pair):
+    source, destination = pair()
+    filled(source, "orders", 2000)
+    mirror = Mirror(source, destination).create({"mirror.replication.throttled.rate": str(tiering.BATCH_BYTES)})
+    output = mirror.run("--stop", "--drain", "--timeout", "12", code=mirroring.ERROR)
+    assert re.search(r"\d+ records to copy, about \d+ minutes left", output), output

@@ -1,6 +1,7 @@
 """The source is foreign input. A partition that cannot follow keeps its copy, and names the cause."""
 
 import shutil
+import time
 
 import pytest
 
@@ -10,6 +11,7 @@ from harness.mirroring import (
     Mirror,
     bounds,
     commit,
+    committed,
     filled,
     log_of,
     until_committed,
@@ -22,6 +24,8 @@ from harness.wire.groups import Client
 from harness.wire.raw import batches
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
+#: The healthy partition must share its responses with the failed one.
+ONE_FETCHER = {"num.fetchers": "1"}
 
 
 def pause(mirror: Mirror) -> None:
@@ -48,7 +52,7 @@ def test_keeps_the_copy_when_the_source_recreates_the_topic(pair):
 def test_skips_only_with_consent_when_records_expire_ahead(pair):
     source, destination = pair()
     filled(source, "orders", partitions=2)
-    mirror = Mirror(source, destination).create()
+    mirror = Mirror(source, destination).create(ONE_FETCHER)
     copy = until_copied(source, destination, "orders")
     pause(mirror)
     tiering.fill(source, "orders", 20)
@@ -140,7 +144,7 @@ def test_stops_before_a_batch_when_it_arrives_damaged(relayed, new_broker):
     assert write(source, "orders", b"sound value") == (0, 10)
     tiering.fill(source, "orders", 5)
     relay.change = lambda response: response.replace(b"sound value", b"wrong value")
-    mirror = Mirror(source, destination).create()
+    mirror = Mirror(source, destination).create(ONE_FETCHER)
     assert "batch at offset 10 is damaged" in mirror.until_failed("orders")
     tiering.fill(source, "orders", 5, partition=1)
     until_copied(source, destination, "orders", 1)
@@ -149,3 +153,52 @@ def test_stops_before_a_batch_when_it_arrives_damaged(relayed, new_broker):
     relay.change = lambda response: response
     until_copied(source, destination, "orders")
     mirror.until_partition("orders", state="MIRRORING", lag=0)
+
+
+def compact_behind(source, destination) -> None:
+    """Stops the destination, and lets the source compact records that it has not copied."""
+    assert destination.terminate() == 0
+    compaction.produce(source.bootstrap, "orders", map(compaction.record, range(400)))
+    compaction.compacted(source, "orders")
+
+
+@pytest.mark.long
+def test_suspects_lost_tombstones_when_timestamps_run_ahead(pair):
+    source, destination = pair(compaction.BUSY)
+    filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "10000"})
+    mirror = Mirror(source, destination).create()
+    assert write(source, "orders", key=b"early", timestamp=int(1000 * (time.time() + 10))) == (0, 0)
+    until_copied(source, destination, "orders")
+    compact_behind(source, destination)
+    # The copy is now behind for longer than tombstones last, but its last timestamp is recent.
+    time.sleep(10.5)
+    destination.start()
+    assert "has compacted offset 1 " in mirror.until_failed("orders")
+
+
+@pytest.mark.long
+def test_goes_on_when_an_old_compacted_copy_restarts(pair):
+    source, destination = pair(compaction.BUSY)
+    filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "60000"})
+    assert write(source, "orders", key=b"early") == (0, 0)
+    mirror = Mirror(source, destination).create()
+    # After this, only the time in the metadata shows that the copy was current.
+    time.sleep(61)
+    compact_behind(source, destination)
+    destination.start()
+    mirror.until_partition("orders", state="MIRRORING", offset=bounds(source, "orders")[1])
+
+
+@pytest.mark.long
+def test_keeps_offsets_when_an_outage_outlasts_retention(pair):
+    retention = {"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "500"}
+    source, destination = pair(destination=retention)
+    commit(source, "readers", filled(source, "orders"), 7)
+    mirror = Mirror(source, destination).create()
+    until_committed(destination, "readers", "orders", 7)
+    source.kill()
+    commit(destination, "local", "orders", 3)
+    time.sleep(62)
+    until_committed(destination, "local", "orders", -1)
+    mirror.run("--stop")
+    assert committed(destination, "readers", "orders") == (7, "")

@@ -115,7 +115,8 @@ def test_starts_kafka_when_the_switch_has_reset_producers(pair, is_killed):
     mirror.run("--stop", "--drain")
     mirror.run("--delete")
     copy = log_of(destination, "orders")
-    assert {marker.producer_id for marker in copy[len(log_of(source, "orders")) :]} == set(early)
+    *markers, reset = copy[len(log_of(source, "orders")) :]
+    assert {marker.producer_id for marker in markers} == set(early) and reset.producer_id >> 48 == 0x4F40
 
     client = Client(destination)
     if is_killed:
@@ -155,3 +156,17 @@ def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):
     rdkafka.produce(source.bootstrap, "recreated", [{"value": "other"}] * 20, batch_num_messages=5)
     until("the cause", lambda: "is not the one that was copied" in mirror.until_failed("recreated"))
     assert log_of(destination, "recreated") == copy
+
+
+def test_admits_a_kafka_broker_only_when_no_copy_exists(new_broker, new_cluster):
+    source = new_broker(mirroring.SMALL).start()
+    filled(source, "orders")
+    cluster = new_cluster("1").start()
+    mirror = Mirror(source, cluster.nodes[1]).create()
+    until_copied(source, cluster.nodes[1], "orders")
+    kafka = cluster.add(2, "broker", "kafka")
+    kafka.begin()
+    until("the refusal", lambda: "would write into the mirrored topic orders" in cluster.nodes[1].log)
+    mirror.run("--stop")
+    kafka.wait_started()
+    assert "broker 2 runs Kafka" in mirror.run("--start", "--topics", "orders", code=mirroring.ERROR)

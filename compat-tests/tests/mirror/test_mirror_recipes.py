@@ -5,6 +5,7 @@ import subprocess
 import pytest
 
 from harness import mirroring, settings, tiering
+from harness.checks import metrics
 from harness.mirroring import (
     NEEDS_ATTENTION,
     POLICY_VIOLATION,
@@ -88,6 +89,8 @@ def test_cuts_only_with_consent_when_failing_back_twice(pair, tmp_path):
         run(consent)
         assert any(lost in batches(file.read_bytes()) for file in main.data.glob("orders-0.*-stray/*.log"))
         run(switch_back)
+        copied = metrics.of(main)[metrics.sample("ottla_mirror_copied_bytes_total", mirror="standby")]
+        assert copied == 2 * tiering.BATCH_BYTES, "only the difference is copied"
         tiering.check(main, "orders", 0, end)
         assert committed(main, "readers", "orders") == (fork + 6, "")
         run(follow_again)

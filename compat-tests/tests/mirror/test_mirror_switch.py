@@ -1,10 +1,11 @@
 """The planned switch, and the one for an emergency."""
 
 import math
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import tiering
+from harness import settings, tiering
 from harness.checks import metrics
 from harness.clients import rdkafka
 from harness.mirroring import (
@@ -23,6 +24,7 @@ from harness.mirroring import (
     write,
 )
 from harness.waiting import until
+from harness.wire.connection import Connection
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
 
@@ -70,15 +72,33 @@ def test_gives_up_the_drain_when_a_transaction_stays_open(pair):
     until_copied(source, destination, "orders")
 
 
-def test_stays_writable_when_start_finds_an_open_transaction(pair):
+@pytest.mark.parametrize("is_cancelled", [False, True], ids=["started", "cancelled"])
+def test_keeps_the_commit_when_start_finds_a_transaction(pair, is_cancelled):
     source, destination = pair()
     filled(source, "orders")
-    history = tiering.History(destination, filled(destination, "orders", 0))
-    history.write(7)
-    mirror = Mirror(source, destination).create(code=NEEDS_ATTENTION)
-    assert "transaction" in mirror.run("--start", "--topics", "orders", code=ERROR)
-    history.end(7, commit=True)
-    assert write(destination, "orders") == (0, 6)
+    mirror = Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    mirror.run("--stop")
+    client, reports = rdkafka.producer(destination.bootstrap, transactional_id="late"), rdkafka.Deliveries()
+    rdkafka.repeated(lambda: client.init_transactions(settings.PATIENCE))
+    client.begin_transaction()
+    client.produce("orders", b"late", on_delivery=reports)
+    reports.wait(client)
+
+    with ThreadPoolExecutor() as threads:
+        started = threads.submit(mirror.attempt, "--start", "--topics", "orders")
+        assert "a transaction of this cluster is open" in mirror.until_partition("orders", state="WAITING")["reason"]
+        assert write(destination, "orders")[0] == POLICY_VIOLATION
+        if is_cancelled:
+            mirror.run("--stop")
+        rdkafka.repeated(lambda: client.commit_transaction(settings.PATIENCE))
+        assert started.result().returncode != ERROR
+    if not is_cancelled:
+        assert "lacks the 2 records from offset 10 on" in mirror.until_failed("orders")
+        mirror.run("--stop")
+    rdkafka.until_stable(destination.bootstrap, "orders", 1)
+    assert tiering.consume(destination, "orders")[10:] == [(10, b"late")]
+    assert write(destination, "orders") == (0, 12)
 
 
 def test_follows_the_same_source_when_a_switch_is_undone(pair):
@@ -138,6 +158,26 @@ def test_drops_no_record_when_both_clusters_issued_an_id(pair, is_killed):
         for _ in ("write", "retry"):
             assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0) == (0, end)
     assert [value for _, value in tiering.consume(destination, "orders")] == [b"old"] * 4 + [b"new"] * 4
+
+
+def test_drops_no_record_when_an_expired_producer_returns(pair):
+    """The switch no longer knows the copied producer. A start that reads the whole log finds it again."""
+    expiry = {"producer.id.expiration.ms": "1", "producer.id.expiration.check.interval.ms": "100"}
+    source, destination = pair(destination=expiry)
+    header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
+    assert write(source, filled(source, "orders", 0), b"old", **header) == (0, 0)
+    mirror = Mirror(source, destination).create()
+    until_copied(source, destination, "orders")
+    with Connection(destination) as connection:
+        ask = lambda: connection.ask("DescribeProducers", 0, {"Topics": [{"Name": "orders", "PartitionIndexes": [0]}]})
+        until("the expiry", lambda: not ask()["Topics"][0]["Partitions"][0]["ActiveProducers"])
+    mirror.run("--stop")
+    destination.kill()
+    destination.properties["producer.id.expiration.ms"] = "86400000"
+    destination.write_config()
+    tiering.until_served(destination.start(), "orders")
+    assert write(destination, "orders", **header)[0] == 0
+    assert [value for _, value in tiering.consume(destination, "orders")] == [b"old", b"new"]
 
 
 def test_reports_records_when_a_producer_was_forgotten(pair):

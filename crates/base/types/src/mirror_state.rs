@@ -3,6 +3,8 @@
 /// The state of a mirrored topic. A switch passes through the states in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MirrorState {
+    /// An existing topic takes no more records. It becomes a copy when its own transactions have ended.
+    Starting,
     /// Leaders copy batches from the source.
     Mirroring,
     /// Nothing is copied, and clients still cannot write.
@@ -17,6 +19,7 @@ impl MirrorState {
     /// Returns the name in the metadata and in tools.
     pub fn name(self) -> &'static str {
         match self {
+            Self::Starting => "STARTING",
             Self::Mirroring => "MIRRORING",
             Self::Paused => "PAUSED",
             Self::Stopping => "STOPPING",
@@ -26,12 +29,17 @@ impl MirrorState {
 
     /// Reads a name. A state of a newer version counts as paused, because that changes no record.
     pub fn named(name: &str) -> Self {
-        let others = [Self::Mirroring, Self::Stopping, Self::Stopped];
+        let others = [Self::Starting, Self::Mirroring, Self::Stopping, Self::Stopped];
         others.into_iter().find(|state| state.name() == name).unwrap_or(Self::Paused)
     }
 
     /// True if the next offset of each partition belongs to the source.
     pub fn is_copy(self) -> bool {
+        matches!(self, Self::Mirroring | Self::Paused)
+    }
+
+    /// True if the topic is a copy, or becomes one.
+    pub fn precedes_switch(self) -> bool {
         self < Self::Stopping
     }
 

@@ -108,7 +108,7 @@ impl DecisionBuilder<'_, '_> {
         if Mirror::all(self.image()).len() >= MAX_MIRRORS {
             return Err(refusal(format!("a cluster has at most {MAX_MIRRORS} mirrors. Delete one")));
         }
-        self.check_all_run_ottla()?;
+        self.check_all_know_mirrors()?;
         self.set_mirror_values(name, &Values::new(), values)?;
         let (acl_tag, _) = self.new_id().as_u64_pair();
         self.set_mirror_key(name, stored::CLUSTER_ID, Some(cluster_id));
@@ -117,12 +117,14 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    fn check_all_run_ottla(&self) -> Outcome {
-        let Some(broker) = self.image().brokers.values().find(|broker| !broker.runs_ottla()) else {
+    fn check_all_know_mirrors(&self) -> Outcome {
+        let Some(broker) = self.image().brokers.values().find(|broker| !broker.knows_mirrors()) else {
             return Ok(());
         };
         let id = broker.id;
-        Err(refusal(format!("broker {id} runs Kafka, which would write into the copies. Replace it first")))
+        Err(refusal(format!(
+            "broker {id} runs Kafka or an older Ottla, which would write into the copies. Upgrade it first"
+        )))
     }
 
     /// Moves the next producer id far from those of any source. Otherwise the first batch of a new producer

@@ -8,7 +8,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::BrokerConfig;
-use ottla_metadata::{FeatureRange, feature};
+use ottla_metadata::{BrokerRegistration, FeatureRange, feature};
 use ottla_types::NodeId;
 use uuid::Uuid;
 
@@ -56,7 +56,8 @@ pub fn supported_features() -> Vec<FeatureRange> {
 
 /// Returns the request with which a broker of this version registers, without its listeners and log dirs.
 pub fn registration_request(node: NodeId, cluster_id: &str, incarnation: Uuid) -> BrokerRegistrationRequest {
-    let features = supported_features().into_iter().map(|feature| {
+    let mirrors = FeatureRange { name: BrokerRegistration::MIRRORS.into(), min: 0, max: 1 };
+    let features = supported_features().into_iter().chain([mirrors]).map(|feature| {
         Feature::default()
             .with_name(wire(&feature.name))
             .with_min_supported_version(feature.min)

@@ -57,6 +57,15 @@ pub struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
+    /// A supported feature of the brokers that keep a mirror's copies read-only. It never gets a level,
+    /// because Kafka could not replay that. Clients do not see it.
+    pub const MIRRORS: &str = "ottla.mirror.version";
+
+    /// True if the broker supports [`MIRRORS`](Self::MIRRORS).
+    pub fn knows_mirrors(&self) -> bool {
+        self.features.iter().any(|feature| &*feature.name == Self::MIRRORS)
+    }
+
     /// Returns the listener with this name.
     pub fn listener(&self, name: &str) -> Option<&Endpoint> {
         self.listeners.iter().find(|listener| &*listener.name == name)

@@ -343,6 +343,7 @@ pub struct CopyOffsets {
 }
 
 /// Moves the offsets of a group back to the ends of copied logs. Otherwise the group would skip new records.
+/// Also renews the copied offsets of these partitions, so that they do not expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LowerOffsets {
     /// The group.

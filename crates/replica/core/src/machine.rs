@@ -114,7 +114,9 @@ impl Partition {
         all_acks: bool,
     ) -> Result<Admitted, AppendRefusal> {
         let leader = self.leader().ok_or(AppendRefusal::NotLeader)?;
-        self.check_writable()?;
+        if !(batch.control && self.awaits_markers()) {
+            self.check_writable()?;
+        }
         let in_sync = leader.isr.len();
         let required = self.required(leader);
         if all_acks && in_sync < required {

@@ -13,6 +13,7 @@ mod map;
 mod memory;
 mod packed;
 mod refusal;
+mod reset;
 mod snapshot;
 mod transactions;
 
@@ -28,6 +29,7 @@ use map::ProducerMap;
 use memory::Forgotten;
 pub use memory::{EarlyExpiry, PRODUCER_BYTES};
 pub use refusal::ProducerRefusal;
+pub(crate) use reset::{reset_limit, resetting};
 pub use snapshot::SnapshotError;
 use transactions::Transactions;
 pub use transactions::{AbortedTransaction, Marker, TransactionEnd};
@@ -246,6 +248,11 @@ impl ProducerTable {
         end: TransactionEnd,
         appended: Millis,
     ) -> Option<AbortedTransaction> {
+        if let Some(limit) = reset_limit(batch.producer_id, batch.epoch) {
+            self.reset_below(limit);
+            // The reserved producer stays out of the table, unless a faulty source has written with its id.
+            self.get(batch.producer_id)?;
+        }
         let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
         let first_offset = known.end_transaction(batch.epoch, end.coordinator_epoch, appended);
         self.producers.insert(batch.producer_id, &known);

@@ -35,8 +35,8 @@ pub struct Terms {
     pub tombstone_ms: Option<i64>,
     /// True if records that the source deletes are deleted here, too.
     pub follows_deletions: bool,
-    /// Wall clock at which the mirror has created the topic. `None` if the topic is older.
-    pub created: Option<Millis>,
+    /// See [`MirroredTopic::complete_at`](crate::stored::MirroredTopic::complete_at).
+    pub complete_at: Option<Millis>,
     /// The operator's last consent.
     pub consent: Option<Consent>,
 }
@@ -159,7 +159,8 @@ impl Cursor {
             progress.blank_at = Some(now);
         }
         // The source keeps a tombstone for this time after it has removed the key's earlier records.
-        let since = progress.behind_since(now).max(progress.blank_at).max(self.terms.created);
+        let since =
+            progress.complete_at().map(|(_, time)| time).max(progress.blank_at).max(self.terms.complete_at);
         let is_late = self.terms.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
         let wanted = self.next;
         let mut accepted = Accepted::default();

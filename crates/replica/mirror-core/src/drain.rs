@@ -29,6 +29,7 @@ impl Round {
         // The broker that has added a topic or a partition may be the only one that knows it yet.
         for (topic, state, index, _) in self.topics.partitions().chain(self.logs.partitions()) {
             let checked = match state {
+                MirrorState::Starting => Err("the topic is not a copy yet. See --describe".to_owned()),
                 MirrorState::Mirroring => check_partition(self.logs.partition(topic, index)),
                 MirrorState::Paused => Err("the topic is paused. Use --resume".to_owned()),
                 MirrorState::Stopping | MirrorState::Stopped => Ok(()),

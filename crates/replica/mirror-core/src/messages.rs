@@ -103,6 +103,10 @@ pub struct TopicCopy {
     pub replicas: Option<i16>,
     /// Changed configs. `None` removes a value.
     pub configs: Vec<(String, Option<String>)>,
+    /// Makes a starting topic a copy. All its leaders have sealed their logs, in this leader epoch or later.
+    pub sealed_epoch: Option<LeaderEpoch>,
+    /// For each partition, [an offset and its time](crate::Progress::complete_at) in milliseconds.
+    pub complete_at: Option<Vec<(Offset, i64)>>,
 }
 
 /// An operator's consent for one partition. It covers only the records that the operator was shown.

@@ -15,6 +15,13 @@ const COPY_ANEW: &str = "Keep the copy with --stop, or delete the topic here to 
 pub enum Problem {
     #[error("the leader compares its log with the source's")]
     Unchecked,
+    #[error("a transaction of this cluster is open. The copy begins after its commit, abort or timeout")]
+    OwnTransaction,
+    #[error(
+        "the copy begins when the source answers, and all partitions of the topic have a leader and have \
+         replicated the ends of their transactions"
+    )]
+    Starting,
     #[error("{0}")]
     Waiting(String),
     #[error("the leader waits for a leader epoch above {0}")]
@@ -45,7 +52,7 @@ pub enum Problem {
     )]
     Expired { end: Offset, start: Offset },
     #[error(
-        "the source has compacted offset {offset} while the copy was behind for longer than \
+        "the source has compacted offset {offset} while the copy may have been behind for longer than \
          delete.retention.ms. Deleted keys could stay here. {COPY_ANEW}. Or accept that with --recover --skip"
     )]
     Compacted { offset: Offset, source_end: Offset },
@@ -74,7 +81,10 @@ impl Problem {
 
     /// True if an operator must act. Other problems usually end by themselves.
     pub fn is_failure(&self) -> bool {
-        !matches!(self, Self::Unchecked | Self::Waiting(_) | Self::NeedsEpoch(_))
+        !matches!(
+            self,
+            Self::Unchecked | Self::OwnTransaction | Self::Starting | Self::Waiting(_) | Self::NeedsEpoch(_)
+        )
     }
 
     /// Returns the consent with which the partition would go on.

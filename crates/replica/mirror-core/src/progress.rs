@@ -16,8 +16,8 @@ pub struct Progress {
     source_end: Option<(Offset, Millis)>,
     /// An earlier value of `source_end` that the copy has not reached yet.
     goal: Option<(Offset, Millis)>,
-    /// The copy has all records that the source had at this time.
-    complete_at: Option<Millis>,
+    /// The last goal that the leader's log has reached.
+    reached: Option<(Offset, Millis)>,
     /// Timestamp of the last copied batch.
     pub(crate) last_timestamp: Option<Millis>,
     /// Time at which this leader has found the log without any batch.
@@ -27,14 +27,7 @@ pub struct Progress {
 impl Default for Progress {
     fn default() -> Self {
         let problem = Some(Problem::Unchecked);
-        Self {
-            problem,
-            source_end: None,
-            goal: None,
-            complete_at: None,
-            last_timestamp: None,
-            blank_at: None,
-        }
+        Self { problem, source_end: None, goal: None, reached: None, last_timestamp: None, blank_at: None }
     }
 }
 
@@ -52,15 +45,21 @@ impl Progress {
             self.goal = self.source_end;
         }
         match self.goal.take_if(|(goal, _)| *goal <= end) {
-            Some((_, at)) => self.complete_at = Some(at),
+            Some(goal) => self.reached = Some(goal),
             None => self.goal = self.goal.or(self.source_end),
         }
     }
 
-    /// Returns a time after which the source has got all records that the copy lacks. A new leader knows
-    /// only the timestamp of its last batch.
-    pub(crate) fn behind_since(&self, now: Millis) -> Option<Millis> {
-        self.complete_at.max(self.last_timestamp.filter(|time| (0..=now.0).contains(&time.0)))
+    /// Returns an offset that the log has reached, and the time at which it was the source's end.
+    pub fn complete_at(&self) -> Option<(Offset, Millis)> {
+        self.reached
+    }
+
+    /// Estimates the beginning of the lag. A new leader knows only the timestamp of its last batch.
+    fn behind_since(&self, now: Millis) -> Option<Millis> {
+        self.reached
+            .map(|(_, time)| time)
+            .max(self.last_timestamp.filter(|time| (0..=now.0).contains(&time.0)))
     }
 
     /// Fills in the source's end and the lag. `status` already has the copy's offset and problem.

@@ -29,7 +29,9 @@ const KEYS: &[(&str, &str)] = &[
     ("replication.factor", "-1"),
     ("remote.storage.enable", "false"),
     ("fetch.max.bytes", "1048576"),
-    ("fetch.response.max.bytes", "10485760"),
+    // The link idles for a round trip after each response, so the KIP's 10 MiB are too few.
+    ("fetch.response.max.bytes", "41943040"),
+    ("num.fetchers", "4"),
     ("fetch.wait.max.ms", "1000"),
     ("mirror.replication.throttled.rate", "0"),
     ("refresh.topics.interval.ms", "30000"),
@@ -86,8 +88,10 @@ pub struct Settings {
     pub(crate) is_tiered: bool,
     /// Bytes of one partition in a response, unless it has a backlog.
     pub partition_bytes: usize,
-    /// Bytes of a response.
+    /// Bytes of all responses that are under way from one broker of the source.
     pub response_bytes: usize,
+    /// Most connections to one broker of the source. Its send buffer limits the rate of each.
+    pub fetchers: u64,
     /// Longest wait of the source for new records, in milliseconds.
     pub wait_ms: i32,
     /// Bytes that each broker copies per second. `None` for no limit.
@@ -125,6 +129,7 @@ impl Settings {
             is_tiered: is_tiered.map_err(|_| "remote.storage.enable must be true or false")?,
             partition_bytes: from.number("fetch.max.bytes", 1..=1 << 26)? as usize,
             response_bytes: from.number("fetch.response.max.bytes", 1..=1 << 26)? as usize,
+            fetchers: from.number("num.fetchers", 1..=64)? as u64,
             wait_ms: from.number("fetch.wait.max.ms", 10..=5_000)? as i32,
             rate: (rate > 0).then_some(rate as usize),
             topics_ms: from.number("refresh.topics.interval.ms", 100..=3_600_000)?,

@@ -48,6 +48,16 @@ impl TopicStatus {
     pub fn all(&self, holds: fn(&PartitionStatus) -> bool) -> bool {
         self.partitions.iter().all(|partition| partition.as_ref().is_some_and(holds))
     }
+
+    /// Returns [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), if all leaders want it stored.
+    pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
+        self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
+    }
+
+    /// Returns the lowest value of all partitions. `None` if one has no value, or has not reported.
+    pub fn lowest<T: Ord>(&self, value: fn(&PartitionStatus) -> Option<T>) -> Option<T> {
+        self.partitions.iter().map(|partition| value(partition.as_ref()?)).min()?
+    }
 }
 
 /// A partition, as its leader sees it.
@@ -73,6 +83,10 @@ pub struct PartitionStatus {
     pub has_open_transactions: bool,
     /// True if the query's action has found nothing missing, and has secured the log.
     pub is_complete: bool,
+    /// See [`CopiedLog::is_sealed`](ottla_replica_core::CopiedLog::is_sealed).
+    pub is_sealed: bool,
+    /// [`Progress::complete_at`](crate::Progress::complete_at) in milliseconds, if it should be stored.
+    pub complete_at: Option<(Offset, i64)>,
     /// First offset and producer of the transactions that this leader has aborted for the switch.
     pub aborted: Vec<(Offset, ProducerId)>,
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::mirror::{PREFIX, TopicMirror};
 use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
-use ottla_types::{LeaderEpoch, Millis, MirrorState, ProducerId, TopicId};
+use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerId, TopicId};
 
 use crate::{Consent, Values, from_json};
 
@@ -22,10 +22,36 @@ pub const OLD_PRODUCER_IDS: &str = "ottla.mirror.old-producer-ids";
 pub const SOURCE_ID: &str = "ottla.mirror.source.id";
 /// Key of a topic: see [`MirroredTopic::since`].
 pub const SINCE: &str = "ottla.mirror.since";
-/// Key of a topic: see [`MirroredTopic::was_writable`].
-pub const WAS_WRITABLE: &str = "ottla.mirror.was.writable";
+/// Key of a topic: see [`MirroredTopic::start_epoch`].
+pub const START_EPOCH: &str = "ottla.mirror.start.epoch";
 /// Key of a topic: see [`MirroredTopic::own_epoch`].
 pub const OWN_EPOCH: &str = "ottla.mirror.own.epoch";
+
+/// Number of partitions that share a key for [`MirroredTopic::complete_at`].
+const PARTITIONS_PER_KEY: usize = 100;
+
+fn complete_key(number: usize) -> String {
+    format!("{PREFIX}complete.{number}")
+}
+
+/// Returns the keys and values of a topic for [`TopicCopy::complete_at`](crate::TopicCopy::complete_at).
+/// A value has the earliest time of its partitions, which is at most `now`, and then their offsets.
+pub fn complete_values(partitions: &[(Offset, i64)], now: Millis) -> Vec<(String, String)> {
+    let values = partitions.chunks(PARTITIONS_PER_KEY).enumerate().map(|(number, chunk)| {
+        let time = chunk.iter().map(|(_, time)| *time).fold(now.0, i64::min);
+        let offsets: Vec<String> = chunk.iter().map(|(offset, _)| offset.to_string()).collect();
+        (complete_key(number), format!("{time} {}", offsets.join(" ")))
+    });
+    values.collect()
+}
+
+fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Option<Millis> {
+    let mut numbers = configs.get(complete_key(partition / PARTITIONS_PER_KEY).as_str())?.split(' ');
+    let time = numbers.next()?.parse().ok()?;
+    let offset: Offset = numbers.nth(partition % PARTITIONS_PER_KEY)?.parse().ok()?;
+    // The log is shorter after a restore or an unclean election.
+    (offset <= log_end).then_some(Millis(time))
+}
 
 /// Returns the key of a topic that has the [`Consent`] for a partition.
 pub fn consent_key(partition: i32) -> String {
@@ -36,6 +62,14 @@ pub fn consent_key(partition: i32) -> String {
 /// from those of any source.
 pub fn old_producer_ids(image: &Image) -> Option<ProducerId> {
     image.configs.broker_default().get(OLD_PRODUCER_IDS)?.parse().ok()
+}
+
+/// Returns the name of a topic that a mirror keeps read-only.
+pub fn any_read_only_topic(image: &Image) -> Option<&str> {
+    old_producer_ids(image)?;
+    let mut all = image.configs.iter();
+    let found = all.find(|(_, values)| TopicMirror::of(values).is_some_and(|it| it.state.is_read_only()));
+    found.map(|(resource, _)| &*resource.name)
 }
 
 /// A mirror.
@@ -78,12 +112,12 @@ pub struct MirroredTopic {
     pub topic: Arc<Topic>,
     /// Its state.
     pub state: MirrorState,
-    /// Its id at the source. `None` until the mirror has found an existing topic there.
+    /// Its id at the source. It is missing or outdated while the topic is starting.
     pub source_id: Option<TopicId>,
     /// Wall clock at which it became a copy.
     pub since: Millis,
-    /// True if it existed before that, as in a failback.
-    pub was_writable: bool,
+    /// Leader epoch in which it became read-only, as in a failback. `None` if the mirror has created it.
+    pub start_epoch: Option<LeaderEpoch>,
     /// Batches from this leader epoch on were written here. `None` before the switch.
     pub own_epoch: Option<LeaderEpoch>,
     configs: Arc<ConfigValues>,
@@ -99,7 +133,7 @@ impl MirroredTopic {
             state,
             source_id: configs.get(SOURCE_ID).and_then(|text| text.parse().ok()),
             since: Millis(configs.get(SINCE).and_then(|text| text.parse().ok()).unwrap_or(0)),
-            was_writable: configs.contains_key(WAS_WRITABLE),
+            start_epoch: configs.get(START_EPOCH).and_then(|text| text.parse().ok()),
             own_epoch: configs.get(OWN_EPOCH).and_then(|text| text.parse().ok()),
             configs: configs.clone(),
         })
@@ -111,6 +145,13 @@ impl MirroredTopic {
         topics.filter_map(|(resource, _)| Self::find(image, mirror, &resource.name)).collect()
     }
 
+    /// Returns a time of the wall clock at which a log lacked no tombstone for any of its records.
+    /// Timestamps cannot tell that, because producers choose them.
+    pub fn complete_at(&self, partition: i32, log_end: Offset) -> Option<Millis> {
+        stored_time(&self.configs, partition as usize, log_end)
+            .max(self.start_epoch.is_none().then_some(self.since))
+    }
+
     /// Returns the operator's last consent for a partition.
     pub fn consent(&self, partition: i32) -> Option<Consent> {
         from_json(self.configs.get(consent_key(partition).as_str())?.as_bytes()).ok()
@@ -119,5 +160,20 @@ impl MirroredTopic {
     /// True if the source's topic with this id is not the one that was copied.
     pub fn is_other(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|known| !known.is_zero() && !id.is_zero() && known != id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn knows_the_time_only_when_the_log_has_its_offset() {
+        let partitions: Vec<_> = (0..150).map(|index| (10 * index, 500 + index)).collect();
+        let values = complete_values(&partitions, Millis(550));
+        let configs = values.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+        let times = [(7, 70), (7, 69), (149, 1490), (150, 9999)]
+            .map(|(index, end)| stored_time(&configs, index, end));
+        assert_eq!(times, [Some(Millis(500)), None, Some(Millis(550)), None]);
     }
 }

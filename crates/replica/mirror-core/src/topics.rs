@@ -106,6 +106,8 @@ impl SourceTopic {
             source_epoch: self.leaders.values().map(|(_, epoch)| *epoch).fold(0, i32::max),
             replicas: None,
             configs,
+            sealed_epoch: None,
+            complete_at: None,
         }
     }
 

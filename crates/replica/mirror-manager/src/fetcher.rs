@@ -61,7 +61,9 @@ pub(crate) struct Job {
 
 impl PartialEq for Job {
     fn eq(&self, other: &Self) -> bool {
-        let facts = |job: &Self| (Arc::as_ptr(&job.led), job.terms, job.source_id, job.source_epoch);
+        // This leader has reported a later time itself, so that needs no new cursor.
+        let terms = |job: &Self| Terms { complete_at: None, ..job.terms };
+        let facts = |job: &Self| (Arc::as_ptr(&job.led), terms(job), job.source_id, job.source_epoch);
         facts(self) == facts(other)
     }
 }
@@ -72,6 +74,8 @@ pub(crate) struct Jobs {
     pub(crate) partitions: Vec<Job>,
     /// Number of the link's fetchers, which share its memory.
     pub(crate) fetchers: usize,
+    /// Number of those with the same leader, which share `fetch.response.max.bytes`.
+    pub(crate) of_leader: usize,
 }
 
 struct Entry {
@@ -186,7 +190,7 @@ impl Fetcher {
         self.core.set_limits(Limits {
             partition_bytes: settings.partition_bytes,
             may_raise: true,
-            response_bytes: settings.response_bytes,
+            response_bytes: settings.response_bytes.div_ceil(jobs.of_leader.max(1)),
             memory_bytes: (memory.min(settings.rate.unwrap_or(usize::MAX)) / jobs.fetchers.max(1)).max(1),
             appenders: 1,
         });

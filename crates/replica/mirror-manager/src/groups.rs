@@ -25,6 +25,8 @@ use crate::{
 
 /// Most groups whose requests run at the same time.
 const AT_ONCE: usize = 64;
+/// Longest time in milliseconds between two checks for offsets that could expire.
+const MAX_RENEWAL_MS: i64 = 600_000;
 
 /// The offsets of a group at the source.
 struct Fetched {
@@ -49,6 +51,26 @@ impl Link {
                 Box::pin(self.copy_offsets(false)).await;
             }
             sleep(interval).await;
+        }
+    }
+
+    /// Keeps copied offsets from expiring while they cannot be copied again. Otherwise a long outage of the
+    /// source would cost the groups their positions.
+    pub(crate) async fn keep_offsets(self: Arc<Self>) {
+        loop {
+            let retention_ms = i64::from(self.parts.replicas.config().offsets.retention_minutes) * 60_000;
+            sleep(millis((retention_ms / CopyOffsets::RENEWALS_PER_RETENTION).min(MAX_RENEWAL_MS))).await;
+            let has_errors = !self.groups_report.lock().notes.is_empty();
+            let logs = self.with_others(self.logs(), Action::Describe).await;
+            let interrupted = logs.partitions().filter(|(_, state, _, status)| match state {
+                MirrorState::Mirroring => has_errors || status.is_none_or(|it| it.problem.is_some()),
+                _ => state.is_read_only(),
+            });
+            let ends = interrupted.map(|(name, _, index, _)| (name.to_owned(), index, Offset::MAX));
+            let ends: Vec<_> = ends.collect();
+            if !ends.is_empty() {
+                self.lower_offsets(&ends).await;
+            }
         }
     }
 
@@ -172,7 +194,7 @@ impl Link {
                     }],
                 };
                 // A topic that the mirror has created has no earlier commits, whatever the clocks say.
-                let since_ms = if topic.was_writable { topic.since.0 } else { i64::MIN };
+                let since_ms = if topic.start_epoch.is_some() { topic.since.0 } else { i64::MIN };
                 let creator = Creator::Mirror(&self.name);
                 let pending =
                     self.parts.groups.submit_for(Some(&creator), &group.id, CopyOffsets { commit, since_ms });

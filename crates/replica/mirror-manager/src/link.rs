@@ -17,7 +17,9 @@ use ottla_mirror_core::{
     stored::{Mirror, MirroredTopic},
 };
 use ottla_replica_manager::{Replica, ReplicaManager};
-use ottla_types::{Backoff, Clock, MirrorState, NodeId, Offset, ProducerId, TopicPartitionId, millis};
+use ottla_types::{
+    Backoff, Clock, Millis, MirrorState, NodeId, Offset, ProducerId, TopicPartitionId, millis,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -32,6 +34,10 @@ use crate::{
 
 /// Pause between two requests for the source's metadata. It grows while the answer stays the same.
 const REFRESH_PAUSE: Backoff = Backoff::from_millis(100, 2_000);
+/// Times per `delete.retention.ms` that the metadata notes how current the copy of a compacted topic is.
+const STEPS_PER_RETENTION: i64 = 8;
+/// Least time in milliseconds between two such notes.
+const MIN_STEP_MS: i64 = 5_000;
 
 /// Parts of a broker that mirrors use.
 pub struct MirrorParts {
@@ -64,6 +70,17 @@ pub(crate) struct Led {
 }
 
 impl Led {
+    /// Returns the stored [`complete_at`](MirroredTopic::complete_at) for the present log.
+    pub(crate) fn complete_at(&self, topic: &MirroredTopic) -> Option<Millis> {
+        topic.complete_at(self.replica.name().partition, self.replica.view().log_end)
+    }
+
+    fn is_worth_storing(&self, topic: &MirroredTopic, time: Millis) -> bool {
+        let configs = self.replica.settings();
+        let step = (configs.delete_retention_ms / STEPS_PER_RETENTION).max(MIN_STEP_MS);
+        configs.cleanup_compact && self.complete_at(topic).is_none_or(|stored| time.since(stored) > step)
+    }
+
     /// Stores a problem, and logs each new kind of failure.
     pub(crate) fn report(&self, problem: Problem) {
         let before = self.progress.lock().problem.replace(problem.clone());
@@ -241,13 +258,29 @@ impl Link {
         let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
         let own_start = log.epochs.entries().iter().find(|(epoch, _)| is_own(*epoch));
         let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
-        let progress = led.progress.lock();
-        let problem = progress.problem.clone().or(view.is_stale.then_some(Problem::Unchecked));
+        let mut progress = led.progress.lock();
+        if topic.state == MirrorState::Starting {
+            // The results of an earlier copy no longer hold. Each start needs this report.
+            *progress = Progress::default();
+        }
+        let problem = match topic.state {
+            MirrorState::Starting if log.has_open_transactions => Some(Problem::OwnTransaction),
+            MirrorState::Starting => Some(Problem::Starting),
+            MirrorState::Mirroring => {
+                progress.problem.clone().or(view.is_stale.then_some(Problem::Unchecked))
+            }
+            _ => None,
+        };
         let mut status = PartitionStatus {
             leader_epoch: view.leader_epoch,
             offset,
             last_epoch: log.epochs.epoch_of(offset - 1).unwrap_or(-1),
-            problem: if topic.state == MirrorState::Mirroring { problem } else { None },
+            problem,
+            is_sealed: log.is_sealed,
+            complete_at: progress
+                .complete_at()
+                .filter(|(_, time)| led.is_worth_storing(topic, *time))
+                .map(|(end, time)| (end, time.0)),
             has_open_transactions: log.has_open_transactions,
             aborted: led.aborted.lock().clone(),
             ..PartitionStatus::default()

@@ -19,25 +19,25 @@ const OF_TOPICS: [OfTopic; 4] = [
     OfTopic {
         name: "ottla_mirror_lag_records",
         help: "Offsets that the copy lacks; NaN if that is unknown",
-        is_shown: MirrorState::is_copy,
+        is_shown: MirrorState::precedes_switch,
         add: |sum, it| Some(sum + it.lag? as f64),
     },
     OfTopic {
         name: "ottla_mirror_lag_seconds",
         help: "Time since the copy had all records; NaN if that is unknown",
-        is_shown: MirrorState::is_copy,
+        is_shown: MirrorState::precedes_switch,
         add: |most, it| Some(most.max(it.lag_ms? as f64 / 1000.0)),
     },
     OfTopic {
         name: "ottla_mirror_failed_partitions",
         help: "Partitions that are not copied until an operator acts",
-        is_shown: MirrorState::is_copy,
+        is_shown: MirrorState::precedes_switch,
         add: |sum, it| Some(sum + f64::from(it.problem.as_ref().is_some_and(Problem::is_failure))),
     },
     OfTopic {
         name: "ottla_mirror_left_behind_records",
         help: "Offsets that only the source has after the switch; NaN if that is unknown",
-        is_shown: |state| !state.is_copy(),
+        is_shown: |state| !state.precedes_switch(),
         add: |sum, it| Some(sum + it.lag? as f64),
     },
 ];

@@ -40,7 +40,7 @@ impl Mirrors {
         }
     }
 
-    fn apply(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 6]>) {
+    fn apply(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 7]>) {
         let stored = Mirror::all(image);
         let mut links = self.links.lock();
         links.retain(|name, link| {
@@ -88,12 +88,13 @@ impl Mirrors {
 }
 
 /// Each job has its own task, so that a dead source cannot delay a switch.
-fn start_tasks(link: &Arc<Link>) -> [Task; 6] {
+fn start_tasks(link: &Arc<Link>) -> [Task; 7] {
     [
         Task::start("mirror-source", link.clone().watch_source().boxed()),
         Task::start("mirror-routes", link.clone().route().boxed()),
         Task::start("mirror-topics", link.clone().follow_topics().boxed()),
         Task::start("mirror-groups", link.clone().follow_groups().boxed()),
+        Task::start("mirror-offsets", link.clone().keep_offsets().boxed()),
         Task::start("mirror-switch", link.clone().finish_switches().boxed()),
         Task::start("mirror-ends", link.clone().watch_ends().boxed()),
     ]

@@ -1,6 +1,11 @@
-//! Gives each partition that this broker leads to the fetcher for its leader at the source.
+//! Gives each partition that this broker leads to a fetcher for its leader at the source.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::FutureExt;
 use ottla_client::Address;
@@ -18,12 +23,17 @@ use crate::{
 /// Time between two checks for new leaders. A held replica begins to lead without new metadata.
 const TICK: Duration = Duration::from_secs(1);
 
-/// A broker of the source.
-type Leader = (NodeId, Address);
+/// One of the connections to a broker of the source.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Route {
+    leader: NodeId,
+    address: Address,
+    number: u64,
+}
 
 impl Link {
     pub(crate) async fn route(self: Arc<Self>) {
-        let mut fetchers: HashMap<Leader, (watch::Sender<Jobs>, Task)> = HashMap::new();
+        let mut fetchers: HashMap<Route, (watch::Sender<Jobs>, Task)> = HashMap::new();
         let mut images = self.parts.image.watch();
         let mut views = self.view.subscribe();
         let mut seen = self.local_version();
@@ -31,15 +41,17 @@ impl Link {
             let view = views.borrow_and_update().clone();
             let is_fresh = std::mem::replace(&mut seen, self.local_version()) == seen;
             let planned = view.as_ref().map(|view| self.plan(view, is_fresh)).unwrap_or_default();
-            fetchers.retain(|leader, _| planned.contains_key(leader));
-            let count = planned.len();
-            for (leader, (view, partitions)) in planned {
-                let (sender, _) = fetchers.entry(leader.clone()).or_insert_with(|| {
+            fetchers.retain(|route, _| planned.contains_key(route));
+            let leaders: Vec<NodeId> = planned.keys().map(|route| route.leader).collect();
+            for (route, (view, partitions)) in planned {
+                let (sender, _) = fetchers.entry(route.clone()).or_insert_with(|| {
                     let (sender, jobs) = watch::channel(Jobs::default());
-                    let fetcher = Fetcher::new(self.clone(), view.source.clone(), leader.0, &leader.1);
+                    let fetcher =
+                        Fetcher::new(self.clone(), view.source.clone(), route.leader, &route.address);
                     (sender, Task::start("mirror-fetcher", fetcher.run(jobs).boxed()))
                 });
-                let jobs = Jobs { partitions, fetchers: count };
+                let of_leader = leaders.iter().filter(|leader| **leader == route.leader).count();
+                let jobs = Jobs { partitions, fetchers: leaders.len(), of_leader };
                 sender.send_if_modified(|old| std::mem::replace(old, jobs) != *old);
             }
             while self.local_version() == seen {
@@ -58,20 +70,20 @@ impl Link {
         (self.parts.replicas.generation(), image.configs_offset, image.topics.partition_count())
     }
 
-    /// Returns the jobs by leader. `is_fresh` is false if the view may be older than a local topic.
+    /// Returns the jobs by route. `is_fresh` is false if the view may be older than a local topic.
     fn plan(
         &self,
         view: &Result<Arc<SourceView>, String>,
         is_fresh: bool,
-    ) -> HashMap<Leader, (Arc<SourceView>, Vec<Job>)> {
+    ) -> HashMap<Route, (Arc<SourceView>, Vec<Job>)> {
         self.led.lock().retain(|_, led| led.replica.view().is_leader);
         let mut planned = HashMap::<_, (_, Vec<_>)>::new();
         for topic in self.topics().iter().filter(|topic| topic.state == MirrorState::Mirroring) {
             for led in self.led_in(topic) {
                 let view = view.as_ref().map_err(|text| Problem::Waiting(text.clone()));
                 match view.and_then(|view| Ok((view, job(view, topic, &led)?))) {
-                    Ok((view, (leader, job))) => {
-                        planned.entry(leader).or_insert_with(|| (view.clone(), Vec::new())).1.push(job)
+                    Ok((view, (route, job))) => {
+                        planned.entry(route).or_insert_with(|| (view.clone(), Vec::new())).1.push(job)
                     }
                     Err(problem) => {
                         self.doubt.notify_one();
@@ -86,14 +98,13 @@ impl Link {
     }
 }
 
-fn job(view: &SourceView, topic: &MirroredTopic, led: &Arc<Led>) -> Result<(Leader, Job), Problem> {
+fn job(view: &SourceView, topic: &MirroredTopic, led: &Arc<Led>) -> Result<(Route, Job), Problem> {
     let index = led.replica.name().partition;
     let theirs = view.topics.get(&*topic.topic.name).ok_or(Problem::Missing)?;
     if topic.is_other(theirs.id) {
         return Err(Problem::Recreated);
     }
     let &(leader, source_epoch) = theirs.leaders.get(&index).ok_or(Problem::Missing)?;
-    topic.source_id.ok_or(Problem::Unchecked)?;
     let broker = view.brokers.iter().find(|broker| broker.id == leader);
     let broker =
         broker.ok_or_else(|| Problem::Waiting("the partition has no leader at the source".to_owned()))?;
@@ -102,11 +113,12 @@ fn job(view: &SourceView, topic: &MirroredTopic, led: &Arc<Led>) -> Result<(Lead
         leader_epoch: led.replica.view().leader_epoch,
         tombstone_ms: configs.cleanup_compact.then_some(configs.delete_retention_ms),
         follows_deletions: configs.cleanup_delete && view.source.settings.follows_deletions(),
-        created: (!topic.was_writable).then_some(topic.since),
+        complete_at: led.complete_at(topic),
         consent: topic.consent(index),
     };
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(led.replica.name());
     Ok((
-        (leader, broker.address.clone()),
+        Route { leader, address: broker.address.clone(), number: hash % view.source.settings.fetchers },
         Job { led: led.clone(), terms, source_id: theirs.id, source_epoch },
     ))
 }

@@ -67,7 +67,9 @@ impl Link {
                 return Err("a group coordinator of this cluster is not ready".to_owned());
             }
             // A broker that has not seen the switch yet may still copy offsets.
-            ready.topics.retain(|name, _| lowered.topics.get(name).is_some_and(|it| !it.state().is_copy()));
+            ready
+                .topics
+                .retain(|name, _| lowered.topics.get(name).is_some_and(|it| !it.state().precedes_switch()));
         }
         let finished: Vec<_> = topics
             .iter()

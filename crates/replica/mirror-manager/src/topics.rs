@@ -87,6 +87,7 @@ impl Link {
                 report.writable.insert(name.clone());
             }
             match MirroredTopic::find(&image, &self.name, name) {
+                Some(copy) if copy.state == MirrorState::Starting => names.push(name.as_str()),
                 Some(copy) if copy.state == MirrorState::Mirroring && !copy.is_other(theirs.id) => {
                     names.push(name.as_str())
                 }
@@ -97,6 +98,12 @@ impl Link {
                     report.notes.insert(Note::of_topic(name, text));
                 }
                 _ => {}
+            }
+        }
+        for MirroredTopic { topic, state, .. } in self.topics() {
+            if state == MirrorState::Starting && !view.topics.contains_key(&*topic.name) {
+                let text = "the source has deleted it, or hides it. Cancel the start with --stop";
+                report.notes.insert(Note::of_topic(&topic.name, text));
             }
         }
         names
@@ -119,19 +126,23 @@ impl Link {
         let Some(copy) = MirroredTopic::find(image, &self.name, name) else {
             return Some(theirs.creation(name, settings, &configs));
         };
-        let count = copy.topic.partition_count();
         let update = theirs.update(name, configs.changes(settings, image.topic_config(name)));
-        let has_changed = !update.configs.is_empty() || update.partitions > count;
+        let leaders = logs.topics.get(name)?;
+        if copy.state == MirrorState::Starting {
+            let epoch = leaders.lowest(|it| it.is_sealed.then_some(it.leader_epoch))?;
+            return Some(TopicCopy { sealed_epoch: Some(epoch), ..update });
+        }
+        let has_changed = !update.configs.is_empty() || update.partitions > copy.topic.partition_count();
         // The retention of another topic with the same name could delete this one's records.
-        let is_same_topic = logs.topics.get(name).is_some_and(|it| it.all(|it| it.problem.is_none()));
-        if copy.source_id.is_some() && is_same_topic {
-            return has_changed.then_some(update);
+        if leaders.all(|it| it.problem.is_none()) {
+            let complete_at = leaders.complete_at();
+            return (has_changed || complete_at.is_some()).then_some(TopicCopy { complete_at, ..update });
         }
         if has_changed {
             let text = "its configs and partitions follow the source once all partitions are MIRRORING";
             report.notes.insert(Note::of_topic(name, text));
         }
-        copy.source_id.is_none().then(|| TopicCopy { partitions: count, configs: Vec::new(), ..update })
+        None
     }
 
     async fn copy_topic(&self, change: TopicCopy) -> Option<Note> {

@@ -16,7 +16,7 @@ use ottla_codec::{
         api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
     },
 };
-use ottla_metadata::{FeatureRange, Image, ImageCell, ResourceType, feature};
+use ottla_metadata::{BrokerRegistration, FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_replica_manager::STANDING_TAG;
 use ottla_types::{ErrorCode, NodeId};
 
@@ -115,6 +115,7 @@ impl ApiVersions {
         let registered = || image.broker(self.node_id).map_or(&[][..], |broker| &broker.features);
         let supported = self.features.as_deref().unwrap_or_else(registered);
         let supported = supported.iter().filter(|feature| feature.min > 0 || may_say_zero(version));
+        let supported = supported.filter(|feature| &*feature.name != BrokerRegistration::MIRRORS);
         let supported = supported.map(|feature| {
             SupportedFeatureKey::default()
                 .with_name(wire(&feature.name))

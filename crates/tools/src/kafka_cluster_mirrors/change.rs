@@ -3,7 +3,7 @@
 use anyhow::{Result, anyhow, bail};
 use ottla_mirror_core::{Action, Change, Consent, Problem, Settings, Status, Values};
 use ottla_mirror_manager::requests::MAX_PARTITIONS;
-use ottla_types::TopicPartition;
+use ottla_types::MirrorState;
 use tokio::time::sleep;
 
 use super::{Mirror, mirror::POLL};
@@ -53,7 +53,9 @@ impl Mirror<'_> {
     }
 
     pub(super) async fn set_state(&mut self, verb: &str, change: fn(Vec<String>) -> Change) -> Result<bool> {
-        let changed = self.alter_copies(&self.chosen().await?, change).await?;
+        let mut chosen = self.chosen().await?;
+        chosen.topics.retain(|_, topic| topic.state().is_copy());
+        let changed = self.alter_copies(&chosen, change).await?;
         self.say(format!("{verb} {}.", count(changed, "topic")));
         Ok(true)
     }
@@ -67,7 +69,7 @@ impl Mirror<'_> {
     pub(super) async fn start(&mut self) -> Result<bool> {
         let found = self.ask(Action::CopyTopics).await?;
         let names = Vec::from_iter(found.writable);
-        if names.is_empty() && !found.topics.values().any(|topic| topic.state().is_copy()) {
+        if names.is_empty() && !found.topics.values().any(|topic| topic.state().precedes_switch()) {
             let reason = found.notes.first().map(|note| note.text.as_str());
             bail!(
                 "{}",
@@ -76,7 +78,6 @@ impl Mirror<'_> {
                 )
             );
         }
-        Box::pin(self.check_no_transactions(&names)).await?;
         for names in names.chunks(MAX_STARTED) {
             self.alter(Change::Start(names.to_vec())).await?;
         }
@@ -86,23 +87,6 @@ impl Mirror<'_> {
         ));
         self.copy_topics().await?;
         self.say_outcome(&|_| false).await
-    }
-
-    /// A copy takes no marker of this cluster, so the commit of an open transaction would be lost.
-    async fn check_no_transactions(&self, sorted_names: &[String]) -> Result<()> {
-        let mut partitions = Vec::new();
-        for topic in
-            self.client.topics().await?.iter().filter(|it| sorted_names.binary_search(&it.name).is_ok())
-        {
-            partitions
-                .extend(topic.partitions.iter().map(|it| TopicPartition::new(topic.name.as_str(), it.index)));
-        }
-        for (at, producers) in self.client.producers(&partitions, None).await? {
-            if producers.iter().any(|producer| producer.current_txn_start_offset >= 0) {
-                bail!("{at} has an open transaction. Stop its producer, and wait for transaction.timeout.ms");
-            }
-        }
-        Ok(())
     }
 
     pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
@@ -153,6 +137,13 @@ impl Mirror<'_> {
         for _ in 0..MAX_POLLS {
             sleep(POLL).await;
             let status = self.ask(Action::Describe).await?;
+            if status
+                .topics
+                .values()
+                .any(|it| it.state() == MirrorState::Starting && it.all(|it| it.is_sealed))
+            {
+                self.ask(Action::CopyTopics).await?;
+            }
             let lasts = |problem: &Problem| problem.is_failure() && !is_mended(problem);
             if status.partitions().all(|(.., it)| it.is_some_and(|it| it.problem.as_ref().is_none_or(lasts)))
             {

@@ -38,7 +38,8 @@ impl Meter {
     /// Shows the lag of the copies and the time left. Without a lag, it shows `reason`.
     pub(super) fn show(&mut self, mirrors: &[Status], reason: &str) {
         let now = self.now();
-        let copies = mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.is_copy());
+        let copies =
+            mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.precedes_switch());
         let lag = copies.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
         self.peak = self.peak.max((lag, now));
         let (peak, since) = self.peak;

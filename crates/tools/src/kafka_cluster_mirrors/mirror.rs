@@ -92,7 +92,8 @@ impl Mirror<'_> {
         status: &Status,
         change: fn(Vec<String>) -> Change,
     ) -> Result<usize> {
-        let copies: Vec<_> = status.topics.iter().filter(|(_, topic)| topic.state().is_copy()).collect();
+        let copies: Vec<_> =
+            status.topics.iter().filter(|(_, topic)| topic.state().precedes_switch()).collect();
         let mut names = Vec::new();
         let mut partitions = 0;
         for (name, topic) in &copies {

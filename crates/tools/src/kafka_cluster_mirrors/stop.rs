@@ -32,7 +32,7 @@ impl Mirror<'_> {
                 ));
             }
             status = self.wait_until_writable(&status, &mut meter, deadline).await?;
-            if !status.topics.values().any(|topic| topic.state().is_copy()) {
+            if !status.topics.values().any(|topic| topic.state().precedes_switch()) {
                 break;
             }
         }

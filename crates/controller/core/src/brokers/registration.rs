@@ -37,6 +37,15 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         let why = "it does not say which versions of metadata.version it supports";
         return Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, why));
     }
+    if !named(BrokerRegistration::MIRRORS)
+        && let Some(topic) = ottla_mirror_core::stored::any_read_only_topic(image)
+    {
+        let why = format!(
+            "it runs Kafka or an older Ottla, which would write into the mirrored topic {topic}. Switch with \
+             kafka-cluster-mirrors --stop first"
+        );
+        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why));
+    }
     match image.features.iter().find(|(name, _)| counts(name) && !named(name)) {
         Some((name, level)) => refuse(level, name, "it does not know this feature".into()),
         None => Ok(()),

@@ -33,8 +33,12 @@ fn above(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
     is_valid.then(|| source_epoch + EPOCH_GAP).ok_or_else(error)
 }
 
+fn highest_epoch(topic: &Topic) -> LeaderEpoch {
+    topic.partitions.iter().map(|it| it.leader_epoch).fold(0, i32::max)
+}
+
 fn next_epoch(topic: &Topic) -> LeaderEpoch {
-    topic.partitions.iter().map(|it| it.leader_epoch).fold(0, i32::max).saturating_add(EPOCH_GAP)
+    highest_epoch(topic).saturating_add(EPOCH_GAP)
 }
 
 impl DecisionBuilder<'_, '_> {
@@ -47,6 +51,9 @@ impl DecisionBuilder<'_, '_> {
             (None, Some(replicas)) if !is_protected_topic(&wanted.name) => {
                 self.create_copy(mirror, wanted, replicas)?
             }
+            (Some(copy), _) if copy.state == MirrorState::Starting => {
+                return self.begin_copy(copy, wanted, epoch);
+            }
             (Some(copy), _) if copy.state == MirrorState::Mirroring && !copy.is_other(id) => {
                 self.update_copy(&copy.topic, wanted)?;
             }
@@ -57,15 +64,29 @@ impl DecisionBuilder<'_, '_> {
                 new.leader_epoch = epoch;
             }
         }
-        if known.as_ref().is_none_or(|copy| copy.source_id.is_none()) {
-            self.set_topic_key(&wanted.name, stored::SOURCE_ID, &wanted.source_id);
-            known.inspect(|copy| self.raise_all_epochs(&copy.topic, epoch));
+        Ok(())
+    }
+
+    /// Makes a starting topic a copy, with at least this leader epoch.
+    fn begin_copy(&mut self, copy: &MirroredTopic, wanted: &TopicCopy, epoch: LeaderEpoch) -> Outcome {
+        let topic = &copy.topic;
+        // A report from an earlier start does not count.
+        if wanted.sealed_epoch < copy.start_epoch {
+            return Err(refusal(format!("{} may still have an open transaction", topic.name)));
         }
+        let current = [NAME, STATE, stored::SINCE, stored::START_EPOCH, stored::SOURCE_ID];
+        let is_outdated = |key: &str| mirror::is_key(key) && !current.contains(&key);
+        self.remove_hidden(&ConfigResource::topic(topic.name.clone()), &is_outdated);
+        self.set_topic_key(&topic.name, STATE, MirrorState::Mirroring.name());
+        self.set_topic_key(&topic.name, stored::SOURCE_ID, &wanted.source_id);
+        // The last transactions may have committed offsets, which the source's must replace.
+        self.set_topic_key(&topic.name, stored::SINCE, &self.ctx.wall.0.to_string());
+        self.raise_all_epochs(topic, epoch.max(next_epoch(topic)));
         Ok(())
     }
 
     fn create_copy(&mut self, mirror: &str, wanted: &TopicCopy, replicas: i16) -> Outcome {
-        self.check_all_run_ottla()?;
+        self.check_all_know_mirrors()?;
         let configs = wanted.configs.iter().map(|(key, value)| {
             CreatableTopicConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire))
         });
@@ -76,12 +97,17 @@ impl DecisionBuilder<'_, '_> {
             .with_configs(configs.collect());
         let response = self.create_topics(&CreateTopicsRequest::default().with_topics(vec![topic]));
         response.topics.iter().try_for_each(|it| outcome(it.error_code, it.error_message.as_deref()))?;
-        self.mark_as_copy(mirror, &wanted.name);
+        self.join_mirror(mirror, &wanted.name, MirrorState::Mirroring);
+        self.set_topic_key(&wanted.name, stored::SOURCE_ID, &wanted.source_id);
         Ok(())
     }
 
     fn update_copy(&mut self, topic: &Topic, wanted: &TopicCopy) -> Outcome {
         self.facts.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
+        let reached = wanted.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
+        for (key, value) in stored::complete_values(reached.unwrap_or_default(), self.ctx.wall) {
+            self.set_topic_key(&topic.name, &key, &value);
+        }
         let count = wanted.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
         if count > topic.partition_count() {
             let grown = CreatePartitionsTopic::default().with_name(wire(&topic.name).into());
@@ -91,30 +117,29 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    fn mark_as_copy(&mut self, mirror: &str, topic: &str) {
+    fn join_mirror(&mut self, mirror: &str, topic: &str, state: MirrorState) {
         self.set_topic_key(topic, NAME, mirror);
-        self.set_topic_key(topic, STATE, MirrorState::Mirroring.name());
+        self.set_topic_key(topic, STATE, state.name());
         self.set_topic_key(topic, stored::SINCE, &self.ctx.wall.0.to_string());
     }
 
     pub(super) fn start_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
-        self.check_all_run_ottla()?;
+        self.check_all_know_mirrors()?;
         for name in BTreeSet::from_iter(names) {
             let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
             let topic = topic.ok_or_else(|| refusal(format!("{} cannot become a copy", quoted(name))))?;
             match TopicMirror::of(self.image().topic_config(name)) {
-                Some(it) if it.state.is_copy() && *it.name == *mirror => continue,
+                Some(it) if it.state.precedes_switch() && *it.name == *mirror => continue,
                 Some(it) if it.state.is_read_only() => {
                     return Err(refusal(format!("{name} is {} in the mirror {}", it.state.name(), it.name)));
                 }
                 _ => {}
             }
-            let replaced = [NAME, STATE, stored::SINCE, stored::WAS_WRITABLE];
-            let is_outdated = |key: &str| mirror::is_key(key) && !replaced.contains(&key);
-            self.remove_hidden(&ConfigResource::topic(name.as_str()), &is_outdated);
-            self.mark_as_copy(mirror, name);
-            self.set_topic_key(name, stored::WAS_WRITABLE, "true");
-            self.raise_all_epochs(&topic, next_epoch(&topic));
+            self.join_mirror(mirror, name, MirrorState::Starting);
+            // The last markers get this epoch, so it must stay below those that the source has written.
+            let epoch = highest_epoch(&topic).saturating_add(1);
+            self.set_topic_key(name, stored::START_EPOCH, &epoch.to_string());
+            self.raise_all_epochs(&topic, epoch);
         }
         self.set_mirror_key(mirror, stored::STOPPED, None);
         Ok(())
@@ -131,8 +156,15 @@ impl DecisionBuilder<'_, '_> {
     pub(super) fn stop_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
         let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let mut copies = MirroredTopic::all(self.image(), mirror);
-        copies.retain(|copy| copy.state.is_copy());
-        for MirroredTopic { topic, .. } in copies.extract_if(.., |copy| names.contains(&*copy.topic.name)) {
+        copies.retain(|copy| copy.state.precedes_switch());
+        for MirroredTopic { topic, state, .. } in
+            copies.extract_if(.., |copy| names.contains(&*copy.topic.name))
+        {
+            if state == MirrorState::Starting {
+                // Nothing was copied, so the open transactions are this cluster's, and must not be aborted.
+                self.set_topic_key(&topic.name, STATE, MirrorState::Stopped.name());
+                continue;
+            }
             let epoch = next_epoch(&topic);
             self.set_topic_key(&topic.name, STATE, MirrorState::Stopping.name());
             self.set_topic_key(&topic.name, stored::OWN_EPOCH, &epoch.to_string());

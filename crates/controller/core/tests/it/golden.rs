@@ -139,7 +139,9 @@ impl Runner {
         let cluster: Option<String> = key(args, "cluster")?;
         let own = || vec![Uuid::from_u128(1000 + u128::from(id.unsigned_abs()))];
         let dirs = args.take_key("dirs").map_or_else(own, uuids);
-        let features = supported_features().into_iter().map(|range| {
+        let mirrors = ottla_metadata::FeatureRange { name: "ottla.mirror.version".into(), min: 0, max: 1 };
+        let mirrors = key(args, "mirrors")?.unwrap_or(false).then_some(mirrors);
+        let features = supported_features().into_iter().chain(mirrors).map(|range| {
             Feature::default()
                 .with_name(text(&range.name))
                 .with_min_supported_version(range.min)

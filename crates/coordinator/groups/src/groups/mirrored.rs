@@ -12,8 +12,15 @@ use crate::{
     turn::Turn,
 };
 
-/// An unchanged offset is written again after this fraction of its retention, so that it does not expire.
-const RENEWALS_PER_RETENTION: i64 = 8;
+impl CopyOffsets {
+    /// An unchanged offset is written again after this fraction of its retention, so that it does not expire.
+    pub const RENEWALS_PER_RETENTION: i64 = 8;
+}
+
+fn needs_renewal(turn: &Turn<'_, '_>, old: &CommittedOffset) -> bool {
+    let age_ms = turn.wall_ms().saturating_sub(old.commit_timestamp_ms);
+    old.is_copied && age_ms >= turn.config.offsets_retention_ms / CopyOffsets::RENEWALS_PER_RETENTION
+}
 
 impl Groups {
     pub(super) fn copy_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, copy: &CopyOffsets) -> Decided {
@@ -41,11 +48,19 @@ impl Groups {
 
     pub(super) fn lower_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, lower: &LowerOffsets) -> Decided {
         let mut turn = self.shared.turn(ctx);
-        let offsets = self.groups.get(&lower.group_id).into_iter().flat_map(|group| group.offsets.iter());
-        for (topic, partition, old) in offsets {
+        let offsets = self.groups.get(&lower.group_id).map(|group| &group.offsets);
+        for (topic, partition, old) in offsets.into_iter().flat_map(|it| it.iter()) {
             let at = TopicPartition::new(topic.clone(), partition);
-            if let Some(&offset) = lower.ends.get(&at).filter(|end| **end < old.offset) {
-                let value = CommittedOffset { offset, leader_epoch: -1, ..old.clone() };
+            let Some(&end) = lower.ends.get(&at) else { continue };
+            let mut value = old.clone();
+            if end < old.offset {
+                value = CommittedOffset { offset: end, leader_epoch: -1, ..value };
+            }
+            // A later record would win against the offset of an open transaction.
+            if needs_renewal(&turn, old) && offsets.is_some_and(|it| !it.is_unstable(topic, partition)) {
+                value.commit_timestamp_ms = turn.wall_ms();
+            }
+            if value != *old {
                 let group = lower.group_id.clone();
                 turn.records.push(Record::Offset { group, topic: at.topic, partition, value });
             }
@@ -86,9 +101,7 @@ fn copy_one(
         is_copied: true,
     };
     let is_current = old.is_some_and(|old| {
-        let age_ms = now.saturating_sub(old.commit_timestamp_ms);
-        age_ms < turn.config.offsets_retention_ms / RENEWALS_PER_RETENTION
-            && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }
+        !needs_renewal(turn, old) && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }
     });
     if !is_current {
         let group = copy.commit.group_id.clone();

@@ -6,7 +6,7 @@ use ottla_records::{BatchError, BatchFilter, BatchHeader, Choice, RecordView, ke
 use ottla_types::{Millis, Offset, ProducerEpoch, ProducerId};
 
 use super::{KeyHash, OffsetMap, transactions::Transactions};
-use crate::{AbortedTransaction, Marker, ProducerTable};
+use crate::{AbortedTransaction, Marker, ProducerTable, producers::reset_limit};
 
 /// The last record of a producer. Compaction keeps its batch, from which a start rebuilds the producer's
 /// sequence and epoch.
@@ -292,6 +292,10 @@ impl Cleaning {
     fn is_obsolete_marker(&mut self, header: &BatchHeader, payload: &[u8]) -> Result<bool, BatchError> {
         if header.records_count == 0 {
             return Ok(true);
+        }
+        // Batches of the producers that this marker resets can stay forever.
+        if reset_limit(header.producer_id, header.producer_epoch).is_some() {
+            return Ok(false);
         }
         let mut first_key: Option<[u8; 4]> = None;
         let note = |record: &RecordView<'_>| {

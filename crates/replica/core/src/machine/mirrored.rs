@@ -4,8 +4,11 @@
 
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerEpoch, ProducerId};
 
-use super::{AppendRefusal, Effects, Partition};
-use crate::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd};
+use super::{AppendRefusal, Effects, Partition, State};
+use crate::{
+    BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd,
+    producers::{reset_limit, resetting},
+};
 
 /// The log of a leader, for a comparison with the source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +23,8 @@ pub struct CopiedLog {
     pub has_open_transactions: bool,
     /// True if the leader has truncated its log, and may append only in a new epoch.
     pub needs_epoch: bool,
+    /// True if the topic is [starting](MirrorState::Starting), and all markers are committed.
+    pub is_sealed: bool,
 }
 
 impl CopiedLog {
@@ -42,10 +47,17 @@ impl Partition {
     pub fn check_writable(&self) -> Result<(), AppendRefusal> {
         match self.rules.mirror {
             _ if self.leads_copy() => Err(AppendRefusal::Mirrored),
-            Some(MirrorState::Mirroring | MirrorState::Paused) => Err(AppendRefusal::Mirrored),
+            Some(MirrorState::Starting | MirrorState::Mirroring | MirrorState::Paused) => {
+                Err(AppendRefusal::Mirrored)
+            }
             Some(MirrorState::Stopping) => Err(AppendRefusal::MirrorStopping),
             Some(MirrorState::Stopped) | None => Ok(()),
         }
+    }
+
+    /// True if the partition becomes a copy, and still takes the markers of this cluster's transactions.
+    pub(super) fn awaits_markers(&self) -> bool {
+        self.rules.mirror == Some(MirrorState::Starting) && self.producers().first_unstable().is_some()
     }
 
     /// Returns the state of the log for a mirror.
@@ -56,6 +68,7 @@ impl Partition {
             epochs: self.epochs.clone(),
             has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
             needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
+            is_sealed: self.rules.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
         }
     }
 
@@ -80,6 +93,9 @@ impl Partition {
         out: &mut Effects,
     ) {
         debug_assert!(self.leads().is_some_and(|own| epoch <= own), "followers stop at a later epoch");
+        if let (State::Leader(leader), Some(_)) = (&mut self.state, end) {
+            leader.has_reset_producers |= reset_limit(batch.producer_id, batch.epoch).is_some();
+        }
         self.epochs.assign(epoch, batch.base_offset);
         self.appended(time, batch, Origin::Replication, end, out);
     }
@@ -88,9 +104,12 @@ impl Partition {
     /// producers. `None` unless this replica leads a partition whose mirror stops.
     ///
     /// The markers end all open transactions. They also reset each producer below `old_ids`, because this
-    /// cluster has issued that id, too. A marker with another epoch removes the remembered batches.
+    /// cluster has issued that id, too. One last marker does that on all replicas, which may know producers
+    /// that this leader has expired. Kafka ignores it, so each known producer also gets markers with other
+    /// epochs, which remove its remembered batches.
     pub fn stop_markers(&self, old_ids: ProducerId, most: usize) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
-        if self.leader().is_none() || self.check_writable() != Err(AppendRefusal::MirrorStopping) {
+        let leader = self.leader()?;
+        if self.check_writable() != Err(AppendRefusal::MirrorStopping) {
             return None;
         }
         let markers = self.producers().iter().filter_map(|(id, known)| {
@@ -103,7 +122,11 @@ impl Partition {
             };
             Some((id, epoch))
         });
-        Some(markers.take(most).collect())
+        let mut markers: Vec<_> = markers.take(most).collect();
+        if markers.is_empty() && old_ids > 0 && self.log_end > 0 && !leader.has_reset_producers {
+            markers.push(resetting(old_ids));
+        }
+        Some(markers)
     }
 
     /// Returns the log end at the last election. An earlier leader may have committed up to there.

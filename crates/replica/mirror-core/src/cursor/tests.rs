@@ -6,10 +6,15 @@ use proptest::prelude::*;
 
 use super::*;
 
-const TERMS: Terms =
-    Terms { leader_epoch: 1000, tombstone_ms: None, follows_deletions: true, created: None, consent: None };
+const TERMS: Terms = Terms {
+    leader_epoch: 1000,
+    tombstone_ms: None,
+    follows_deletions: true,
+    complete_at: None,
+    consent: None,
+};
 
-/// A log whose batches have two records each.
+/// A log whose batches have two records each. Their timestamps claim that they are new.
 #[derive(Clone, Debug, Default)]
 struct Log {
     start: Offset,
@@ -30,7 +35,7 @@ impl Log {
     fn write(&mut self, epoch: LeaderEpoch, value: usize) {
         let mut builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
         for _ in 0..2 {
-            builder.append(0, None, Some(&value.to_be_bytes()), &[]);
+            builder.append(1000, None, Some(&value.to_be_bytes()), &[]);
         }
         self.batches.push(Batch::parse(&builder.build(), 0).expect("whole"));
     }
@@ -106,13 +111,13 @@ fn offers_a_truncation_only_when_the_logs_are_related() {
 fn refuses_a_gap_only_when_tombstones_may_be_gone() {
     let mut source = Log::of(&[0, 0, 0]);
     source.batches.drain(..2);
-    let late = Terms { tombstone_ms: Some(999), ..TERMS };
+    let late = Terms { tombstone_ms: Some(999), complete_at: Some(Millis(0)), ..TERMS };
     let problem = Problem::Compacted { offset: 2, source_end: 6 };
     assert_eq!(Log::of(&[0]).copy(&source, late), Err(problem.clone()));
     assert_eq!(Log::default().copy(&source, late), Ok(()));
     for terms in [
         Terms { tombstone_ms: Some(1000), ..late },
-        Terms { created: Some(Millis(1)), ..late },
+        Terms { complete_at: Some(Millis(1)), ..late },
         Terms { consent: problem.consent(), ..late },
     ] {
         assert_eq!(Log::of(&[0]).copy(&source, terms), Ok(()));

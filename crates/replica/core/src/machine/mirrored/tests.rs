@@ -4,6 +4,7 @@ use super::*;
 use crate::{Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View};
 
 const TIME: Millis = Millis(0);
+const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
 
 fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState) -> Effects {
     let term = LeaderTerm {
@@ -84,13 +85,47 @@ fn resets_only_ids_of_this_cluster_when_the_mirror_stops() {
     let mut written = Vec::new();
     while let Some(producer) = partition.stop_markers(50, 1).expect("it stops").pop() {
         let marker = BatchInfo { control: true, ..batch(&partition, producer) };
-        let abort = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
-        partition.copied((TIME, TIME), &marker, 200, Some(abort), &mut Effects::default());
+        partition.copied((TIME, TIME), &marker, 200, Some(ABORT), &mut Effects::default());
         written.push(producer);
     }
-    assert_eq!(written, [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2)]);
+    assert_eq!(written, [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2), resetting(50)]);
     lead(&mut partition, 200, MirrorState::Stopped);
     let is_new = |id| matches!(admit(&partition, id).expect("accepted"), Admitted::Append { .. });
     assert_eq!([1, 2, 3, 50].map(is_new), [true, true, true, false]);
     assert_eq!(partition.stop_markers(50, 9), None);
+}
+
+#[test]
+fn resets_a_producer_when_only_a_follower_knows_it() {
+    let mut leader = log(&[(3, 0)]);
+    lead(&mut leader, 200, MirrorState::Stopping);
+    assert_eq!(leader.stop_markers(0, 9), Some(Vec::new()));
+    let mut follower = log(&[(3, 0)]);
+    let effects = &mut Effects::default();
+    follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
+    follower.replicated(TIME, &batch(&follower, (1, 0)), 3, None, effects);
+    for producer in leader.stop_markers(50, 9).expect("it stops") {
+        let marker = BatchInfo { control: true, ..batch(&follower, producer) };
+        follower.replicated(TIME, &marker, 200, Some(ABORT), effects);
+    }
+    lead(&mut follower, 201, MirrorState::Stopped);
+    let admitted = follower.admit(&batch(&follower, (1, 0)), Origin::Client, true);
+    assert!(matches!(admitted, Ok(Admitted::Append { .. })));
+}
+
+#[test]
+fn takes_only_missing_markers_when_it_becomes_a_copy() {
+    let origin = Origin::Marker { coordinator_epoch: 0, transaction_version: 1 };
+    let marker = |it: &Partition| BatchInfo { control: true, ..batch(it, (1, 0)) };
+    let mut partition = log(&[(3, 0)]);
+    lead(&mut partition, 100, MirrorState::Starting);
+    assert!(partition.copied_log().is_sealed);
+    assert_eq!(partition.admit(&marker(&partition), origin, true), Err(AppendRefusal::Mirrored));
+
+    let data = BatchInfo { transactional: true, ..batch(&partition, (1, 0)) };
+    partition.appended((TIME, TIME), &data, Origin::Client, None, &mut Effects::default());
+    assert_eq!(partition.admit(&data, Origin::Client, true), Err(AppendRefusal::Mirrored));
+    assert!(partition.admit(&marker(&partition), origin, true).is_ok());
+    partition.appended((TIME, TIME), &marker(&partition), origin, Some(ABORT), &mut Effects::default());
+    assert!(!partition.copied_log().is_sealed, "the follower lacks the marker");
 }

@@ -54,7 +54,11 @@ impl Log {
         if self.table.get(producer).is_none_or(|state| state.transaction_start().is_none()) {
             return;
         }
-        let by = Producer { id: producer, epoch: 0, base_sequence: -1 };
+        self.write_marker(producer, 0, commit);
+    }
+
+    pub(crate) fn write_marker(&mut self, id: i64, epoch: i16, commit: bool) {
+        let by = Producer { id, epoch, base_sequence: -1 };
         let mut builder = BatchBuilder::new(self.end).producer(by).transactional(true).control(true);
         builder.append(5, Some(&[0, 0, 0, u8::from(commit)]), Some(&[0; 6]), &[]);
         let marker = if commit { Marker::Commit } else { Marker::Abort };
