@@ -1,6 +1,6 @@
 //! Writes the first inputs for the fuzzers to `corpus`: a body of every request and response in every
 //! version, headers, batches of every codec, logins, handshakes, chains, key stores, settings, remote
-//! objects and schemas.
+//! objects, schemas and mirrors.
 
 use std::{fs, path::Path};
 
@@ -8,7 +8,8 @@ use ottla_codec::{
     api,
     samples::{self, Fill},
 };
-use ottla_records::{BatchBuilder, Codec, Header};
+use ottla_records::{BatchBuilder, Codec, Header, Producer};
+use ottla_replica_core::{Marker, TransactionEnd, marker};
 
 /// For each format of schemas: a schema, its reference, and a payload.
 const SCHEMAS: [[&str; 3]; 3] = [
@@ -141,5 +142,20 @@ fn main() -> std::io::Result<()> {
     for (kind, parts) in (0..3u8).zip(SCHEMAS) {
         put("schemas", &format!("format-{kind}"), &[&[kind], parts.join("\0").as_bytes()].concat())?;
     }
+    put(
+        "mirror",
+        "settings",
+        b"\0bootstrap.servers=a:1\ntopics.include=a.*,b\nacls.include=TOPIC;a;READ||GROUP",
+    )?;
+    put("mirror", "transaction", &[&[20], &transaction()[..]].concat())?;
     put("schemas", "registry", format!("\x03{REGISTRY}").as_bytes())
+}
+
+/// Returns a batch and its marker.
+fn transaction() -> Vec<u8> {
+    let producer = Producer { id: 7, epoch: 0, base_sequence: 0 };
+    let mut data = BatchBuilder::new(0).leader_epoch(1).producer(producer).transactional(true);
+    data.append(1, None, Some(b"value"), &[]);
+    let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+    [data.build(), marker(BatchBuilder::new(1).leader_epoch(2), (7, 0), end, 1)].concat()
 }

@@ -1,0 +1,70 @@
+//! Fuzzes what a mirror reads. The first byte chooses between its settings and the records of its source.
+//! Accepted batches must be in order, and the producers of a partition must be able to store them.
+
+#![no_main]
+
+use bytes::Bytes;
+use libfuzzer_sys::fuzz_target;
+use ottla_mirror_core::{Cursor, Progress, Settings, SourceLog, Terms};
+use ottla_records::{Batch, batches_lenient};
+use ottla_replica_core::{BatchInfo, CopiedLog, EpochEnd, ProducerTable, TransactionEnd};
+use ottla_types::Millis;
+
+/// The bytes of a batch that have its checksum, which covers all later ones.
+const CRC: std::ops::Range<usize> = 17..21;
+
+fuzz_target!(|data: &[u8]| {
+    let [kind, rest @ ..] = data else { return };
+    if *kind == 0 {
+        let text = String::from_utf8_lossy(rest);
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        drop(Settings::parse(&pairs.map(|(key, value)| (key.into(), value.into())).collect()));
+    } else {
+        store(&accepted(1 << (kind % 62), &with_checksums(rest)));
+    }
+});
+
+fn with_checksums(input: &[u8]) -> Bytes {
+    let mut bytes = input.to_vec();
+    let mut at = 0;
+    for batch in batches_lenient(Bytes::copy_from_slice(input)).map_while(Result::ok) {
+        bytes[at..][CRC].copy_from_slice(&crc32c::crc32c(&batch.bytes[CRC.end..]).to_be_bytes());
+        at += batch.bytes.len();
+    }
+    bytes.into()
+}
+
+fn accepted(end: i64, records: &Bytes) -> Vec<Batch> {
+    let terms = Terms {
+        leader_epoch: 1000,
+        tombstone_ms: None,
+        follows_deletions: true,
+        complete_at: None,
+        consent: None,
+    };
+    let source = SourceLog { start: 0, end, epoch_end: EpochEnd::UNKNOWN };
+    let mut cursor =
+        Cursor::align(terms, &CopiedLog::default(), &source, &|_| Ok(None)).expect("it is blank");
+    cursor.accept(records, end, &mut Progress::default(), Millis(0)).batches
+}
+
+fn store(batches: &[Batch]) {
+    let mut producers = ProducerTable::default();
+    let mut next = 0;
+    let mut epoch = 0;
+    for batch in batches {
+        let facts = BatchInfo::from(&batch.header);
+        assert!(next <= facts.base_offset && facts.base_offset <= facts.last_offset);
+        assert!((epoch..1000).contains(&batch.header.partition_leader_epoch));
+        next = facts.last_offset + 1;
+        epoch = batch.header.partition_leader_epoch;
+        if !facts.control {
+            producers.record(&facts, facts.max_timestamp);
+        } else if let Some(end) = TransactionEnd::of(batch) {
+            producers.record_end(&facts, end, facts.max_timestamp);
+        }
+    }
+    let loaded = ProducerTable::from_snapshot(&producers.snapshot()).expect("the snapshot is valid");
+    assert!(loaded.iter().eq(producers.iter()));
+    producers.expire(Millis(1), 1);
+}
