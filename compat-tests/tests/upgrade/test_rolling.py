@@ -24,7 +24,8 @@ pytestmark = [
     pytest.mark.timeout(3600),
 ]
 
-EARLIER = "7c165ea9"
+#: The commit of each earlier version.
+EARLIER = {"0.1.0": "7c165ea9", "0.2.0": "6bcd44e0"}
 NOT_IN_HISTORY = 3
 PARTITIONS = 3
 PROPERTIES = {
@@ -39,12 +40,13 @@ PROPERTIES = {
 }
 
 
-@pytest.fixture(scope="module")
-def earlier() -> str:
+@pytest.fixture(scope="module", params=EARLIER)
+def earlier(request) -> str:
     """The path of the earlier binary."""
-    built = subprocess.run([settings.ROOT / "build-earlier", EARLIER], stdout=subprocess.PIPE, text=True)
+    commit = EARLIER[request.param]
+    built = subprocess.run([settings.ROOT / "build-earlier", commit], stdout=subprocess.PIPE, text=True)
     if built.returncode == NOT_IN_HISTORY:
-        pytest.skip(f"not applicable: the history of this checkout lacks the commit {EARLIER}")
+        pytest.skip(f"not applicable: the history of this checkout lacks the commit {commit}")
     built.check_returncode()
     return built.stdout.strip()
 
@@ -123,7 +125,7 @@ def test_loses_nothing_when_cluster_rolls_forth_and_back(earlier, new_cluster, t
 
 
 def test_keeps_outcomes_when_transactions_begin_in_the_bucket(earlier, new_broker, tmp_path):
-    """The earlier version cannot read the snapshots of producers, and the local log lacks the first records."""
+    """Version 0.1.0 cannot read the snapshots of producers, and the local log lacks the first records."""
     broker = new_broker(tiering.properties(tmp_path / "store") | UNVERIFIED | restores.BACKUPS)
     history = tiering.History(broker, "outcomes")
     for binary in (earlier, settings.OTTLA_BIN) * 2:
