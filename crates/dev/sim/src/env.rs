@@ -12,6 +12,7 @@ use crate::{
     holding::{Confirmation, Holding},
     log::{Batch, Entry},
     message::Message,
+    mirroring::MirrorEvent,
     rng::Rng,
     sharing::ShareEvent,
     tiering::{Remote, TierEvent},
@@ -90,6 +91,8 @@ pub(crate) enum Note {
     Shares { tp: TopicPartitionId, epoch: LeaderEpoch, event: ShareEvent },
     /// A replica has used remote storage.
     Tiers { tp: TopicPartitionId, event: TierEvent },
+    /// The leader of `epoch` changes its log, in a run with two clusters.
+    Mirrors { tp: TopicPartitionId, epoch: LeaderEpoch, event: MirrorEvent },
     /// The balancer on this broker begins to send these requests.
     Balances(Actions),
     /// The operator sends a request that may harm these partitions.

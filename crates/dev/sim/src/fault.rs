@@ -218,6 +218,25 @@ faults! {
     HideUnreachable = "hide-unreachable", by "leader-is-reachable", with [cuts];
     /// A broker that is cut off takes itself for the last survivor.
     TakeSilentForDead = "take-silent-for-dead", by "steps-aside", with [cuts];
+    /// A mirror continues at its log end, and does not compare its log with the source's.
+    SkipComparison = "skip-comparison", by "copy-is-prefix", with [mirrors, single];
+    /// A mirror removes the records that the source lacks, and does not wait for the operator.
+    AssumeConsent = "assume-consent", by "cuts-need-consent", with [mirrors, single];
+    /// Leaders take writes as soon as a switch begins.
+    WriteWhileStopping = "write-while-stopping", by "copy-refuses-writes", with [mirrors, single];
+    /// A power cut leaves a hole in a log without a checkpoint, and the mirror does not fill it. Real brokers
+    /// still have this fault.
+    KeepHoleInCopy = "keep-hole-in-copy", by "copy-is-prefix", with [mirrors, single, blackouts];
+    /// A switch writes no markers.
+    SkipStopMarkers = "skip-stop-markers", by "switch-ends-transactions", with [mirrors, single];
+    /// A switch does not reset the copied producers whose ids this cluster has issued, too.
+    KeepCopiedProducers = "keep-copied-producers", by "producer-known", with [mirrors, single];
+    /// A planned switch does not wait for the copy.
+    SkipDrain = "skip-drain", by "planned-switch-is-exact", with [mirrors, single];
+    /// A coordinator reports a group as ready, but stores none of the source's offsets.
+    SkipOffsets = "skip-offsets", by "planned-switch-keeps-offsets", with [mirrors, single];
+    /// A coordinator stores offsets beyond the copy, and the switch does not lower them.
+    KeepHighOffsets = "keep-high-offsets", by "groups-skip-nothing", with [mirrors, single];
 }
 
 impl PlantedFault {

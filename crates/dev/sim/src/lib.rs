@@ -29,6 +29,8 @@
 //!
 //! The wall clock of one machine may step by days (`world/clocks.rs`).
 //!
+//! With [`Options::mirrors`], two clusters mirror each other, and switch back and forth (`pair.rs`).
+//!
 //! [`PlantedFault`] plants a fault in the drivers, to show that the checks find it.
 
 mod balancer;
@@ -41,10 +43,12 @@ mod holding;
 mod log;
 mod machine;
 mod message;
+mod mirroring;
 mod nemesis;
 mod network;
 mod node;
 mod oracle;
+mod pair;
 mod population;
 mod quorum;
 mod remedies;
@@ -60,11 +64,14 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use fault::PlantedFault;
+pub use mirroring::MirrorCounts;
 pub use oracle::{BalanceCounts, Violation};
 pub use sharing::ShareCounts;
 pub use tiering::TierCounts;
 
 use client::Client;
+use oracle::Oracle;
+use pair::Pair;
 use variant::Variant;
 use world::World;
 
@@ -79,11 +86,23 @@ pub struct Options {
     pub fault: Option<PlantedFault>,
     /// True for the control of a planted fault: the same run, but without the fault.
     pub is_control: bool,
+    /// True for two clusters that mirror each other. A planted fault decides that by itself.
+    pub mirrors: bool,
+}
+
+impl Options {
+    fn variant(&self, seed: u64) -> Variant {
+        match self.fault {
+            Some(fault) => fault.variant(),
+            None if self.mirrors => Variant::of(seed).with_mirrors(),
+            None => Variant::of(seed),
+        }
+    }
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { steps: 6_000, trace: 0, fault: None, is_control: false }
+        Self { steps: 6_000, trace: 0, fault: None, is_control: false, mirrors: false }
     }
 }
 
@@ -118,6 +137,8 @@ pub struct Report {
     pub tiers: TierCounts,
     /// The checked events of the balancer.
     pub balance: BalanceCounts,
+    /// The checked events of mirrors.
+    pub mirrors: MirrorCounts,
     /// Checksum of all events. Equal runs have equal checksums.
     pub sum: u64,
 }
@@ -155,9 +176,11 @@ impl std::fmt::Display for Failure {
         writeln!(f, "the run has: {}", variant.join(" "))?;
         let option = if options.is_control { "control" } else { "fault" };
         let fault = options.fault.map(|fault| format!(" --{option} {}", fault.name())).unwrap_or_default();
+        let mirrors = if options.mirrors { " --mirrors" } else { "" };
         write!(
             f,
-            "replay: cargo run --profile sim -p ottla-sim -- --seed {seed} --steps {}{fault} --trace 200",
+            "replay: cargo run --profile sim -p ottla-sim -- --seed {seed} --steps {}{fault}{mirrors} \
+             --trace 200",
             options.steps
         )
     }
@@ -183,31 +206,19 @@ pub fn drawn_by(seed: u64) -> Vec<&'static str> {
 /// # Errors
 /// Returns the first check that failed. A panic in a core counts as a failed check.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
-    let variant = options.fault.map_or_else(|| Variant::of(seed), PlantedFault::variant);
     let fault = if options.is_control { None } else { options.fault };
     machine::plant(fault);
-    let mut world = World::new(seed, variant, fault, options.trace);
-    let result = catch_unwind(AssertUnwindSafe(|| run_world(&mut world, options)));
+    let new = |seed| World::new(seed, options.variant(seed), fault, options.trace);
+    let mut worlds = vec![new(seed)];
+    if worlds[0].variant.mirrors {
+        worlds.push(new(!seed));
+    }
+    let result = catch_unwind(AssertUnwindSafe(|| match &mut worlds[..] {
+        [world] => run_world(world, options).map(|()| MirrorCounts::default()),
+        both => Pair::run(both, options.steps.div_ceil(STEPS_PER_SWITCH), fault),
+    }));
     let violation = match result {
-        Ok(Ok(())) => {
-            return Ok(Report {
-                steps: world.steps,
-                millis: world.now / 1000,
-                committed: world.oracle.committed(),
-                tainted: world.oracle.tainted(),
-                recoveries: world.oracle.recoveries,
-                repairs: world.oracle.repairs,
-                starts_over: world.oracle.starts_over,
-                transactions: world.oracle.transactions.committed(),
-                handovers: world.oracle.ownership.handovers,
-                upgrades: world.oracle.groups.upgrades,
-                downgrades: world.oracle.groups.downgrades,
-                shares: world.oracle.shares.counts,
-                tiers: world.oracle.tiers.counts,
-                balance: world.oracle.balance.counts(&world.oracle.image),
-                sum: world.trace.sum(),
-            });
-        }
+        Ok(Ok(mirrors)) => return Ok(report(&worlds, mirrors)),
         Ok(Err(violation)) => violation,
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
@@ -215,20 +226,43 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
             Violation { check: "no-panic", what: text.unwrap_or_default() }
         }
     };
-    let step = world.steps;
-    let millis = world.now / 1000;
-    let trace = world.trace.take();
+    let names: Vec<_> = worlds.iter().map(|world| world.variant.names()).collect();
     Err(Box::new(Failure {
         seed,
-        step,
-        millis,
+        step: worlds.iter().map(|world| world.steps).sum(),
+        millis: worlds[0].now / 1000,
         violation,
-        trace,
+        trace: trace::merge(worlds.iter_mut().map(|world| world.trace.take()).collect(), options.trace),
         options: *options,
-        variant: variant.names(),
+        variant: names.join(&"and in cluster B:"),
     }))
 }
 
+fn report(worlds: &[World], mirrors: MirrorCounts) -> Report {
+    let sum = |count: fn(&Oracle) -> usize| worlds.iter().map(|world| count(&world.oracle)).sum();
+    let oracle = &worlds[0].oracle;
+    Report {
+        steps: worlds.iter().map(|world| world.steps).sum(),
+        millis: worlds[0].now / 1000,
+        committed: sum(Oracle::committed),
+        tainted: sum(Oracle::tainted),
+        recoveries: sum(|it| it.recoveries),
+        repairs: oracle.repairs,
+        starts_over: oracle.starts_over,
+        transactions: sum(|it| it.transactions.committed()),
+        handovers: oracle.ownership.handovers,
+        upgrades: oracle.groups.upgrades,
+        downgrades: oracle.groups.downgrades,
+        shares: oracle.shares.counts,
+        tiers: oracle.tiers.counts,
+        balance: oracle.balance.counts(&oracle.image),
+        mirrors,
+        sum: worlds.iter().fold(0, |sum, world| sum ^ world.trace.sum()),
+    }
+}
+
+/// A run with two clusters makes one switch for each so many of [`Options::steps`].
+const STEPS_PER_SWITCH: u64 = 2_000;
 /// Longest virtual time in microseconds until all topics are created. After that, the run fails.
 const FOUNDING_US: u64 = 20_000_000;
 /// Longest virtual time in microseconds until the cluster recovers from the last faults. After that, the run

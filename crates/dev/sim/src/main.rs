@@ -18,7 +18,8 @@ Runs simulated clusters, one per seed. Checks at every step that no record is lo
 Usage: cargo run --profile sim -p ottla-sim -- [OPTIONS]
 
   --seeds A..B    run these seeds, without B (default: 0..200)
-  --for TIME      run fresh seeds for so long, such as 90s, 20m or 1h
+  --for TIME      run fresh seeds for so long, such as 90s, 20m or 1h; every tenth has --mirrors
+  --mirrors       run two clusters that mirror each other, with one switch for each 2000 steps
   --seed N        run this seed
   --with A,B      run only the seeds that draw these features and faults, as a failure names them
   --steps N       number of events during which faults happen (default: 6000)
@@ -30,6 +31,9 @@ Usage: cargo run --profile sim -p ottla-sim -- [OPTIONS]
   -h, --help      print this text
 
 Exit code: 0 if all seeds pass, 1 if one fails, 2 if the arguments are invalid.";
+
+/// With `--for`, one of so many seeds has two clusters.
+const MIRRORS_EVERY: u64 = 10;
 
 struct Arguments {
     seeds: Range<u64>,
@@ -43,6 +47,12 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn options(&self, seed: u64) -> Options {
+        let mixes = self.duration < Duration::MAX && self.wanted.is_empty() && self.options.fault.is_none();
+        let mirrors = self.options.mirrors || (mixes && seed.is_multiple_of(MIRRORS_EVERY));
+        Options { mirrors, ..self.options }
+    }
+
     fn wants(&self, seed: u64) -> bool {
         let drawn = drawn_by(seed);
         self.wanted.iter().all(|name| drawn.contains(&name.as_str()))
@@ -118,6 +128,7 @@ fn parse() -> Result<Asked, lexopt::Error> {
                     .ok_or(format!("no fault is named {name}; --fault list prints all names"))?;
                 arguments.options.fault = Some(fault);
             }
+            Long("mirrors") => arguments.options.mirrors = true,
             Long("keep-going") => arguments.keep_going = true,
             Short('h') | Long("help") => return Ok(Asked::Help),
             other => return Err(other.unexpected()),
@@ -154,6 +165,7 @@ struct Sums {
     recoveries: AtomicUsize,
     repairs: AtomicUsize,
     transactions: AtomicUsize,
+    switches: AtomicUsize,
 }
 
 impl Sums {
@@ -163,6 +175,7 @@ impl Sums {
         self.committed.fetch_add(report.committed, Ordering::Relaxed);
         self.tainted.fetch_add(report.tainted, Ordering::Relaxed);
         self.recoveries.fetch_add(report.recoveries, Ordering::Relaxed);
+        self.switches.fetch_add(report.mirrors.planned + report.mirrors.emergencies, Ordering::Relaxed);
         self.repairs.fetch_add(report.repairs + report.starts_over, Ordering::Relaxed);
         self.transactions.fetch_add(report.transactions, Ordering::Relaxed);
     }
@@ -190,7 +203,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
                     if !arguments.wants(seed) {
                         continue;
                     }
-                    match run(seed, &arguments.options) {
+                    match run(seed, &arguments.options(seed)) {
                         Ok(report) => sums.add(&report),
                         Err(failure) => {
                             failed.fetch_add(1, Ordering::Relaxed);
@@ -213,7 +226,8 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     let failed = failed.into_inner();
     println!(
         "{} seeds from {} in {:.1} s, {failed} failed: {} events, {} s of virtual time, {} records and {} \
-         transactions committed, {} recovery elections, {} repairs, {} partitions with allowed losses",
+         transactions committed, {} recovery elections, {} repairs, {} partitions with allowed losses, \
+         {} switches of mirrors",
         sums.finished.into_inner(),
         arguments.seeds.start,
         started.elapsed().as_secs_f64(),
@@ -224,6 +238,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
         sums.recoveries.into_inner(),
         sums.repairs.into_inner(),
         sums.tainted.into_inner(),
+        sums.switches.into_inner(),
     );
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

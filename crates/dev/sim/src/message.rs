@@ -20,6 +20,7 @@ use crate::{
     balancer::Described,
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
+    mirroring::{Reply, Request},
     network::Turn,
     sharing::ShareRequest,
     tiering::LocalStart,
@@ -257,6 +258,15 @@ pub(crate) enum Message {
     ListReassignments {
         id: u64,
     },
+    /// From a mirror or its tool to a broker.
+    Mirror {
+        id: u64,
+        request: Request,
+    },
+    MirrorAnswer {
+        id: u64,
+        reply: Result<Reply, ErrorCode>,
+    },
     /// From the network: the connection to the sender is broken. Outstanding requests on this connection get
     /// no response.
     Disconnected,
@@ -286,6 +296,7 @@ impl Message {
                 | Self::ShareStateAnswer { .. }
                 | Self::MetadataIs { .. }
                 | Self::Described { .. }
+                | Self::MirrorAnswer { .. }
         )
     }
 
@@ -411,6 +422,8 @@ impl Message {
             Self::Transaction { .. }
             | Self::TransactionAnswer { .. }
             | Self::Share { .. }
+            | Self::Mirror { .. }
+            | Self::MirrorAnswer { .. }
             | Self::Shared { .. }
             | Self::ShareState { .. }
             | Self::ShareStateAnswer { .. }

@@ -101,6 +101,9 @@ pub(crate) fn cause_fault(world: &mut World) {
     let every = world.nemesis.every_ms / if world.variant.stormy { 3 } else { 1 };
     let pause = world.rng.between(every / 4, every * 2).unsigned_abs() * 1000;
     world.nemesis_after(pause);
+    if !world.known.has_random_faults {
+        return;
+    }
     majority::review(world);
     if world.variant.balances && world.rng.permille(400) {
         brokers::change(world);

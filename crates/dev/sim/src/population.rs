@@ -8,6 +8,7 @@ use crate::{
         Auditor, Client, Copier, Deleter, INPUT, Member, ModernMember, OUTPUT, Operator, Producer, Rereader,
         Wanted, Watcher, Worker,
     },
+    mirroring::{TOPICS, is_mirrored},
     sharing::{DEAD_LETTERS, JOBS},
     world::World,
 };
@@ -36,6 +37,15 @@ pub(crate) fn populate(world: &mut World) {
     add_consumers(world);
 }
 
+/// Adds the nodes and the operator of one of two clusters. The standby gets only the internal topics.
+pub(crate) fn populate_site(world: &mut World, is_standby: bool) {
+    add_nodes(world);
+    let (copies, plan) = topics(world).into_iter().partition(|it| is_standby && is_mirrored(&it.name));
+    let mut operator = Operator::new(world.known.controllers[0], plan, None, world.variant);
+    operator.adopt(copies);
+    world.add_client(OPERATOR, Client::Operator(operator));
+}
+
 fn add_nodes(world: &mut World) {
     let layout = world.rng.below(5);
     let brokers = match layout {
@@ -60,7 +70,10 @@ fn add_nodes(world: &mut World) {
 fn topics(world: &mut World) -> Vec<Wanted> {
     let variant = world.variant;
     let mut topics = vec![(OFFSETS_TOPIC, 1)];
-    if variant.has_classic_group() || variant.modern_groups {
+    if variant.mirrors {
+        topics.push((TRANSACTIONS_TOPIC, 1));
+        topics.extend(TOPICS);
+    } else if variant.has_classic_group() || variant.modern_groups {
         topics.extend([("orders", 3), ("events", 2)]);
     }
     if variant.transactions {

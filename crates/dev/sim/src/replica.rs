@@ -3,6 +3,8 @@
 //! `ottla-replica-manager` runs the same core with locks, files and threads. The core has the rules for
 //! appends, fetches and acknowledgements.
 
+mod mirrored;
+
 use std::collections::VecDeque;
 
 use ottla_replica_core::{
@@ -17,6 +19,7 @@ use crate::{
     env::{Env, Note},
     log::{Batch, Log, Payload, unplaced},
     message::{FetchPartition, FetchedPartition, Reader},
+    mirroring::MirrorEvent,
 };
 
 /// Receiver of an acknowledgement.
@@ -246,6 +249,7 @@ impl Replica {
     }
 
     fn write(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch, origin: Origin) {
+        self.note_change(env, MirrorEvent::Written { is_marker: batch.facts.control });
         let mut effects = Effects::default();
         self.partition.appended((env.now, env.wall), &batch.facts, origin, batch.end(), &mut effects);
         log.append(batch);

@@ -2,6 +2,9 @@
 
 use std::{collections::VecDeque, fmt::Write as _};
 
+/// Number of characters of the time at the start of each line.
+const TIME_WIDTH: usize = 14;
+
 #[derive(Debug)]
 pub(crate) struct Trace {
     lines: VecDeque<String>,
@@ -42,4 +45,15 @@ impl Trace {
     pub(crate) fn take(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines).into()
     }
+}
+
+/// Returns the last lines of all clusters in the order of time. With two clusters, lines begin with A or B.
+pub(crate) fn merge(mut traces: Vec<Vec<String>>, keep: usize) -> Vec<String> {
+    if traces.len() == 1 {
+        return traces.remove(0);
+    }
+    let named = ('A'..).zip(&traces).flat_map(|(name, lines)| lines.iter().map(move |line| (name, line)));
+    let mut lines: Vec<_> = named.collect();
+    lines.sort_by_key(|(_, line)| &line[..TIME_WIDTH]);
+    lines[lines.len().saturating_sub(keep)..].iter().map(|(name, line)| format!("{name}{line}")).collect()
 }

@@ -103,6 +103,8 @@ options! {
     shares_committed: 700,
     /// Damage also hits batches whose healthy copies are all stopped or out of sync.
     rots_beside_absent: 250,
+    /// Two clusters mirror each other. No seed draws this: see [`Variant::with_mirrors`].
+    mirrors: 0,
 }
 
 impl Variant {
@@ -120,6 +122,26 @@ impl Variant {
             cuts: false,
             steps_clock: false,
             ..drawn
+        }
+    }
+
+    /// Returns the options for one of two clusters. These have their own clients, and no gaps in their logs.
+    pub(crate) fn with_mirrors(self) -> Self {
+        Self {
+            mirrors: true,
+            transactions: false,
+            classic_group: false,
+            modern_groups: false,
+            share_groups: false,
+            tiers: false,
+            balances: false,
+            deletes: false,
+            deletes_records: false,
+            loses_files: false,
+            rots: false,
+            steps_clock: false,
+            unclean_internal: false,
+            ..self
         }
     }
 
@@ -165,7 +187,7 @@ mod tests {
         let mut all = runs.concat();
         all.sort_unstable();
         all.dedup();
-        assert_eq!(all.len(), size_of::<Variant>() - 1, "each option but `single` occurs");
+        assert_eq!(all.len(), size_of::<Variant>() - 2, "each option but `single` and `mirrors` occurs");
         for (at, first) in all.iter().enumerate() {
             for (next, second) in all[..at].iter().enumerate() {
                 for third in &all[..next] {

@@ -3,6 +3,7 @@
 mod clocks;
 mod delivery;
 mod notes;
+mod outside;
 
 use std::{
     cmp::Reverse,
@@ -15,7 +16,7 @@ use crate::{
     PlantedFault,
     broker::Broker,
     client::{Client, Known},
-    env::{Addr, Env},
+    env::{Addr, Env, Note},
     message::Message,
     nemesis::Nemesis,
     network::Network,
@@ -97,6 +98,10 @@ pub(crate) struct World {
     /// The id of each client's latest [`Message::membership_request`].
     membership_requests: BTreeMap<Addr, u64>,
     pub(crate) network: Network,
+    /// Messages that leave this cluster, each with its sender and its receiver.
+    pub(crate) outbox: Vec<(Addr, Addr, Box<Message>)>,
+    /// The latest notes, for the checks that compare two clusters.
+    pub(crate) observed: Vec<(Addr, Note)>,
     remote: Remote,
     clocks: clocks::Clocks,
     pub(crate) nemesis: Nemesis,
@@ -123,6 +128,8 @@ impl World {
             clients: BTreeMap::new(),
             membership_requests: BTreeMap::new(),
             network,
+            outbox: Vec::new(),
+            observed: Vec::new(),
             remote: Remote::default(),
             clocks: clocks::Clocks::new(variant.steps_clock.then_some(seed)),
             nemesis,
@@ -148,7 +155,7 @@ impl World {
     }
 
     pub(crate) fn add_client(&mut self, addr: Addr, client: Client) {
-        self.clients.insert(addr, ClientEntry { client, wake_at: 1 });
+        self.clients.insert(addr, ClientEntry { client, wake_at: self.now + 1 });
         self.after(1, Event::Wake(addr));
     }
 
@@ -386,10 +393,14 @@ impl World {
 
     /// Restarts all nodes, ends all faults, and lets clients finish their work.
     pub(crate) fn heal(&mut self) {
-        self.network.calm();
         self.remote.is_calm = true;
         self.nemesis.is_over = true;
         self.known.draining = true;
+        self.end_faults();
+    }
+
+    fn end_faults(&mut self) {
+        self.network.calm();
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         for id in ids {
             if self.nodes[&id].disk.failed_dir.is_some() {

@@ -29,6 +29,7 @@ const QUICK: &[PlantedFault] = &[
     PlantedFault::TrustStartedCopy,
     PlantedFault::MoveToOneReplica,
     PlantedFault::TakeSilentForDead,
+    PlantedFault::AssumeConsent,
 ];
 
 /// Returns the failure of the control, or the reason why no seed shows the fault.

@@ -1,8 +1,10 @@
 //! Runs the first seeds. Each one is a cluster with its own mix of features and faults.
 
 mod parallel;
+#[path = "../../xtask/tests/size/mod.rs"]
+mod size;
 
-use ottla_sim::{Options, Report, run};
+use ottla_sim::{Options, PlantedFault, Report, run};
 
 /// Number of seeds that always run. `scripts/test seeds` runs fresh ones.
 const FEWEST_SEEDS: u64 = 40;
@@ -76,4 +78,24 @@ fn repeats_a_run_when_the_seed_is_equal() {
         let result = || run(seed, &options).unwrap_or_else(|failure| panic!("{failure}"));
         assert_eq!(result(), result(), "seed {seed}");
     }
+}
+
+#[test]
+fn keeps_all_promises_when_mirrors_switch_and_fail_back() {
+    let switch =
+        |seed| run(seed, &Options { mirrors: true, steps: size::sized(2_000, 6_000), ..Options::default() });
+    let seeds: Vec<u64> = (0..size::sized(1, 6)).collect();
+    for result in parallel::map(&seeds, switch) {
+        let counts = result.unwrap_or_else(|failure| panic!("{failure}")).mirrors;
+        assert!(counts.batches > 0 && counts.planned + counts.emergencies > 0, "{counts:?}");
+    }
+}
+
+#[test]
+fn repeats_a_run_when_two_clusters_mirror() {
+    // The control of this fault has single nodes, which take the least time.
+    let fault = Some(PlantedFault::SkipDrain);
+    let options = Options { steps: 2_000, fault, is_control: true, ..Options::default() };
+    let result = || run(0, &options).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(result(), result());
 }

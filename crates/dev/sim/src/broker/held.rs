@@ -59,7 +59,7 @@ impl Broker {
                 }
             }
         }
-        let rules = run_rules(env.variant, &self.image, &topic.name);
+        let rules = run_rules(env, &self.image, &topic.name);
         self.tell(env, tp, Event::Lead(LeaderTerm::of(assigned, Brokers::of(&self.image), rules)));
         Some(())
     }

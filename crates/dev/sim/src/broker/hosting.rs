@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use ottla_config::mirror::TopicMirror;
 use ottla_groups::{self as groups, Groups, MetadataChange};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, feature};
 use ottla_replica_core::{Brokers, EpochEnd, Event, LeaderTerm, Rules, hosting::Removal};
 use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
-use ottla_types::{TopicPartition, TopicPartitionId, is_internal_topic};
+use ottla_types::{MirrorState, TopicPartition, TopicPartitionId, is_internal_topic};
 
 use super::Broker;
-use crate::{PlantedFault, env::Env, replica::Replica, variant::Variant};
+use crate::{PlantedFault, env::Env, replica::Replica};
 
 /// `replica.lag.time.max.ms`.
 pub(crate) const LAG_MS: i64 = 800;
@@ -66,7 +67,7 @@ impl Broker {
         if !Arc::ptr_eq(&before.configs, &image.configs) {
             for (replica, log) in self.each_replica() {
                 let Some(topic) = image.topic_by_id(replica.tp.topic) else { continue };
-                replica.on(env, log, Event::RulesChanged(run_rules(env.variant, image, &topic.name)));
+                replica.on(env, log, Event::RulesChanged(run_rules(env, image, &topic.name)));
             }
         }
         if first {
@@ -116,7 +117,7 @@ impl Broker {
 
     fn host_topic(&mut self, env: &mut Env<'_>, image: &Image, topic: &Topic) {
         let node = self.id;
-        let rules = run_rules(env.variant, image, &topic.name);
+        let rules = run_rules(env, image, &topic.name);
         for (number, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {
             let tp = TopicPartitionId { topic: topic.id, partition: number };
             let dir = self.place(env, &TopicPartition::new(topic.name.clone(), number), tp);
@@ -129,6 +130,10 @@ impl Broker {
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && self.disk.logs.contains_key(&tp);
                 let log = self.disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
+                // Without a checkpoint, a power cut can leave a gap. Runs with mirrors have none.
+                if env.variant.mirrors && !env.has(PlantedFault::KeepHoleInCopy) {
+                    log.checkpoint_recovery_point();
+                }
                 self.replicas.insert(tp, Replica::open(node, tp, log, rules, unclean));
             }
             let term = LeaderTerm::of(assigned, Brokers::of(image), rules);
@@ -171,10 +176,15 @@ pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
     let default = image.configs.broker_default();
     let set = own.or_else(|| default.get(MIN_ISR));
     let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
-    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror: None }
+    let mirror = TopicMirror::of(image.topic_config(topic)).map(|mirror| mirror.state);
+    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror }
 }
 
 /// Returns the [`rules`] of a topic, with the lag that this run allows.
-pub(super) fn run_rules(variant: &Variant, image: &Image, topic: &str) -> Rules {
-    Rules { replica_lag_time_max_ms: if variant.cuts { LONG_LAG_MS } else { LAG_MS }, ..rules(image, topic) }
+pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> Rules {
+    let mut rules = rules(image, topic);
+    rules
+        .mirror
+        .take_if(|state| *state == MirrorState::Stopping && env.has(PlantedFault::WriteWhileStopping));
+    Rules { replica_lag_time_max_ms: if env.variant.cuts { LONG_LAG_MS } else { LAG_MS }, ..rules }
 }

@@ -13,6 +13,7 @@ mod held;
 mod hosting;
 mod isr;
 mod lifecycle;
+mod mirror;
 mod queues;
 mod remote_reads;
 mod repair;
@@ -21,6 +22,7 @@ mod serve;
 mod sessions;
 mod share_states;
 mod standing;
+mod tasks;
 mod tiers;
 mod transactions;
 mod withdrawal;
@@ -45,6 +47,7 @@ use crate::{
     env::{Addr, Env, Note},
     log::Log,
     message::Message,
+    mirroring::OUTSIDE,
     replica::{Done, Replica, Ticket},
 };
 
@@ -104,7 +107,7 @@ pub(crate) struct Broker {
     group_work: Vec<groups::Running>,
     /// By partition of `__transaction_state`.
     transactions: BTreeMap<i32, coordinator::Led<Transactions>>,
-    producer_ids: Arc<ProducerIds>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
     markers: MarkerQueue<ShardId>,
     writing: Vec<writes::Writing>,
     /// By partition of `__share_group_state`.
@@ -120,6 +123,8 @@ pub(crate) struct Broker {
     next_dirs: Option<Millis>,
     repairs: BTreeMap<TopicPartitionId, repair::Case>,
     tiers: tiers::Tiers,
+    link: mirror::Link,
+    tasks: Vec<tasks::Task>,
     next_checkpoint: Millis,
 }
 
@@ -166,6 +171,9 @@ impl Broker {
     }
 
     fn receive(&mut self, env: &mut Env<'_>, from: Addr, message: Message) {
+        if self.tasks.iter().any(|task| task.offer(from, &message)) {
+            return;
+        }
         match message {
             Message::Answer { id, .. }
             | Message::Replicated { id, .. }
@@ -219,12 +227,13 @@ impl Broker {
                 Ok(_) => {}
             },
             Message::Metadata { id } => env.send(from, Message::MetadataIs { id, image: self.image.clone() }),
-            Message::MetadataIs { image, .. } => self.probe_answered(from, &image),
+            Message::MetadataIs { image, .. } if from < OUTSIDE => self.probe_answered(from, &image),
             // A broker listens only when it has its metadata.
             Message::Describe { id } if self.image.position.offset >= 0 => {
                 let described = Described::new(env, &self.disk, self.image.configs.broker(self.id));
                 env.send(from, Message::Described { id, described });
             }
+            Message::Mirror { id, request } => self.serve_mirror(env, (from, id), request),
             Message::MoveToDir { name, dir } => self.move_to_dir(env, name, dir),
             Message::Disconnected => self.disconnected(env.now, from),
             _ => {}
@@ -276,6 +285,9 @@ impl Broker {
         }
         if env.variant.tiers {
             self.run_tiers(env);
+        }
+        if env.variant.mirrors {
+            self.run_mirror(env);
         }
         self.run_queues(env);
         self.ask_share_coordinators(env);
@@ -350,6 +362,6 @@ impl Broker {
         let own = [self.next_heartbeat, self.next_tick, feed, alter, self.state_store.deadline()];
         let on_disk = if self.hang.is_none() { fetchers.chain(replicas).min() } else { None };
         let all = asked.chain(own.into_iter().flatten()).chain(on_disk).chain(parked).chain(shards);
-        all.fold(self.next_checkpoint, Millis::min)
+        all.chain(self.tasks.iter().map(tasks::Task::deadline)).fold(self.next_checkpoint, Millis::min)
     }
 }

@@ -9,6 +9,7 @@ use crate::{
     env::{Addr, Env, Note},
     log::Batch,
     message::{FetchPartition, FetchedPartition, Message, Reader},
+    mirroring::OUTSIDE,
     replica::Ticket,
 };
 
@@ -62,7 +63,8 @@ impl Broker {
         reader: Reader,
         partitions: Vec<FetchPartition>,
     ) {
-        self.parked.retain(|parked| parked.to != to || parked.reader != reader);
+        // A mirror has one request for each partition.
+        self.parked.retain(|parked| to > OUTSIDE || parked.to != to || parked.reader != reader);
         let session = self.sessions.get(&to).map_or(0, |session| session.id);
         let deadline = env.now.plus(MAX_WAIT_MS);
         self.try_fetch(env, Parked { to, id, reader, session, partitions, deadline });

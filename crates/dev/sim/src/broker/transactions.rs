@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{PlantedFault, env::Env, message::Message};
 
-/// Number of producer ids that a broker gets at its start. The controller's allocation is not simulated.
+/// Number of producer ids that a broker gets at its start. Only runs with mirrors ask the controller.
 const PRODUCER_IDS: i64 = 1_000_000;
 
 /// The result of a marker in one partition.
@@ -26,6 +26,9 @@ pub(crate) type MarkerResult = ((ProducerId, TopicPartition), ErrorCode);
 
 pub(super) fn producer_ids(env: &mut Env<'_>) -> Arc<ProducerIds> {
     let ids = Arc::new(ProducerIds::default());
+    if env.variant.mirrors {
+        return ids;
+    }
     let first = i64::try_from(env.id()).expect("few") * PRODUCER_IDS;
     ids.refill(first..first + PRODUCER_IDS);
     ids

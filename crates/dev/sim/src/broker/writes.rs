@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use ottla_groups::{EndTransaction, Groups, OffsetCommit, TxnOffsetCommit};
+use ottla_replica_core::AppendRefusal;
 use ottla_state_machine::{Ask as _, Marker};
 use ottla_transactions::{AddPartitions, Answer, Command, Markers, Producer, Unwritten, VerifyPartitions};
 use ottla_types::{
@@ -164,7 +165,9 @@ impl Broker {
             replica.append(env, log, batch, (origin, |base| Ticket::Produce((to, id), base)))
         });
         if let Err(code) = appended.unwrap_or(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)) {
-            env.send(to, Message::Produced { id, result: Err(code) });
+            // A copy takes no marker, and the coordinator must not repeat it forever.
+            let result = if code == AppendRefusal::Mirrored.code() { Ok(0) } else { Err(code) };
+            env.send(to, Message::Produced { id, result });
         }
     }
 

@@ -27,7 +27,7 @@ pub(crate) const INPUT: &str = "originals";
 /// The topic that the clients write to.
 pub(crate) const OUTPUT: &str = "copies";
 /// The group of the committed positions.
-const GROUP: &str = "copiers";
+pub(crate) const GROUP: &str = "copiers";
 /// `transaction.timeout.ms`.
 const TIMEOUT_MS: i32 = 1_500;
 /// Pause before a request is repeated after an error.

@@ -20,7 +20,7 @@ use ottla_state_machine::Ask as _;
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
 pub(crate) use auditor::Auditor;
-pub(crate) use copier::{Copier, INPUT, OUTPUT};
+pub(crate) use copier::{Copier, GROUP as COPIERS, INPUT, OUTPUT};
 pub(crate) use deleter::Deleter;
 pub(crate) use member::Member;
 pub(crate) use modern::ModernMember;

@@ -89,6 +89,18 @@ impl Operator {
         Self { hint, asked, next, plan, factor, topics, variant, voters, changing, transaction_version }
     }
 
+    /// Lets the operator also change topics that a mirror creates.
+    pub(crate) fn adopt(&mut self, topics: Vec<Wanted>) {
+        for wanted in topics {
+            self.topics.push(Known {
+                name: wanted.name.clone(),
+                partitions: wanted.partitions,
+                wanted,
+                id: None,
+            });
+        }
+    }
+
     /// True if all topics are created, and `transaction.version` is set.
     pub(crate) fn is_ready(&self) -> bool {
         self.plan.is_empty() && self.transaction_version.is_none()
@@ -218,7 +230,7 @@ impl Operator {
                 let min_isr = env.rng.between(1, 2).to_string();
                 configure(&name, "min.insync.replicas", &min_isr)
             }
-            2 if !is_internal_topic(&name) && partitions < 5 => {
+            2 if !is_internal_topic(&name) && partitions < 5 && !self.variant.mirrors => {
                 self.topics[at].partitions += 1;
                 let topic = CreatePartitionsTopic::default()
                     .with_name(TopicName(wire(&name)))

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_transactions::ProducerIds;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, TopicPartitionId, is_internal_topic};
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known, OUTPUT};
@@ -53,14 +54,30 @@ pub(crate) struct Producer {
     partitions: BTreeMap<TopicPartitionId, Queue>,
     next_batch: Millis,
     pace_ms: i64,
+    /// The block of a broker. Without one, ids are unique in the whole run.
+    ids: Option<Arc<ProducerIds>>,
 }
 
 /// Maximum batches in flight per partition: `max.in.flight.requests.per.connection`.
 const IN_FLIGHT: usize = 5;
 
+fn new_id(env: &mut Env<'_>, ids: Option<&ProducerIds>) -> i64 {
+    ids.map_or_else(|| i64::try_from(env.id()).expect("few"), |ids| ids.take().expect("a run needs few ids"))
+}
+
 impl Producer {
     pub(crate) fn new(pace_ms: i64) -> Self {
-        Self { cluster: Cluster::new(), partitions: BTreeMap::new(), next_batch: Millis(0), pace_ms }
+        Self {
+            cluster: Cluster::new(),
+            partitions: BTreeMap::new(),
+            next_batch: Millis(0),
+            pace_ms,
+            ids: None,
+        }
+    }
+
+    pub(crate) fn with_ids(self, ids: Arc<ProducerIds>) -> Self {
+        Self { ids: Some(ids), ..self }
     }
 
     pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
@@ -120,14 +137,14 @@ impl Producer {
             }
             Err(code) => {
                 queue.pending[at].asked = None;
-                queue.retry = env.now.plus(30);
+                queue.retry = env.now.plus(if code == ErrorCode::POLICY_VIOLATION { 700 } else { 30 });
                 self.cluster.refresh();
                 if code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && at == 0 {
                     queue.gaps += 1;
                     if queue.gaps >= 12 {
                         let sequence = queue.pending[0].batch.facts.first_sequence;
                         env.note(Note::SequenceLost { tp: *tp, from, producer: queue.producer_id, sequence });
-                        queue.start_over(env);
+                        queue.start_over(env, self.ids.as_deref());
                     }
                 }
             }
@@ -168,10 +185,8 @@ impl Producer {
             .collect();
         tps.sort();
         let Some(tp) = env.rng.pick(&tps) else { return self.cluster.refresh() };
-        let producer_id = self
-            .partitions
-            .get(&tp)
-            .map_or_else(|| i64::try_from(env.id()).expect("few"), |it| it.producer_id);
+        let producer_id =
+            self.partitions.get(&tp).map_or_else(|| new_id(env, self.ids.as_deref()), |it| it.producer_id);
         let queue = self.partitions.entry(tp).or_insert_with(|| Queue {
             producer_id,
             next_sequence: 0,
@@ -276,8 +291,8 @@ impl Queue {
     }
 
     /// Takes a new producer id and numbers all batches again, as a client does after its records were lost.
-    fn start_over(&mut self, env: &mut Env<'_>) {
-        self.producer_id = i64::try_from(env.id()).expect("few");
+    fn start_over(&mut self, env: &mut Env<'_>, ids: Option<&ProducerIds>) {
+        self.producer_id = new_id(env, ids);
         self.gaps = 0;
         self.known = false;
         self.next_sequence = 0;

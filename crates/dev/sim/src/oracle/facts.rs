@@ -46,6 +46,9 @@ impl Oracle {
         let before = self.image.clone();
         batch.facts.iter().for_each(|fact| self.image.apply(fact));
         self.topics.committed(batch);
+        if self.variant.mirrors {
+            self.note_writable_epochs();
+        }
         self.check_partitions(&before, &batch.facts)?;
         let tps: Vec<_> = touched(&self.image, &batch.facts).into_iter().map(|(tp, _)| tp).collect();
         self.check_moves(&before, &tps)?;
@@ -86,7 +89,9 @@ impl Oracle {
             }
             let unfit = |node: &NodeId| !self.image.broker(*node).is_some_and(|broker| broker.is_active());
             let new_leader = after.has_leader() && after.leader_epoch != old.leader_epoch;
-            if new_leader && unfit(&after.leader) {
+            // A mirror also raises the epoch of a leader that is shutting down.
+            let is_raised = self.is_mirrored(tp) && after.leader == old.leader;
+            if new_leader && !is_raised && unfit(&after.leader) {
                 return wrong("leader-is-active", from());
             }
             let joined = after.isr.iter().find(|member| !old.is_in_sync(**member) && unfit(member));

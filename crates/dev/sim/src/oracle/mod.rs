@@ -22,6 +22,7 @@
 //! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
 mod balance;
+mod copies;
 mod deletion;
 mod durability;
 mod facts;
@@ -224,9 +225,10 @@ impl Oracle {
             Note::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
             Note::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
             Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
+            Note::Mirrors { tp, epoch, event } => self.mirrored(node, (*tp, *epoch), event, disks),
             Note::Reports(sent) => reports::check_sent(node, sent, disks),
             Note::Reported { broker_epoch, tp, epoch } => {
-                let is_active = self.active_controllers.values().next_back() == Some(&node);
+                let is_active = self.last_controller() == Some(node);
                 self.reports.received(now, *broker_epoch, (*tp, *epoch), is_active);
                 Ok(())
             }
@@ -271,12 +273,19 @@ impl Oracle {
         }
     }
 
+    /// Returns the active controller of the latest term.
+    pub(crate) fn last_controller(&self) -> Option<NodeId> {
+        self.active_controllers.values().next_back().copied()
+    }
+
     /// Checks that the cluster has recovered. Called after all faults are healed.
     pub(crate) fn check_recovered(&self, now: Millis, disks: &Disks<'_>) -> Result<(), Violation> {
         unless("replicas-recover", self.difference(disks))?;
         unless("deleted-topics-vanish", self.leftovers(disks))?;
         unless("bucket-settles", self.tiers.unfinished(&self.image, disks))?;
-        self.transactions.check_finished(&|tp| self.deleted_before(tp))?;
+        if !self.variant.mirrors {
+            self.transactions.check_finished(&|tp| self.deleted_before(tp))?;
+        }
         unless("queues-drain", self.unfinished_shares())?;
         unless("groups-settle", self.ownership.unstable(now, &self.image))?;
         self.check_balanced(now)

@@ -7,7 +7,7 @@ use ottla_metadata::LeaderRecoveryState;
 use ottla_replica_core::BatchInfo;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, durability::Durability, unclean::Unclean, wrong};
+use super::{Disks, Oracle, Violation, copies::Copies, durability::Durability, unclean::Unclean, wrong};
 use crate::{
     env::Addr,
     log::{Batch, Entry, Log},
@@ -42,6 +42,7 @@ pub(super) struct History {
     pub(super) without_marker: BTreeSet<(Offset, u64)>,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
+    pub(super) copies: Copies,
 }
 
 fn at(offset: Offset) -> usize {
@@ -220,6 +221,12 @@ impl History {
             || self.batches.iter().any(|it| it.facts.producer_id == batch.producer_id)
     }
 
+    /// True for a batch of this cluster's idempotent producers. Sequence numbers begin again with the epoch
+    /// of each transaction, so `oracle/transactions.rs` checks those records.
+    pub(super) fn has_checked_sequence(&self, Batch { facts, content, .. }: &Batch) -> bool {
+        facts.producer_id >= 0 && !facts.transactional && !self.copies.copied.contains(content)
+    }
+
     /// Notes a batch that a leader's high watermark passed for the first time.
     fn commit(&mut self, tp: TopicPartitionId, epoch: LeaderEpoch, batch: &Batch) -> Result<(), Violation> {
         let facts = &batch.facts;
@@ -237,9 +244,7 @@ impl History {
             self.committed
                 .push((Entry { leader_epoch: batch.leader_epoch, content: batch.content, index }, epoch));
         }
-        // Sequence numbers begin again with the epoch of each transaction. `oracle/transactions.rs` checks
-        // these records.
-        if facts.producer_id < 0 || facts.transactional {
+        if !self.has_checked_sequence(batch) {
             return Ok(());
         }
         // A leader accepts any first sequence number from an unknown producer. A producer is unknown to the
@@ -304,6 +309,7 @@ impl Oracle {
             }
             return Ok(());
         }
+        let to = history.without_released(log, to);
         history.durability.repaired(node, to.min(log.durable_end()));
         let assigned = self.image.partition_by_id(tp.topic, tp.partition);
         if let Some(assigned) = assigned.filter(|it| leads && it.leader_epoch == epoch) {
@@ -329,6 +335,7 @@ impl Oracle {
             );
             return wrong("follower-behind-leader", what);
         }
+        let is_mirrored = self.is_mirrored(tp);
         let mut at = known;
         while at < to {
             let Some(batch) = log.batch_at(at).cloned() else {
@@ -354,7 +361,8 @@ impl Oracle {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic);
-            if batch.facts.transactional {
+            // An emergency switch splits transactions. `pair/checks.rs` checks those of mirrored topics.
+            if batch.facts.transactional && !is_mirrored {
                 let is_broken = self.transactions.has_broken(tp, batch.facts.producer_id);
                 let offsets = self.transactions.written(tp, &batch)?;
                 self.groups.offsets_committed(offsets, is_broken);

@@ -199,7 +199,7 @@ impl History {
         // As in `commit_gap`, the next sequence numbers are unknown after a gap.
         let last_gap = gaps.into_iter().rfind(|offset| *offset < end);
         for batch in log.read(last_gap.unwrap_or(0), end, usize::MAX) {
-            if batch.facts.producer_id >= 0 {
+            if self.has_checked_sequence(&batch) {
                 let next = (batch.facts.last_offset + 1, batch.facts.last_sequence + 1);
                 self.producers.insert(batch.facts.producer_id, next);
             }

@@ -5,8 +5,8 @@ use ottla_types::NodeId;
 
 use super::{Actor, Event, World};
 use crate::{
-    env::Addr, message::Message, network::Passage, oracle::Violation, population::MODERN_MEMBERS,
-    replica::SYNC_MS,
+    env::Addr, message::Message, mirroring::OUTSIDE, network::Passage, oracle::Violation,
+    population::MODERN_MEMBERS, replica::SYNC_MS,
 };
 
 /// Maximum delay in microseconds of a request that is ambiguous when it is late. The request is lost after
@@ -14,6 +14,9 @@ use crate::{
 const LATEST_US: u64 = 450_000;
 /// Time in microseconds for which a leader gets no metadata after it has missed a decision.
 const HIDDEN_US: u64 = 2_500_000;
+
+/// `reconnect.backoff.ms` in microseconds, in runs with two clusters. It saves many events.
+const RECONNECT_US: u64 = 30_000;
 
 /// True if a message must be dropped. Its sender repeats it only after the limit, when the first one can no
 /// longer arrive.
@@ -38,6 +41,10 @@ impl World {
         sent: u64,
         message: Box<Message>,
     ) -> Result<(), Violation> {
+        if to >= OUTSIDE {
+            self.outbox.push((from, to, message));
+            return Ok(());
+        }
         let is_metadata = matches!(*message, Message::Committed(_) | Message::LogFetched { .. });
         let stale = self.nodes.get(&to).filter(|node| is_metadata && node.stale_until > self.now);
         if let Some(left) = self.paused(to).or(stale.map(|node| node.stale_until - self.now)) {
@@ -46,7 +53,8 @@ impl World {
         }
         let broker = self.nodes.get(&to).and_then(|node| node.broker.as_ref());
         // The commands of the operator go to the controller's listener, which stays open.
-        let is_client = self.clients.contains_key(&from) && !matches!(*message, Message::Command { .. });
+        let is_client = (from >= OUTSIDE || self.clients.contains_key(&from))
+            && !matches!(*message, Message::Command { .. });
         let is_refused = (is_client || matches!(*message, Message::Replicate { .. }))
             && broker.is_some_and(|broker| broker.is_aside());
         let down = is_refused || self.nodes.get(&to).is_some_and(|node| !node.up);
@@ -57,7 +65,7 @@ impl World {
                 && !message.is_loose()
                 && let Some(at) = self.network.refuse(self.now, from, to)
             {
-                self.disconnect(from, to, at);
+                self.disconnect(from, to, if self.variant.mirrors { at + RECONNECT_US } else { at });
             }
             return Ok(());
         }

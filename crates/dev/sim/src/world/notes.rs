@@ -74,6 +74,9 @@ impl World {
             }
             stopped |= matches!(note, Note::Stopped);
             self.oracle.on(Skew::TRUE.local(self.now), addr, &note, &Disks(&self.nodes))?;
+            if self.variant.mirrors {
+                self.observed.push((addr, note));
+            }
         }
         if stopped {
             self.end(addr, End::Stopped);

@@ -1,0 +1,228 @@
+//! A broker's part of a mirror, and its answers to the mirror of the other cluster.
+//!
+//! Simulates `link.rs` and `topics.rs` of `ottla-mirror-manager`.
+
+mod fetcher;
+mod offsets;
+mod switch;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
+use ottla_controller_core::{Answer, Command};
+use ottla_metadata::Image;
+use ottla_mirror_core::{
+    Action, Change, PartitionStatus, Problem, Progress, Status, TopicCopy, TopicStatus, from_json,
+    stored::{Mirror, MirroredTopic},
+    topics::SourceTopic,
+};
+use ottla_replica_core::View;
+use ottla_types::{ErrorCode, MirrorState, TopicPartitionId};
+
+use super::{
+    Broker, Client,
+    tasks::{Port, Task},
+};
+use crate::{
+    env::{Addr, Env},
+    message::Message,
+    mirroring::{MIRROR, OUTSIDE, Reply, Request, TOPICS, alteration, merged, query},
+};
+
+/// Pause before a step is repeated, in milliseconds.
+const RETRY_MS: i64 = 100;
+/// Longest wait for the answers to a query, in milliseconds. A later answer is missing.
+const QUERY_MS: i64 = 800;
+
+/// The state that the tasks of the mirror share.
+#[derive(Default)]
+pub(super) struct Link {
+    is_started: bool,
+    /// The source's last metadata.
+    view: Option<Arc<Image>>,
+    /// The copies that this broker leads. Each has a task.
+    led: BTreeMap<TopicPartitionId, Progress>,
+    /// True while a task copies offsets.
+    copies_offsets: bool,
+}
+
+impl Broker {
+    /// Starts the tasks that are missing, and runs those that are due.
+    pub(super) fn run_mirror(&mut self, env: &mut Env<'_>) {
+        if self.epoch >= 0 && !std::mem::replace(&mut self.link.is_started, true) {
+            self.tasks.push(Task::new(Port::allocate_producer_ids));
+            self.tasks.push(Task::new(Port::follow_groups));
+            self.tasks.push(Task::new(Port::finish_switches));
+        }
+        for (&tp, _) in self.replicas.iter().filter(|(_, replica)| replica.partition.leads_copy()) {
+            self.link.led.entry(tp).or_insert_with(|| {
+                self.tasks.push(Task::new(|port| port.copy_partition(tp)));
+                Progress::default()
+            });
+        }
+        self.run_tasks(env);
+    }
+
+    pub(super) fn serve_mirror(&mut self, env: &mut Env<'_>, (to, id): Client, request: Request) {
+        let leader = |tp| match self.replicas.get(&tp) {
+            _ if env.hangs => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            Some(replica) if replica.partition.leads().is_some() => Ok(&replica.partition),
+            _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        };
+        let reply = match request {
+            Request::Query(json) => {
+                let action = from_json(&json).expect("the simulation sends valid queries");
+                return self.tasks.push(Task::new(|port| port.answer((to, id), action)));
+            }
+            Request::EpochEnd { tp, current, epoch } => leader(tp).and_then(|partition| {
+                View::of(partition).check_epoch(current)?;
+                Ok(Reply::EpochEnd(partition.end_of_epoch(epoch)))
+            }),
+            Request::Offsets(tp) => leader(tp).and_then(|it| match it.has_stale_high_watermark() {
+                true => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+                false => Ok(Reply::Offsets(it.log_start(), it.high_watermark())),
+            }),
+        };
+        env.send(to, Message::MirrorAnswer { id, reply });
+    }
+
+    /// Returns a report with the topics, and with the partitions that this broker leads.
+    fn mirror_logs(&self, env: &Env<'_>) -> Status {
+        let mut status = Status::default();
+        for copy in MirroredTopic::all(&self.image, MIRROR) {
+            let partitions =
+                copy.topic.iter().map(|(index, _)| self.copy_status(env, &copy, index)).collect();
+            let state = copy.state.name().to_owned();
+            status.topics.insert(copy.topic.name.to_string(), TopicStatus { state, partitions });
+        }
+        status
+    }
+
+    fn copy_status(&self, env: &Env<'_>, copy: &MirroredTopic, index: i32) -> Option<PartitionStatus> {
+        let tp = TopicPartitionId { topic: copy.topic.id, partition: index };
+        let partition = if env.hangs { return None } else { &self.replicas.get(&tp)?.partition };
+        let leader_epoch = partition.leads()?;
+        let log = partition.copied_log();
+        let own = log.epochs.entries().iter().find(|it| copy.own_epoch.is_some_and(|own| it.0 >= own));
+        let offset = own.map_or(partition.high_watermark(), |(_, start)| *start);
+        let progress = self.link.led.get(&tp).cloned().unwrap_or_default();
+        let stale = partition.has_stale_high_watermark().then_some(Problem::Unchecked);
+        let mut status = PartitionStatus {
+            leader_epoch,
+            offset,
+            last_epoch: log.epochs.epoch_of(offset - 1).unwrap_or(-1),
+            problem: if copy.state == MirrorState::Mirroring {
+                progress.problem.clone().or(stale)
+            } else {
+                None
+            },
+            is_sealed: log.is_sealed,
+            has_open_transactions: log.has_open_transactions,
+            ..PartitionStatus::default()
+        };
+        progress.describe(&mut status, env.wall);
+        Some(status)
+    }
+}
+
+impl Port {
+    /// Gets a block from the controller. Both clusters count from 0, so their first ids collide.
+    async fn allocate_producer_ids(self) {
+        let (id, epoch, ids) = self.with(|it, _| (it.id, it.epoch, it.producer_ids.clone())).await;
+        let request =
+            AllocateProducerIdsRequest::default().with_broker_id(BrokerId(id)).with_broker_epoch(epoch);
+        loop {
+            let answer = self.ask_controller(Box::new(Command::AllocateProducerIds(request.clone()))).await;
+            if let Some(Answer::AllocateProducerIds(block)) = answer
+                && block.error_code == 0
+            {
+                let first = block.producer_id_start.0;
+                return ids.refill(first..first + i64::from(block.producer_id_len));
+            }
+            self.wait(RETRY_MS).await;
+        }
+    }
+
+    async fn answer(self, (to, id): Client, action: Action) {
+        let status = match action {
+            _ if Mirror::all(&*self.image().await).is_empty() => None,
+            Action::CopyTopics => self.copy_topics().await,
+            Action::CopyOffsets => self.copy_offsets(true).await,
+            Action::Measure => self.measure().await,
+            Action::EndCopy => Some(self.end_copies().await),
+            Action::LowerOffsets(ends) => Some(self.lower_offsets(&ends).await),
+            _ => Some(self.logs().await),
+        };
+        let reply = status.map(|it| Reply::Status(Box::new(it))).ok_or(ErrorCode::NETWORK_EXCEPTION);
+        self.with(move |_, env| env.send(to, Message::MirrorAnswer { id, reply })).await;
+    }
+
+    async fn image(&self) -> Arc<Image> {
+        self.with(|broker, _| broker.image.clone()).await
+    }
+
+    async fn logs(&self) -> Status {
+        self.with(|broker, env| broker.mirror_logs(env)).await
+    }
+
+    /// Returns the joined answers of this broker and of the other running ones.
+    async fn ask_brokers(&self, action: &Action) -> Status {
+        let own = self.with(|broker, _| broker.id).await;
+        for to in self.image().await.alive_brokers().map(|it| it.id).filter(|id| *id != own).chain([own]) {
+            self.send(to, |id| query(id, action)).await;
+        }
+        merged(Status::default(), self.wait(QUERY_MS).await)
+    }
+
+    /// Asks any broker of the source for its metadata. The ports in `bootstrap.servers` are the brokers' ids.
+    async fn refresh(&self) -> Option<Arc<Image>> {
+        let mirror = Mirror::all(&*self.image().await).remove(MIRROR)?;
+        let servers = mirror.values["bootstrap.servers"].split([',', ':']);
+        let brokers: Vec<Addr> = servers.filter_map(|port| port.parse().ok()).collect();
+        let first = self.with(|_, env| env.rng.index(12)).await;
+        for to in brokers.iter().cycle().skip(first).take(2) {
+            if let Message::MetadataIs { image, .. } =
+                self.ask(OUTSIDE + to, |id| Message::Metadata { id }).await
+                && image.position.offset >= 0
+            {
+                return Some(self.with(|broker, _| broker.link.view.insert(image).clone()).await);
+            }
+        }
+        None
+    }
+
+    /// Creates the copies, and makes starting topics into copies.
+    async fn copy_topics(&self) -> Option<Status> {
+        let view = self.refresh().await?;
+        let image = self.image().await;
+        let replicas = self.with(|_, env| if env.variant.single { 1 } else { 3 }).await;
+        for (name, _) in TOPICS {
+            let theirs = view.topic(name)?;
+            let leaders = theirs.iter().map(|(index, it)| (index, (it.leader, it.leader_epoch))).collect();
+            let update = SourceTopic { id: theirs.id, leaders }.update(name, Vec::new());
+            let wanted = match MirroredTopic::find(&image, MIRROR, name) {
+                None if image.topic(name).is_none() => TopicCopy { replicas: Some(replicas), ..update },
+                Some(copy) if copy.state == MirrorState::Starting => {
+                    let logs = self.ask_brokers(&Action::Describe).await;
+                    let sealed_epoch =
+                        logs.topics.get(name)?.lowest(|it| it.is_sealed.then_some(it.leader_epoch));
+                    TopicCopy { sealed_epoch, ..update }
+                }
+                _ => continue,
+            };
+            self.ask_controller(alteration(Change::CopyTopic(wanted))).await?;
+        }
+        Some(self.logs().await)
+    }
+
+    async fn ask_source(&self, leader: Addr, request: Request) -> Result<Reply, Problem> {
+        match self.ask(leader, |id| Message::Mirror { id, request }).await {
+            Message::MirrorAnswer { reply, .. } => reply.map_err(Problem::of_code),
+            _ => Err(unanswered()),
+        }
+    }
+}
+
+fn unanswered() -> Problem {
+    Problem::of_code(ErrorCode::NETWORK_EXCEPTION)
+}

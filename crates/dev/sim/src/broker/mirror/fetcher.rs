@@ -1,0 +1,190 @@
+//! Copies one partition with the real [`Cursor`]. Each partition has its own requests, without a session.
+//!
+//! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
+
+use bytes::Bytes;
+use ottla_mirror_core::{Change, Cursor, Problem, Progress, SourceLog, Terms, stored::MirroredTopic};
+use ottla_records::{BatchBuilder, Producer};
+use ottla_replica_core::marker;
+use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
+
+use super::{Broker, Port, RETRY_MS, unanswered};
+use crate::{
+    PlantedFault,
+    env::{Addr, Env},
+    log::{Batch, Log},
+    message::{FetchPartition, FetchedPartition, Message, Reader, short},
+    mirroring::{MIRROR, OUTSIDE, Reply, Request, alteration},
+    replica::Replica,
+};
+
+/// A partition to copy. Any change ends its cursor.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Job {
+    tp: TopicPartitionId,
+    terms: Terms,
+    pub(super) source: TopicPartitionId,
+    pub(super) source_leader: Addr,
+    source_epoch: LeaderEpoch,
+}
+
+/// Returns a real batch that stands for a simulated one. Its checksum covers the content.
+fn encode(batch: &Batch) -> Bytes {
+    let facts = &batch.facts;
+    let builder = BatchBuilder::new(facts.base_offset).leader_epoch(batch.leader_epoch);
+    if let Some(end) = batch.end() {
+        return marker(builder, (facts.producer_id, facts.epoch), end, facts.max_timestamp.0);
+    }
+    let producer =
+        Producer { id: facts.producer_id, epoch: facts.epoch, base_sequence: facts.first_sequence };
+    let mut builder = builder.producer(producer).transactional(facts.transactional);
+    for _ in facts.base_offset..=facts.last_offset {
+        builder.append(facts.max_timestamp.0, None, Some(&batch.content.to_be_bytes()), &[]);
+    }
+    builder.build()
+}
+
+fn out_of_date() -> Problem {
+    Problem::Waiting("the partition has changed, or its disk fails".to_owned())
+}
+
+impl Port {
+    /// Copies a partition for as long as this broker leads the copy.
+    pub(super) async fn copy_partition(self, tp: TopicPartitionId) {
+        while self.with(move |it, _| it.replicas.get(&tp).is_some_and(|it| it.partition.leads_copy())).await {
+            let problem = match self.with(move |broker, _| broker.job(tp)).await {
+                Some(job) => match self.run_job(job).await {
+                    Ok(()) => Problem::Unchecked,
+                    Err(problem) => self.with(move |it, env| it.truncate_if_allowed(env, job, problem)).await,
+                },
+                None => Problem::of_code(ErrorCode::LEADER_NOT_AVAILABLE),
+            };
+            let reported = problem.clone();
+            self.with(move |broker, env| {
+                env.trace_line(|| format!("cannot copy {}: {reported:?}", short(tp)));
+                broker.progress(tp).problem = Some(reported);
+            })
+            .await;
+            match (problem, self.image().await.topic_by_id(tp.topic)) {
+                (Problem::NeedsEpoch(used), Some(topic)) => {
+                    let change = Change::RaiseEpochs(vec![(topic.name.to_string(), tp.partition, used)]);
+                    self.ask_controller(alteration(change)).await;
+                }
+                (Problem::Unchecked, _) => continue,
+                _ => drop(self.refresh().await),
+            }
+            self.wait(RETRY_MS).await;
+        }
+        self.with(move |broker, _| broker.link.led.remove(&tp)).await;
+    }
+
+    /// Runs one cursor, until a problem occurs or the job changes.
+    async fn run_job(&self, job: Job) -> Result<(), Problem> {
+        let mut cursor = self.align(job).await?;
+        while self.with(move |broker, _| broker.job(job.tp)).await == Some(job) {
+            let mut asked = FetchPartition::of_consumer(job.source, cursor.fetch_offset());
+            asked.position.current_leader_epoch = job.source_epoch;
+            let request = |id| Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] };
+            let Message::Fetched { partitions, .. } = self.ask(job.source_leader, request).await else {
+                return Err(unanswered());
+            };
+            cursor = self.with(move |it, env| it.append_copied(env, job, cursor, &partitions[0])).await?;
+        }
+        Ok(())
+    }
+
+    async fn align(&self, job: Job) -> Result<Cursor, Problem> {
+        let local = self.with(move |broker, _| broker.replicas[&job.tp].partition.copied_log()).await;
+        let epoch = local.last_epoch().min(job.source_epoch);
+        let request = Request::EpochEnd { tp: job.source, current: job.source_epoch, epoch };
+        let epoch_end = self.ask_source(job.source_leader, request).await?;
+        let offsets = self.ask_source(job.source_leader, Request::Offsets(job.source)).await?;
+        let (Reply::EpochEnd(epoch_end), Reply::Offsets(start, end)) = (epoch_end, offsets) else {
+            return Err(unanswered());
+        };
+        self.with(move |broker, env| {
+            broker.progress(job.tp).saw(end, env.wall);
+            let (_, log) = broker.replica(job.tp).ok_or_else(out_of_date)?;
+            if env.has(PlantedFault::SkipComparison) {
+                let epoch_end = ottla_replica_core::EpochEnd::UNKNOWN;
+                return Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &|_| Ok(None));
+            }
+            let header = |batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
+            let batch_at = |offset| Ok(log.batch_at(offset).map(header));
+            Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &batch_at)
+        })
+        .await
+    }
+}
+
+impl Broker {
+    pub(super) fn progress(&mut self, tp: TopicPartitionId) -> &mut Progress {
+        self.link.led.get_mut(&tp).expect("only the partition's own task removes its progress")
+    }
+
+    /// Returns `None` unless this broker must copy the partition, and knows its leader at the source.
+    pub(super) fn job(&self, tp: TopicPartitionId) -> Option<Job> {
+        let name = &self.image.topic_by_id(tp.topic)?.name;
+        let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
+        let source = TopicPartitionId { topic: copy.source_id?, ..tp };
+        let theirs = self.link.view.as_ref()?.partition_by_id(source.topic, source.partition)?;
+        let terms = Terms {
+            leader_epoch: self.replicas.get(&tp)?.partition.leads()?,
+            tombstone_ms: None,
+            follows_deletions: true,
+            complete_at: None,
+            consent: copy.consent(tp.partition),
+        };
+        let job = Job {
+            tp,
+            terms,
+            source,
+            source_leader: OUTSIDE + theirs.leader,
+            source_epoch: theirs.leader_epoch,
+        };
+        (copy.state == MirrorState::Mirroring && theirs.has_leader()).then_some(job)
+    }
+
+    /// Returns the replica if the mirror may change the log that it has seen with this `end`.
+    fn copy(&mut self, env: &Env<'_>, job: Job, end: Offset) -> Option<(&mut Replica, &mut Log)> {
+        let works = !env.hangs && !env.is_full;
+        self.replica(job.tp).filter(|(it, _)| works && it.partition.accepts_copy(job.terms.leader_epoch, end))
+    }
+
+    fn append_copied(
+        &mut self,
+        env: &mut Env<'_>,
+        job: Job,
+        mut cursor: Cursor,
+        found: &FetchedPartition,
+    ) -> Result<Cursor, Problem> {
+        if !found.error.is_ok() {
+            return Err(Problem::of_code(found.error));
+        }
+        let seen = cursor.log_end();
+        let records = found.batches.iter().map(encode).collect::<Vec<_>>().concat().into();
+        let accepted = cursor.accept(&records, found.high_watermark, self.progress(job.tp), env.wall);
+        if accepted.start.is_some() || !accepted.batches.is_empty() {
+            let (replica, log) = self.copy(env, job, seen).ok_or_else(out_of_date)?;
+            let is_accepted = |it: &&Batch| {
+                accepted.batches.iter().any(|real| real.header.base_offset == it.facts.base_offset)
+            };
+            let batches = found.batches.iter().filter(is_accepted).cloned().collect();
+            replica.append_copied(env, log, accepted.start, batches);
+        }
+        accepted.problem.map_or(Ok(()), Err)?;
+        cursor.confirm(self.progress(job.tp), env.wall);
+        Ok(cursor)
+    }
+
+    /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
+    fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: Problem) -> Problem {
+        let Problem::Diverged { end, .. } = problem else { return problem };
+        let consent =
+            if env.has(PlantedFault::AssumeConsent) { problem.consent() } else { job.terms.consent };
+        let Some(offset) = problem.truncation(consent) else { return problem };
+        let Some((replica, log)) = self.copy(env, job, end) else { return out_of_date() };
+        replica.truncate_copy(env, log, offset);
+        Problem::NeedsEpoch(job.terms.leader_epoch)
+    }
+}

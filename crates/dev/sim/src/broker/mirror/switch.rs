@@ -1,0 +1,148 @@
+//! The steps of a switch. Simulates `switch.rs` of `ottla-mirror-manager`.
+
+use ottla_mirror_core::{
+    Action, Change, Status,
+    stored::{self, MirroredTopic},
+};
+use ottla_state_machine::Marker;
+use ottla_types::{MirrorState, TopicPartitionId};
+
+use super::{Broker, Port, RETRY_MS};
+use crate::{
+    PlantedFault,
+    broker::{REQUEST_TIMEOUT_MS, coordinator::marker_batch},
+    env::Env,
+    message::Message,
+    mirroring::{MIRROR, Reply, Request, alteration},
+    replica::{SYNC_MS, Ticket, place},
+};
+
+const ABORT: Marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
+
+impl Port {
+    pub(super) async fn finish_switches(self) {
+        loop {
+            if self.with(|broker, env| broker.is_first_broker(env)).await {
+                let topics = MirroredTopic::all(&*self.image().await, MIRROR);
+                if topics.iter().any(|topic| topic.state == MirrorState::Stopping) {
+                    self.finish_ready(&topics).await;
+                }
+            }
+            self.wait(3 * RETRY_MS).await;
+        }
+    }
+
+    /// Makes those topics writable whose leaders are all ready.
+    async fn finish_ready(&self, topics: &[MirroredTopic]) {
+        let mut ready = self.ask_brokers(&Action::EndCopy).await;
+        ready
+            .topics
+            .retain(|_, topic| topic.state() == MirrorState::Stopping && topic.all(|it| it.is_complete));
+        if ready.topics.is_empty() {
+            return;
+        }
+        let ends =
+            ready.partitions().filter_map(|(name, _, index, it)| Some((name.to_owned(), index, it?.offset)));
+        let lowered = self.ask_brokers(&Action::LowerOffsets(ends.collect())).await;
+        if lowered.covers_all_groups() {
+            ready
+                .topics
+                .retain(|name, _| lowered.topics.get(name).is_some_and(|it| !it.state().precedes_switch()));
+            let finished = topics.iter().filter(|it| ready.topics.contains_key(&*it.topic.name));
+            let finished = finished.filter_map(|it| Some((it.topic.name.to_string(), it.own_epoch?)));
+            self.ask_controller(alteration(Change::Finish(finished.collect()))).await;
+        }
+    }
+
+    /// Writes the markers of the stopping partitions that this broker leads.
+    pub(super) async fn end_copies(&self) -> Status {
+        let ended = self.with(|broker, env| {
+            let all: Vec<_> = broker.replicas.keys().copied().collect();
+            all.into_iter().filter(|tp| broker.end_copy(env, *tp).is_some()).collect()
+        });
+        self.secured(ended.await).await
+    }
+
+    /// Compares the partitions that this broker leads with the source's present ends.
+    pub(super) async fn measure(&self) -> Option<Status> {
+        self.refresh().await?;
+        let mut ends = Vec::new();
+        for tp in self.with(|broker, _| Vec::from_iter(broker.link.led.keys().copied())).await {
+            if let Some(job) = self.with(move |broker, _| broker.job(tp)).await
+                && let Ok(Reply::Offsets(_, end)) =
+                    self.ask_source(job.source_leader, Request::Offsets(job.source)).await
+            {
+                ends.push((tp, end));
+            }
+        }
+        let reached = self.with(|broker, env| {
+            let reached = ends.into_iter().filter_map(|(tp, end)| {
+                broker.link.led.get_mut(&tp)?.saw(end, env.wall);
+                let partition = &broker.replicas.get(&tp)?.partition;
+                (partition.leads_copy() && partition.log_end() == end).then_some(tp)
+            });
+            reached.collect()
+        });
+        Some(self.secured(reached.await).await)
+    }
+
+    /// Returns a report in which these partitions are complete, if they get replicated and synced in time.
+    async fn secured(&self, partitions: Vec<TopicPartitionId>) -> Status {
+        let own = self.with(|broker, _| broker.id).await;
+        for &tp in &partitions {
+            let ticket = Ticket::Produce((own, self.expect(own).await), 0);
+            self.with(move |it, env| it.replica(tp).map(|(it, log)| it.secure_copy(env, log, ticket))).await;
+        }
+        let answers = if partitions.is_empty() { Vec::new() } else { self.wait(REQUEST_TIMEOUT_MS).await };
+        let mut complete = Vec::new();
+        for (tp, answer) in partitions.into_iter().zip(answers) {
+            if matches!(answer, Message::Produced { result: Ok(_), .. }) && self.sync(tp).await.is_some() {
+                complete.push(tp);
+            }
+        }
+        let image = self.image().await;
+        let mut report = self.logs().await;
+        for tp in complete {
+            let topic = image.topic_by_id(tp.topic).and_then(|it| report.topics.get_mut(&*it.name));
+            if let Some(status) = topic.and_then(|it| it.partitions[tp.partition as usize].as_mut()) {
+                status.is_complete = true;
+            }
+        }
+        report
+    }
+
+    /// Syncs the present records of a log. `None` if the log is gone, or its disk hangs.
+    pub(super) async fn sync(&self, tp: TopicPartitionId) -> Option<()> {
+        let end = self.with(move |broker, _| Some(broker.replica(tp)?.1.end())).await?;
+        self.wait(SYNC_MS).await;
+        self.with(
+            move |it, env| if env.hangs { None } else { it.replica(tp).map(|(_, log)| log.sync_to(end)) },
+        )
+        .await
+    }
+}
+
+impl Broker {
+    fn is_first_broker(&self, env: &Env<'_>) -> bool {
+        let first = self.image.brokers.values().find(|it| it.is_active());
+        first.is_some_and(|it| it.id == self.id) && self.has_session(env.now)
+    }
+
+    /// Writes all markers of a partition. `None` unless this broker leads it, and its mirror stops.
+    fn end_copy(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) -> Option<()> {
+        let old_ids = stored::old_producer_ids(&self.image).unwrap_or(i64::MAX);
+        let old_ids = if env.has(PlantedFault::KeepCopiedProducers) { 0 } else { old_ids };
+        let (replica, log) = if env.hangs { None } else { self.replica(tp) }?;
+        loop {
+            let producers = replica.partition.stop_markers(old_ids, 2)?;
+            if producers.is_empty() || env.has(PlantedFault::SkipStopMarkers) {
+                return Some(());
+            }
+            for producer in producers {
+                let (_, mut batch) = marker_batch(env, tp, producer, ABORT);
+                place(&mut batch, log.end(), replica.partition.leader_epoch());
+                replica.write_copied(env, log, batch);
+            }
+        }
+    }
+}

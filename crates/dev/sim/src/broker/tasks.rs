@@ -1,0 +1,127 @@
+//! Work of a broker that waits many times, written as `async` functions.
+//!
+//! The broker polls its tasks in a fixed order after each event. So tasks pause and die with their process.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::poll_fn,
+    pin::Pin,
+    rc::Rc,
+    task::{Context, Poll, Waker},
+};
+
+use ottla_controller_core::{Answer, Command};
+use ottla_types::Millis;
+
+use super::{Broker, REQUEST_TIMEOUT_MS};
+use crate::{
+    env::{Addr, Env},
+    message::Message,
+    mirroring::Awaited,
+};
+
+type Call = Box<dyn FnOnce(&mut Broker, &mut Env<'_>)>;
+
+#[derive(Default)]
+struct Shared {
+    call: Option<Call>,
+    awaited: Awaited,
+    /// The task goes on at this time, also without its responses.
+    deadline: Millis,
+}
+
+/// A task's access to its broker.
+#[derive(Clone, Default)]
+pub(super) struct Port(Rc<RefCell<Shared>>);
+
+pub(super) struct Task {
+    port: Port,
+    future: Pin<Box<dyn Future<Output = ()>>>,
+}
+
+impl Task {
+    pub(super) fn new<F: Future + 'static>(work: impl FnOnce(Port) -> F) -> Self {
+        let port = Port::default();
+        let future = work(port.clone());
+        Self { port, future: Box::pin(async { drop(future.await) }) }
+    }
+
+    pub(super) fn deadline(&self) -> Millis {
+        self.port.0.borrow().deadline
+    }
+
+    /// True if the message is a response to this task.
+    pub(super) fn offer(&self, from: Addr, message: &Message) -> bool {
+        self.port.0.borrow_mut().awaited.offer(from, message)
+    }
+
+    /// Runs until the task must wait. False if it has ended.
+    fn run(&mut self, broker: &mut Broker, env: &mut Env<'_>) -> bool {
+        if self.deadline() > env.now && !self.port.0.borrow().awaited.is_complete() {
+            return true;
+        }
+        while self.future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            let Some(call) = self.port.0.borrow_mut().call.take() else { return true };
+            call(broker, env);
+        }
+        false
+    }
+}
+
+impl Broker {
+    pub(super) fn run_tasks(&mut self, env: &mut Env<'_>) {
+        let mut tasks = std::mem::take(&mut self.tasks);
+        tasks.retain_mut(|task| task.run(self, env));
+        self.tasks.append(&mut tasks);
+    }
+}
+
+async fn suspend() {
+    let mut is_resumed = false;
+    poll_fn(|_| if std::mem::replace(&mut is_resumed, true) { Poll::Ready(()) } else { Poll::Pending }).await
+}
+
+impl Port {
+    /// Runs `work` on the broker, within the present event.
+    pub(super) async fn with<R: 'static>(
+        &self,
+        work: impl FnOnce(&mut Broker, &mut Env<'_>) -> R + 'static,
+    ) -> R {
+        let result = Rc::new(Cell::new(None));
+        let place = Rc::clone(&result);
+        self.0.borrow_mut().call = Some(Box::new(move |broker, env| place.set(Some(work(broker, env)))));
+        suspend().await;
+        result.take().expect("the broker runs a call before it polls again")
+    }
+
+    /// Returns the id of a new request to `to`. The next [`wait`](Self::wait) returns its response.
+    pub(super) async fn expect(&self, to: Addr) -> u64 {
+        let id = self.with(|_, env| env.id()).await;
+        self.0.borrow_mut().awaited.add(id, to);
+        id
+    }
+
+    pub(super) async fn send(&self, to: Addr, request: impl FnOnce(u64) -> Message) {
+        let message = request(self.expect(to).await);
+        self.with(move |_, env| env.send(to, message)).await;
+    }
+
+    /// Waits for all responses, but at most `ms`. Without a request, it sleeps for that time.
+    pub(super) async fn wait(&self, ms: i64) -> Vec<Message> {
+        let deadline = self.with(move |_, env| env.now.plus(ms)).await;
+        self.0.borrow_mut().deadline = deadline;
+        suspend().await;
+        self.0.borrow_mut().awaited.take()
+    }
+
+    pub(super) async fn ask(&self, to: Addr, request: impl FnOnce(u64) -> Message) -> Message {
+        self.send(to, request).await;
+        self.wait(REQUEST_TIMEOUT_MS).await.remove(0)
+    }
+
+    pub(super) async fn ask_controller(&self, command: Box<Command>) -> Option<Answer> {
+        let to = self.with(|broker, _| broker.hint).await;
+        let response = self.ask(to, |id| Message::Command { id, command }).await;
+        self.with(|broker, env| broker.answer_in(env, response)).await
+    }
+}

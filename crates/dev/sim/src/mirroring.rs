@@ -1,0 +1,131 @@
+//! Names, messages and events of runs with two clusters.
+
+use bytes::Bytes;
+use ottla_codec::messages::OttlaAlterMirrorRequest;
+use ottla_controller_core::Command;
+use ottla_mirror_core::{Action, Alteration, Change, Note, Status, to_json};
+use ottla_replica_core::EpochEnd;
+use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
+
+use crate::{
+    client::{INPUT, OUTPUT},
+    env::Addr,
+    log::Entry,
+    message::Message,
+};
+
+/// Name of each cluster's mirror of the other one.
+pub(crate) const MIRROR: &str = "other";
+/// The mirrored topics, with their numbers of partitions.
+pub(crate) const TOPICS: [(&str, i32); 2] = [(INPUT, 2), (OUTPUT, 1)];
+/// Address of `kafka-cluster-mirrors`. A broker of the other cluster has this address plus its id.
+pub(crate) const OUTSIDE: Addr = 10_000;
+
+/// A request that only mirrors and their tool send.
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    /// OttlaMirror, with the JSON of an [`Action`].
+    Query(Bytes),
+    /// OffsetForLeaderEpoch.
+    EpochEnd { tp: TopicPartitionId, current: LeaderEpoch, epoch: LeaderEpoch },
+    /// ListOffsets for the log start and the high watermark.
+    Offsets(TopicPartitionId),
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug)]
+pub(crate) enum Reply {
+    Status(Box<Status>),
+    EpochEnd(EpochEnd),
+    Offsets(Offset, Offset),
+}
+
+/// A leader's change of its log.
+#[derive(Clone, Debug)]
+pub(crate) enum MirrorEvent {
+    /// The batch at this offset comes from the source.
+    Copied(Offset),
+    /// A client or a coordinator of this cluster has appended a batch.
+    Written { is_marker: bool },
+    /// The mirror removes these records.
+    Cuts(Vec<(Offset, Entry)>),
+}
+
+/// Numbers of checked events in a run with two clusters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MirrorCounts {
+    /// Copied batches.
+    pub batches: usize,
+    /// Planned switches.
+    pub planned: usize,
+    /// Emergency switches.
+    pub emergencies: usize,
+    /// Truncations with consent.
+    pub cuts: usize,
+    /// Committed offsets that were compared after a planned switch.
+    pub offsets: usize,
+}
+
+/// True if the topic with this name is mirrored.
+pub(crate) fn is_mirrored(topic: &str) -> bool {
+    TOPICS.iter().any(|(name, _)| *name == topic)
+}
+
+pub(crate) fn query(id: u64, action: &Action) -> Message {
+    Message::Mirror { id, request: Request::Query(to_json(action)) }
+}
+
+pub(crate) fn alteration(change: Change) -> Box<Command> {
+    let json = to_json(&Alteration { mirror: MIRROR.to_owned(), change });
+    Box::new(Command::AlterMirror(OttlaAlterMirrorRequest { json }))
+}
+
+/// Adds the answers to a query to `status`. A missing one becomes a note.
+pub(crate) fn merged(mut status: Status, answers: Vec<Message>) -> Status {
+    for answer in answers {
+        match answer {
+            Message::MirrorAnswer { reply: Ok(Reply::Status(report)), .. } => status.merge(*report),
+            _ => drop(status.notes.insert(Note::error("a broker has not answered".to_owned()))),
+        }
+    }
+    status
+}
+
+/// Requests that run at the same time, each with its id, its receiver and its response.
+#[derive(Default)]
+pub(crate) struct Awaited(Vec<(u64, Addr, Option<Message>)>);
+
+impl Awaited {
+    pub(crate) fn add(&mut self, id: u64, to: Addr) {
+        self.0.push((id, to, None));
+    }
+
+    /// Keeps a message that ends a request. True if the message is a response to one.
+    pub(crate) fn offer(&mut self, from: Addr, message: &Message) -> bool {
+        let answered = match message {
+            Message::Answer { id, .. }
+            | Message::Fetched { id, .. }
+            | Message::Produced { id, .. }
+            | Message::GroupAnswer { id, .. }
+            | Message::MetadataIs { id, .. }
+            | Message::MirrorAnswer { id, .. } => Some(*id),
+            Message::Disconnected => None,
+            _ => return false,
+        };
+        let mut ended = self.0.iter_mut().filter(|it| it.1 == from && answered.is_none_or(|id| id == it.0));
+        ended.any(|(.., response)| {
+            response.get_or_insert_with(|| message.clone());
+            answered.is_some()
+        })
+    }
+
+    /// True if there are requests, and all have ended.
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|(.., response)| response.is_some())
+    }
+
+    /// Ends all requests. [`Message::Disconnected`] stands for a missing response.
+    pub(crate) fn take(&mut self) -> Vec<Message> {
+        self.0.drain(..).map(|(.., response)| response.unwrap_or(Message::Disconnected)).collect()
+    }
+}

@@ -1,0 +1,168 @@
+//! Checks of mirrored topics within one cluster: clients write only in writable epochs, and leaders remove
+//! only the records that the operator has given up. `pair/checks.rs` compares the two clusters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_config::mirror::STATE;
+use ottla_groups::Record;
+use ottla_replica_core::Marker;
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+
+use super::{Disks, Oracle, Violation, partition::History, wrong};
+use crate::{
+    log::{Batch, Entry, Log, Payload},
+    mirroring::{MirrorEvent, is_mirrored},
+};
+
+/// The effects of mirrors on one partition.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// The leader epochs in which the metadata has allowed writes.
+    writable: BTreeSet<LeaderEpoch>,
+    /// Those in which the topic was starting, and took the markers of its last transactions.
+    starting: BTreeSet<LeaderEpoch>,
+    /// The first offset and the highest epoch of each consent that the operator has sent.
+    consents: Vec<(Offset, LeaderEpoch)>,
+    /// Records that a leader has removed with consent. They count as not committed, although a later leader
+    /// may still have them below its high watermark.
+    released: Vec<(Offset, Entry)>,
+    /// The contents of the batches that have come from the source. The source has checked their sequences.
+    pub(super) copied: BTreeSet<u64>,
+}
+
+impl History {
+    /// Returns a high watermark without the released records at its end.
+    pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
+        let released = &self.copies.released;
+        while !released.is_empty() && log.entry(end - 1).is_some_and(|it| released.contains(&(end - 1, it))) {
+            end -= 1;
+        }
+        end
+    }
+
+    fn release(&mut self, removed: &[(Offset, Entry)]) {
+        let Some(&(from, _)) = removed.first() else { return };
+        // A replaced leader may truncate when its successors have long committed other records.
+        let mut committed = (0..).zip(&self.committed).skip(from as usize);
+        if committed.all(|(offset, (entry, _))| removed.contains(&(offset, *entry))) {
+            self.committed.truncate(from as usize);
+            self.durability.lost_from(from, from);
+            self.producers.clear();
+            self.copies.released.extend(removed);
+            removed.iter().for_each(|(offset, entry)| self.unclean.note_lost(*offset, *entry));
+        }
+    }
+}
+
+impl Oracle {
+    /// True if the topic exists, and the committed metadata lets clients write to it.
+    pub(crate) fn is_writable(&self, topic: &str) -> bool {
+        self.image.topic(topic).is_some()
+            && self.image.configs.topic_value(topic, STATE).is_none_or(|state| &**state == "STOPPED")
+    }
+
+    pub(super) fn is_mirrored(&self, tp: TopicPartitionId) -> bool {
+        self.variant.mirrors && self.image.topic_by_id(tp.topic).is_some_and(|it| is_mirrored(&it.name))
+    }
+
+    /// Returns the id of a partition that exists.
+    pub(crate) fn id_of(&self, topic: &str, partition: i32) -> TopicPartitionId {
+        TopicPartitionId { topic: self.image.topic(topic).expect("the topic exists").id, partition }
+    }
+
+    pub(super) fn note_writable_epochs(&mut self) {
+        for topic in self.image.topics.iter() {
+            let is_starting =
+                self.image.configs.topic_value(&topic.name, STATE).is_some_and(|it| &**it == "STARTING");
+            if is_starting || self.is_writable(&topic.name) {
+                for (partition, assigned) in topic.iter() {
+                    let tp = TopicPartitionId { topic: topic.id, partition };
+                    let copies = &mut self.partitions.entry(tp).or_default().copies;
+                    let epochs = if is_starting { &mut copies.starting } else { &mut copies.writable };
+                    epochs.insert(assigned.leader_epoch);
+                }
+            }
+        }
+    }
+
+    /// Notes that the operator gives up the records from `offset` on, up to this leader epoch.
+    pub(crate) fn consents(&mut self, tp: TopicPartitionId, offset: Offset, epoch: LeaderEpoch) {
+        self.partitions.entry(tp).or_default().copies.consents.push((offset, epoch));
+    }
+
+    pub(super) fn mirrored(
+        &mut self,
+        node: NodeId,
+        (tp, epoch): (TopicPartitionId, LeaderEpoch),
+        event: &MirrorEvent,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        let history = self.partitions.entry(tp).or_default();
+        match event {
+            MirrorEvent::Written { is_marker: true } if history.copies.starting.contains(&epoch) => {}
+            MirrorEvent::Written { .. } if history.copies.writable.contains(&epoch) => {}
+            MirrorEvent::Written { .. } => {
+                wrong("copy-refuses-writes", format!("{tp:?}: node {node} takes a write in epoch {epoch}"))?;
+            }
+            MirrorEvent::Copied(offset) => {
+                let entry = disks.log(node, tp).and_then(|log| log.entry(*offset)).unwrap_or(Entry::GAP);
+                history.copies.copied.insert(entry.content);
+                history
+                    .copies
+                    .released
+                    .retain(|(at, it)| (at - it.index, Entry { index: 0, ..*it }) != (*offset, entry));
+            }
+            MirrorEvent::Cuts(removed) => {
+                let consents = &history.copies.consents;
+                let is_given_up = |(offset, entry): &(Offset, Entry)| {
+                    consents.iter().any(|(from, last)| from <= offset && entry.leader_epoch <= *last)
+                };
+                if let Some(record) = removed.iter().find(|it| !is_given_up(it)) {
+                    wrong("cuts-need-consent", format!("{tp:?}: node {node} removes {record:?}"))?;
+                }
+                history.release(removed);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the batches that are committed now, in order.
+    pub(crate) fn committed_batches(&self, topic: &str, partition: i32) -> Vec<&Batch> {
+        let Some(history) = self.partitions.get(&self.id_of(topic, partition)) else { return Vec::new() };
+        let batches = history.batches.iter().map(|batch| (batch.facts.base_offset, batch));
+        let present = batches
+            .filter(|(base, it)| history.committed.get(*base as usize).map(|it| it.0) == it.entry(*base));
+        present.collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// Returns the number of allowed losses of a partition that may have taken synced records.
+    pub(crate) fn synced_losses(&self, topic: &str, partition: i32) -> usize {
+        let is_possible =
+            self.variant.unclean || self.variant.replaces_disks || self.variant.ends_recovery_wait;
+        let history = self.partitions.get(&self.id_of(topic, partition));
+        history.map_or(0, |it| if is_possible { it.unclean.epochs.len() } else { 0 })
+    }
+
+    /// Returns the commits of the only group in a partition, in the order of their records. Each has the
+    /// content of its batch, and the committed offset.
+    pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
+        let mut outcomes = BTreeMap::new();
+        let mut commits = Vec::new();
+        for batch in self.committed_batches(OFFSETS_TOPIC, 0).into_iter().rev() {
+            let producer = batch.facts.producer_id;
+            outcomes.extend(batch.end().map(|end| (producer, end.marker)));
+            let Payload::Records(records) = &*batch.payload else { continue };
+            for (key, value) in records {
+                if let Ok(Some(Record::Offset { partition, value, .. })) =
+                    Record::decode(key, value.as_deref())
+                    && partition == index
+                    && (!batch.facts.transactional || outcomes.get(&producer) == Some(&Marker::Commit))
+                {
+                    commits.push((batch.content, value.offset));
+                }
+            }
+        }
+        commits.reverse();
+        commits
+    }
+}

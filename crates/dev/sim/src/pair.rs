@@ -1,0 +1,139 @@
+//! Two clusters that mirror each other in turn (docs/adr/0079).
+//!
+//! Each cluster is a [`World`] with its own faults and its own oracle. One clock steps both, and a link
+//! carries the messages between them. `operator` moves the applications back and forth, and `checks`
+//! compares the clusters.
+
+mod checks;
+mod operator;
+mod tool;
+
+use crate::{
+    HEALING_US, PATIENCE_US, PlantedFault,
+    mirroring::{Awaited, MirrorCounts, OUTSIDE},
+    oracle::{Violation, wrong},
+    remedies,
+    rng::Rng,
+    world::World,
+};
+
+/// Longest virtual time in microseconds for which faults can delay a step of the operator. Then they pause.
+const TROUBLE_US: i64 = 5_000_000;
+/// Virtual time in microseconds between two attempts of the operator.
+const POLL_US: u64 = 250_000;
+
+/// The result of an attempt. The inner error is the reason for another attempt.
+type Attempt = Result<Result<(), String>, Violation>;
+
+pub(crate) struct Pair<'a> {
+    worlds: &'a mut [World],
+    /// Index of the cluster that copies, or is about to. The tool talks to this one.
+    standby: usize,
+    rng: Rng,
+    fault: Option<PlantedFault>,
+    /// Delay of the link in microseconds.
+    distance: u64,
+    /// The link loses all messages before this time.
+    cut_until: u64,
+    next_cut: u64,
+    /// The requests of the tool.
+    awaited: Awaited,
+    checks: checks::Checks,
+}
+
+impl<'a> Pair<'a> {
+    /// Runs two new worlds through this number of switches.
+    pub(crate) fn run(
+        worlds: &'a mut [World],
+        switches: u64,
+        fault: Option<PlantedFault>,
+    ) -> Result<MirrorCounts, Violation> {
+        worlds[1].separate_ids();
+        let mut rng = Rng::new(worlds[0].rng.next());
+        let distance = rng.below(40_000);
+        let awaited = Awaited::default();
+        let checks = checks::Checks::default();
+        let mut pair =
+            Self { worlds, standby: 1, rng, fault, distance, cut_until: 0, next_cut: 0, awaited, checks };
+        pair.operate(switches)?;
+        Ok(pair.checks.counts)
+    }
+
+    fn now(&self) -> u64 {
+        self.worlds[0].now
+    }
+
+    fn standby(&mut self) -> &mut World {
+        &mut self.worlds[self.standby]
+    }
+
+    fn source(&mut self) -> &mut World {
+        &mut self.worlds[1 - self.standby]
+    }
+
+    fn say(&mut self, text: &str) {
+        self.standby().trace_line(OUTSIDE, text);
+    }
+
+    /// Runs the next event of either cluster.
+    fn step(&mut self) -> Result<(), Violation> {
+        let side = usize::from(self.worlds[1].next_event() < self.worlds[0].next_event());
+        self.worlds[side].step()?;
+        let now = self.worlds[side].now;
+        self.worlds[1 - side].now = now;
+        if self.next_cut <= now && self.worlds[side].known.has_random_faults {
+            self.next_cut = now + self.rng.below(6_000_000);
+            let us = self.rng.below(1_200_000);
+            self.cut_link(us);
+        }
+        for (from, to, message) in std::mem::take(&mut self.worlds[side].outbox) {
+            if to == OUTSIDE && side == self.standby {
+                self.awaited.offer(from, &message);
+            } else if to > OUTSIDE && self.cut_until <= now {
+                self.worlds[1 - side].admit(self.distance, (OUTSIDE + from, to - OUTSIDE), message);
+            }
+        }
+        let notes = std::mem::take(&mut self.worlds[side].observed);
+        notes.iter().try_for_each(|(node, note)| self.checks.on(self.worlds, side, *node, note))
+    }
+
+    fn cut_link(&mut self, us: u64) {
+        self.cut_until = self.cut_until.max(self.now() + us);
+        self.say(&format!("the link is cut for {} ms", us / 1000));
+    }
+
+    /// Runs both clusters for this time, or until the tool has all its responses.
+    fn run_for(&mut self, us: u64) -> Result<(), Violation> {
+        let until = self.now() + us;
+        while self.now() < until && !self.awaited.is_complete() {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Repeats an attempt until it succeeds. `check` fails if that takes too long even without faults.
+    fn until(
+        &mut self,
+        check: &'static str,
+        mut attempt: impl FnMut(&mut Self) -> Attempt,
+    ) -> Result<(), Violation> {
+        let had_faults = self.worlds[0].known.has_random_faults;
+        let calm = self.now() + self.rng.between(TROUBLE_US / 5, TROUBLE_US).unsigned_abs();
+        while let Err(reason) = attempt(self)? {
+            self.say(&format!("waits for {check}: {reason}"));
+            let now = self.now();
+            if now > calm + HEALING_US {
+                return wrong(check, reason);
+            } else if now > calm && self.worlds[0].known.has_random_faults {
+                self.worlds.iter_mut().for_each(World::suspend_faults);
+            } else if now > calm + PATIENCE_US {
+                self.worlds.iter_mut().for_each(remedies::apply);
+            }
+            self.run_for(POLL_US)?;
+        }
+        if had_faults {
+            self.worlds.iter_mut().for_each(World::resume_faults);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,206 @@
+//! Checks that compare the two clusters, by their disks and by the records of their oracles.
+//!
+//! - The source has committed each copied batch, behind the same predecessor. So a copy is a prefix.
+//! - A topic becomes writable without an open transaction, and without a group beyond its end.
+//! - After a planned switch, it has all records and offsets that the source had before the last round.
+//!
+//! Each cluster's own oracle checks that replicas agree, and that no acknowledged batch is dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_replica_core::BatchInfo;
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+
+use crate::{
+    client::INPUT,
+    env::Note,
+    log::{Batch, Entry, Log},
+    mirroring::{MirrorCounts, MirrorEvent, TOPICS},
+    oracle::{Oracle, Violation, unless, wrong},
+    world::World,
+};
+
+/// Content, base offset and leader epoch of a batch. Contents are unique among both clusters.
+type Identity = (u64, Offset, LeaderEpoch);
+/// Topic and index of a partition.
+type Name = (&'static str, i32);
+
+fn identity(batch: &Batch) -> Identity {
+    (batch.content, batch.facts.base_offset, batch.leader_epoch)
+}
+
+fn partitions() -> impl Iterator<Item = Name> {
+    TOPICS.into_iter().flat_map(|(topic, count)| (0..count).map(move |index| (topic, index)))
+}
+
+fn committed(oracle: &Oracle, (topic, index): Name) -> BTreeSet<Identity> {
+    oracle.committed_batches(topic, index).into_iter().map(identity).collect()
+}
+
+fn losses(oracle: &Oracle) -> BTreeMap<Name, usize> {
+    partitions().chain([(OFFSETS_TOPIC, 0)]).map(|it| (it, oracle.synced_losses(it.0, it.1))).collect()
+}
+
+/// The state before the last round of a planned switch.
+pub(super) struct Promise {
+    /// The committed batches of the source.
+    batches: BTreeMap<Name, BTreeSet<Identity>>,
+    /// The source's last commit in each partition of the input.
+    commits: Vec<Option<(u64, Offset)>>,
+    losses: BTreeMap<Name, usize>,
+    /// False if the operator was told that the group keeps its own offsets.
+    pub(super) has_offsets: bool,
+}
+
+impl Promise {
+    pub(super) fn of(worlds: &[World], standby: usize) -> Self {
+        let source = &worlds[1 - standby].oracle;
+        Self {
+            batches: partitions().map(|name| (name, committed(source, name))).collect(),
+            commits: partitions().filter(|it| it.0 == INPUT).map(|it| source.commits(it.1).pop()).collect(),
+            losses: losses(&worlds[standby].oracle),
+            has_offsets: true,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Checks {
+    /// The batches that were below a leader's high watermark in each cluster, each with its predecessor.
+    served: [BTreeMap<Identity, (BatchInfo, Option<Entry>)>; 2],
+    /// The partitions whose switch has begun and is not checked yet, with their cluster.
+    switching: Vec<(usize, Name)>,
+    /// The allowed losses of synced records before that switch. A further one excuses its partition.
+    losses: BTreeMap<Name, usize>,
+    promise: Option<Promise>,
+    pub(super) counts: MirrorCounts,
+}
+
+impl Checks {
+    pub(super) fn begin_switch(&mut self, worlds: &[World], side: usize, promise: Option<Promise>) {
+        self.switching = partitions().map(|name| (side, name)).collect();
+        self.losses = promise.as_ref().map_or_else(|| losses(&worlds[side].oracle), |it| it.losses.clone());
+        self.counts.planned += usize::from(promise.is_some());
+        self.counts.emergencies += usize::from(promise.is_none());
+        self.promise = promise;
+    }
+
+    /// Checks a note of a node in the cluster `side`.
+    pub(super) fn on(
+        &mut self,
+        worlds: &[World],
+        side: usize,
+        node: NodeId,
+        note: &Note,
+    ) -> Result<(), Violation> {
+        let log = |tp: &TopicPartitionId| worlds[side].nodes.get(&node)?.disk.logs.get(tp);
+        match note {
+            Note::Led { tp, high_watermark, .. } => {
+                self.serves(side, log(tp), 0, *high_watermark);
+                let oracle = &worlds[side].oracle;
+                if oracle.image.topic_by_id(tp.topic).is_some_and(|it| !oracle.is_writable(&it.name)) {
+                    let gap = log(tp).and_then(|log| (0..log.end()).find(|at| log.entry(*at).is_none()));
+                    unless(
+                        "copy-is-prefix",
+                        gap.map(|at| format!("{tp:?}: node {node} leads without {at}")),
+                    )?;
+                }
+            }
+            Note::HighWatermark { tp, leads: true, from, to, .. } => self.serves(side, log(tp), *from, *to),
+            Note::Mirrors { tp, event: MirrorEvent::Copied(offset), .. } => {
+                self.counts.batches += 1;
+                let Some((log, batch)) = log(tp).and_then(|log| Some((log, log.batch_at(*offset)?))) else {
+                    return wrong("copy-is-prefix", format!("{tp:?}: node {node} has not stored {offset}"));
+                };
+                let ours = (batch.facts, log.entry(offset - 1));
+                let theirs = self.served[1 - side].get(&identity(batch));
+                if theirs != Some(&ours) {
+                    wrong(
+                        "copy-is-prefix",
+                        format!("{tp:?}: node {node} has {ours:?}, the source {theirs:?}"),
+                    )?;
+                }
+            }
+            Note::Mirrors { event: MirrorEvent::Cuts(removed), .. } => {
+                self.counts.cuts += removed.len().min(1)
+            }
+            Note::Facts { .. } => {
+                let ended =
+                    self.switching.extract_if(.., |(side, name)| worlds[*side].oracle.is_writable(name.0));
+                for (side, name) in ended.collect::<Vec<_>>() {
+                    self.switched(&worlds[1 - side].oracle, &worlds[side].oracle, name)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn serves(&mut self, side: usize, log: Option<&Log>, from: Offset, to: Offset) {
+        let Some(log) = log else { return };
+        for batch in log.read(from, to, usize::MAX) {
+            self.served[side].insert(identity(&batch), (batch.facts, log.entry(batch.facts.base_offset - 1)));
+        }
+    }
+
+    /// Checks a partition at the moment at which it becomes writable.
+    fn switched(&mut self, source: &Oracle, copy: &Oracle, name: Name) -> Result<(), Violation> {
+        let is_intact = |name: Name| self.losses[&name] == copy.synced_losses(name.0, name.1);
+        if !is_intact(name) {
+            return Ok(());
+        }
+        unless("switch-ends-transactions", open_transaction(copy, name))?;
+        if let Some(promise) = &self.promise {
+            // A power cut at the source may have taken records since.
+            let due = &promise.batches[&name] & &committed(source, name);
+            let missing = (&due - &committed(copy, name)).pop_first();
+            unless("planned-switch-is-exact", missing.map(|it| format!("{name:?} lacks the batch {it:?}")))?;
+        }
+        if name.0 == INPUT && is_intact((OFFSETS_TOPIC, 0)) {
+            self.check_group(source, copy, name.1)?;
+        }
+        Ok(())
+    }
+
+    fn check_group(&mut self, source: &Oracle, copy: &Oracle, index: i32) -> Result<(), Violation> {
+        let batches = copy.committed_batches(INPUT, index);
+        let end = batches.last().map_or(0, |last| last.facts.last_offset + 1);
+        let offset = copy.commits(index).pop().map_or(0, |(_, offset)| offset);
+        if offset > end {
+            wrong("groups-skip-nothing", format!("{INPUT}-{index} ends at {end}, the group is at {offset}"))?;
+        }
+        let promised =
+            self.promise.as_ref().filter(|it| it.has_offsets).and_then(|it| it.commits[index as usize]);
+        // A late transaction may have committed since. Markers at the end of the log need no reader.
+        let allowed: Vec<_> =
+            source.commits(index).into_iter().skip_while(|it| Some(*it) != promised).collect();
+        let data_end = batches.iter().rfind(|it| !it.facts.control).map_or(0, |it| it.facts.last_offset + 1);
+        self.counts.offsets += allowed.len().min(1);
+        if !allowed.is_empty()
+            && allowed.iter().all(|(_, theirs)| data_end.min(*theirs) != data_end.min(offset))
+        {
+            let what =
+                format!("{INPUT}-{index}: the group is at {offset}, the source has the commits {allowed:?}");
+            wrong("planned-switch-keeps-offsets", what)?;
+        }
+        Ok(())
+    }
+}
+
+fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
+    let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.facts.transactional);
+    let last: BTreeMap<_, _> = batches.map(|it| (it.facts.producer_id, it.facts)).collect();
+    last.values().find(|facts| !facts.control).map(|facts| format!("{name:?} has no marker for {facts:?}"))
+}
+
+/// Checks that both clusters have the same batches, and no open transaction.
+pub(super) fn check_equal(worlds: &[World]) -> Result<(), Violation> {
+    partitions().try_for_each(|name| {
+        let differs = (&committed(&worlds[0].oracle, name) ^ &committed(&worlds[1].oracle, name)).pop_first();
+        unless(
+            "copy-catches-up",
+            differs.map(|it| format!("{name:?}: only one cluster has the batch {it:?}")),
+        )?;
+        unless("transactions-end", open_transaction(&worlds[0].oracle, name))
+    })
+}

@@ -1,0 +1,143 @@
+//! The course of a run: copy, switch, fail back, and again, as in `docs/mirrors.md`.
+
+use ottla_mirror_core::{Change, stored::Mirror};
+
+use super::Pair;
+use crate::{
+    client::{Client, Copier, Producer},
+    env::Addr,
+    is_founded,
+    mirroring::TOPICS,
+    oracle::Violation,
+    population,
+    world::World,
+};
+
+const PRODUCER: Addr = 1100;
+/// Addresses of the clients with transactions. Each reads one partition.
+const COPIERS: std::ops::Range<Addr> = 1400..1402;
+/// Virtual time in microseconds for which a disaster cuts the link. The switch must end before that.
+const DISASTER_US: u64 = 3_600_000_000;
+
+fn names() -> Vec<String> {
+    TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
+}
+
+/// Replaces the idempotent producer. It gets its ids from the broker with the lowest ones, because those are
+/// most likely to equal ids of the other cluster.
+fn start_producer(world: &mut World) {
+    let blocks = world.nodes.values().filter_map(|node| Some(node.broker.as_ref()?.producer_ids.clone()));
+    let lowest = blocks.filter_map(|ids| Some((ids.take().ok()?, ids))).min_by_key(|(next, _)| *next);
+    world.remove_client(PRODUCER);
+    if let Some((_, ids)) = lowest {
+        let pace = world.rng.between(60, 250);
+        world.add_client(PRODUCER, Client::Producer(Producer::new(pace).with_ids(ids)));
+    }
+}
+
+fn start_copiers(world: &mut World) {
+    for (partition, addr) in (0..).zip(COPIERS) {
+        let is_new = world.rng.permille(500);
+        world.add_client(addr, Client::Copier(Copier::new(partition, is_new)));
+    }
+}
+
+fn kill_applications(world: &mut World) {
+    COPIERS.chain([PRODUCER]).for_each(|addr| world.remove_client(addr));
+}
+
+impl Pair<'_> {
+    pub(super) fn operate(&mut self, switches: u64) -> Result<(), Violation> {
+        self.found()?;
+        for _ in 0..switches {
+            self.start_mirror()?;
+            self.work(2_000_000)?;
+            self.switch()?;
+            self.work(1_000_000)?;
+            self.standby = 1 - self.standby;
+        }
+        self.start_mirror()?;
+        self.settle()
+    }
+
+    fn work(&mut self, longest_us: u64) -> Result<(), Violation> {
+        let us = self.rng.below(longest_us);
+        self.run_for(us)
+    }
+
+    fn found(&mut self) -> Result<(), Violation> {
+        for (side, world) in self.worlds.iter_mut().enumerate() {
+            population::populate_site(world, side == self.standby);
+            world.network.calm();
+        }
+        self.until("cluster-starts", |pair| {
+            Ok(pair.worlds.iter().all(is_founded).then_some(()).ok_or("topics are missing".to_owned()))
+        })?;
+        start_producer(self.source());
+        // The producer takes the first ids, as that of the standby will.
+        self.run_for(400_000)?;
+        start_copiers(self.source());
+        for world in self.worlds.iter_mut() {
+            world.resume_faults();
+            world.nemesis_after(1_000_000);
+        }
+        Ok(())
+    }
+
+    /// Makes the standby a copy. A producer keeps trying to write to it.
+    fn start_mirror(&mut self) -> Result<(), Violation> {
+        self.cut_until = 0;
+        COPIERS.for_each(|addr| self.standby().remove_client(addr));
+        if Mirror::all(&self.standby().oracle.image).is_empty() {
+            let servers: Vec<_> =
+                self.source().known.brokers.iter().map(|id| format!("simulated:{id}")).collect();
+            let values = [("bootstrap.servers".to_owned(), servers.join(","))];
+            self.until("mirror-starts", |pair| {
+                pair.alter(Change::Create(values.clone().into(), "other".into()))
+            })?;
+        }
+        if self.standby().oracle.is_writable(TOPICS[0].0) {
+            self.until("mirror-starts", |pair| pair.alter(Change::Start(names())))?;
+        }
+        self.until("mirror-starts", Self::watch)?;
+        start_producer(self.standby());
+        Ok(())
+    }
+
+    fn switch(&mut self) -> Result<(), Violation> {
+        let promise = if self.rng.permille(500) {
+            kill_applications(self.source());
+            Some(self.drain()?)
+        } else {
+            // The applications of the source go on, so the logs diverge.
+            if self.rng.permille(700) {
+                self.cut_link(DISASTER_US);
+                self.work(500_000)?;
+            }
+            None
+        };
+        self.checks.begin_switch(self.worlds, self.standby, promise);
+        self.until("switch-ends", |pair| pair.alter(Change::Stop(names())))?;
+        self.until("switch-ends", |pair| {
+            let waiting = names().into_iter().find(|name| !pair.standby().oracle.is_writable(name));
+            Ok(waiting.map_or(Ok(()), |name| Err(format!("{name} is not writable"))))
+        })?;
+        start_copiers(self.standby());
+        Ok(())
+    }
+
+    /// Heals all faults, and waits until both clusters have recovered and are equal.
+    fn settle(&mut self) -> Result<(), Violation> {
+        kill_applications(self.standby());
+        for world in self.worlds.iter_mut() {
+            world.known.has_random_faults = false;
+            world.heal();
+        }
+        self.until("clusters-settle", |pair| {
+            let copies = pair.watch()?;
+            let recovered = pair.worlds.iter().try_for_each(World::check_recovered);
+            let settled = recovered.and_then(|()| super::checks::check_equal(pair.worlds));
+            Ok(copies.and(settled.map_err(|it| format!("{}: {}", it.check, it.what))))
+        })
+    }
+}

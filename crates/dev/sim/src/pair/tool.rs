@@ -1,0 +1,126 @@
+//! The actions of `kafka-cluster-mirrors`, with the real [`Drain`]. All go to the standby.
+
+use ottla_controller_core::Answer;
+use ottla_mirror_core::{
+    Action, Change, Consent, GroupState, Status,
+    drain::{Drain, Round},
+    to_json,
+};
+use ottla_types::NodeId;
+
+use super::{Attempt, Pair, checks::Promise};
+use crate::{
+    PlantedFault,
+    message::Message,
+    mirroring::{OUTSIDE, TOPICS, alteration, merged, query},
+    oracle::Violation,
+    skew::Skew,
+};
+
+/// Longest wait of the tool for a response, in microseconds. A later response is missing.
+const TIMEOUT_US: u64 = 1_500_000;
+
+/// Checks that a report shows all topics as copies.
+fn check_copies(status: &Status) -> Result<(), String> {
+    let is_copy = |name: &str| status.topics.get(name).is_some_and(|topic| topic.state().is_copy());
+    TOPICS
+        .iter()
+        .find(|(name, _)| !is_copy(name))
+        .map_or(Ok(()), |(name, _)| Err(format!("{name} is no copy")))
+}
+
+impl Pair<'_> {
+    fn call(
+        &mut self,
+        nodes: &[NodeId],
+        request: &dyn Fn(u64) -> Message,
+    ) -> Result<Vec<Message>, Violation> {
+        for &to in nodes {
+            let id = self.standby().id();
+            self.standby().post(OUTSIDE, to, request(id));
+            self.awaited.add(id, to);
+        }
+        self.run_for(if nodes.is_empty() { 0 } else { TIMEOUT_US })?;
+        Ok(self.awaited.take())
+    }
+
+    fn ask(&mut self, action: &Action) -> Result<Status, Violation> {
+        let most = if matches!(action, Action::CopyTopics) { 1 } else { usize::MAX };
+        let brokers: Vec<_> =
+            self.standby().oracle.image.alive_brokers().map(|it| it.id).take(most).collect();
+        let answers = self.call(&brokers, &|id| query(id, action))?;
+        Ok(merged(Status::default(), if answers.is_empty() { vec![Message::Disconnected] } else { answers }))
+    }
+
+    /// Sends a change to the controller that was active last.
+    pub(super) fn alter(&mut self, change: Change) -> Attempt {
+        self.say(&String::from_utf8_lossy(&to_json(&change)));
+        let command = alteration(change);
+        let controller = self.standby().oracle.last_controller();
+        let response =
+            self.call(controller.as_slice(), &|id| Message::Command { id, command: command.clone() })?.pop();
+        let Some(Message::Answer { answer: Ok(answer), .. }) = response else {
+            return Ok(Err("the controller has not answered".to_owned()));
+        };
+        Ok(match *answer {
+            Answer::AlterMirror(response) if response.error_code == 0 => Ok(()),
+            refusal => Err(format!("{refusal:?}")),
+        })
+    }
+
+    /// Succeeds if all partitions are being copied.
+    pub(super) fn watch(&mut self) -> Attempt {
+        self.ask(&Action::CopyTopics)?;
+        let status = self.ask(&Action::Describe)?;
+        self.recover(&status)?;
+        let waiting = status.partitions().find(|(.., it)| it.is_none_or(|it| it.problem.is_some()));
+        Ok(waiting.map_or_else(|| check_copies(&status), |partition| Err(format!("{partition:?}"))))
+    }
+
+    /// Agrees to each truncation that a report asks for, like `--recover --truncate`.
+    fn recover(&mut self, status: &Status) -> Result<(), Violation> {
+        let mut ends = Vec::new();
+        let mut consents = Vec::new();
+        for (topic, _, index, partition) in status.partitions() {
+            let consent = partition.and_then(|it| it.problem.as_ref()?.consent());
+            if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
+                ends.push((topic.to_owned(), index, offset));
+                consents.push((topic.to_owned(), index, consent));
+                let oracle = &mut self.standby().oracle;
+                oracle.consents(oracle.id_of(topic, index), offset, epoch);
+            }
+        }
+        if !ends.is_empty() {
+            let lowered = self.ask(&Action::LowerOffsets(ends))?;
+            if !lowered.topics.is_empty() && lowered.covers_all_groups() {
+                // After a failure, the next report asks again.
+                let _ = self.alter(Change::Recover(consents))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the rounds of `--stop --drain` allow the switch. Returns what the switch must keep.
+    pub(super) fn drain(&mut self) -> Result<Promise, Violation> {
+        let mut drain = Drain::default();
+        let mut promise = Promise::of(self.worlds, self.standby);
+        if self.fault == Some(PlantedFault::SkipDrain) {
+            return Ok(promise);
+        }
+        self.until("drain-ends", |pair| {
+            promise = Promise::of(pair.worlds, pair.standby);
+            let began = Skew::TRUE.local(pair.now());
+            let round = Round {
+                topics: pair.ask(&Action::CopyTopics)?,
+                offsets: pair.ask(&Action::CopyOffsets)?,
+                logs: pair.ask(&Action::Measure)?,
+            };
+            // The tool tells the operator that such a group keeps its own offsets.
+            promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
+            let verdict = drain.judge(&round, began, Skew::TRUE.local(pair.now()));
+            pair.recover(&round.logs)?;
+            Ok(verdict.and_then(|()| check_copies(&round.logs)))
+        })?;
+        Ok(promise)
+    }
+}

@@ -1,0 +1,71 @@
+//! Changes that a mirror makes to the log of a leader. Simulates `mirrored.rs` of `ottla-replica-manager`.
+
+use ottla_replica_core::Effects;
+use ottla_types::{ErrorCode, Offset};
+
+use super::{Replica, Ticket};
+use crate::{
+    env::{Env, Note},
+    log::{Batch, Log},
+    mirroring::MirrorEvent,
+};
+
+impl Replica {
+    pub(super) fn note_change(&self, env: &mut Env<'_>, event: MirrorEvent) {
+        if env.variant.mirrors {
+            env.note(Note::Mirrors { tp: self.tp, epoch: self.partition.leader_epoch(), event });
+        }
+    }
+
+    /// Appends batches of the source. With `start`, it first replaces the log by an empty one there.
+    pub(crate) fn append_copied(
+        &mut self,
+        env: &mut Env<'_>,
+        log: &mut Log,
+        start: Option<Offset>,
+        batches: Vec<Batch>,
+    ) {
+        if start.is_some() {
+            self.cut_copy(env, log, Effects { start_over_at: start, ..Effects::default() });
+        }
+        for batch in batches {
+            self.note_change(env, MirrorEvent::Copied(batch.facts.base_offset));
+            self.write_copied(env, log, Batch { tp: self.tp, ..batch });
+        }
+    }
+
+    pub(crate) fn write_copied(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch) {
+        let mut effects = Effects::default();
+        self.partition.copied(
+            (env.now, env.wall),
+            &batch.facts,
+            batch.leader_epoch,
+            batch.end(),
+            &mut effects,
+        );
+        log.append(batch);
+        self.publish(env, log, &effects);
+    }
+
+    pub(crate) fn truncate_copy(&mut self, env: &mut Env<'_>, log: &mut Log, offset: Offset) {
+        self.cut_copy(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
+    }
+
+    fn cut_copy(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {
+        self.note_change(env, MirrorEvent::Cuts(log.entries_from(effects.truncate_to.unwrap_or(0))));
+        self.perform(env, log, &mut effects, false);
+        self.publish(env, log, &effects);
+    }
+
+    /// Finishes the ticket when all in-sync replicas have this leader's log.
+    pub(crate) fn secure_copy(&mut self, env: &mut Env<'_>, log: &Log, ticket: Ticket) {
+        let end = self.partition.log_end();
+        if env.hangs || self.partition.is_unconfirmed(end) {
+            self.done.push_back((self.tp, ticket, ErrorCode::NOT_ENOUGH_REPLICAS));
+        } else if self.partition.high_watermark() < end {
+            self.waiting.add(end, ticket);
+        } else {
+            self.sync_or_acknowledge(env, log, end, ticket);
+        }
+    }
+}
