@@ -224,9 +224,6 @@ faults! {
     AssumeConsent = "assume-consent", by "cuts-need-consent", with [mirrors, single];
     /// Leaders take writes as soon as a switch begins.
     WriteWhileStopping = "write-while-stopping", by "copy-refuses-writes", with [mirrors, single];
-    /// A power cut leaves a hole in a log without a checkpoint, and the mirror does not fill it. Real brokers
-    /// still have this fault.
-    KeepHoleInCopy = "keep-hole-in-copy", by "copy-is-prefix", with [mirrors, single, blackouts];
     /// A switch writes no markers.
     SkipStopMarkers = "skip-stop-markers", by "switch-ends-transactions", with [mirrors, single];
     /// A switch does not reset the copied producers whose ids this cluster has issued, too.

@@ -305,7 +305,11 @@ impl Partition {
                 // Keep the followers' state only if this broker led in the previous epoch. Otherwise, another
                 // broker may have led since, and followers may have truncated their logs.
                 let previous = match state {
-                    State::Leader(leader) if leader.leader_epoch + 1 == leader_epoch => Some(&*leader),
+                    State::Leader(leader)
+                        if leader.leader_epoch + 1 == leader_epoch && !leader.has_truncated =>
+                    {
+                        Some(&*leader)
+                    }
                     _ => None,
                 };
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
@@ -317,7 +321,12 @@ impl Partition {
                 }
             }
         }
-        self.trusted(out);
+        match self.hole() {
+            // A copy must be a prefix of its source. As on a follower, the later segments are kept aside and
+            // fetched again.
+            Some(hole) if self.leads_copy() => self.cut_back(hole, out),
+            _ => self.trusted(out),
+        }
         if let State::Leader(leader) = &mut self.state {
             out.propose_isr = if recovering { leader.recovered() } else { leader.report_sync() };
         }
@@ -376,6 +385,10 @@ impl Partition {
     }
 
     fn started_over(&mut self, at: Offset, out: &mut Effects) {
+        if let (Some(_), State::Leader(leader)) = (self.hole(), &mut self.state) {
+            leader.has_truncated = true;
+            leader.term_start = at;
+        }
         self.log_start = at;
         self.local_start = at;
         self.log_end = at;
@@ -390,6 +403,7 @@ impl Partition {
     fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state {
             leader.has_truncated |= end < self.log_end;
+            leader.term_start = leader.term_start.min(end);
         }
         self.log_end = end;
         self.log_start = self.log_start.min(end);

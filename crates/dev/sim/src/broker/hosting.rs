@@ -130,10 +130,6 @@ impl Broker {
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && self.disk.logs.contains_key(&tp);
                 let log = self.disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
-                // Without a checkpoint, a power cut can leave a gap. Runs with mirrors have none.
-                if env.variant.mirrors && !env.has(PlantedFault::KeepHoleInCopy) {
-                    log.checkpoint_recovery_point();
-                }
                 self.replicas.insert(tp, Replica::open(node, tp, log, rules, unclean));
             }
             let term = LeaderTerm::of(assigned, Brokers::of(image), rules);

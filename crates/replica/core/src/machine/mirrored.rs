@@ -132,7 +132,7 @@ impl Partition {
     /// Returns the log end at the last election. An earlier leader may have committed up to there.
     pub(crate) fn epoch_start(&self) -> Offset {
         match self.leader() {
-            Some(leader) if leader.copies => leader.term_start.min(self.log_end),
+            Some(leader) if leader.copies => leader.term_start,
             _ => self.epochs.latest().map_or(0, |(_, start)| start),
         }
     }

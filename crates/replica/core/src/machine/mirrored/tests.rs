@@ -1,7 +1,7 @@
 //! The leader of a copy, from its election to the switch.
 
 use super::*;
-use crate::{Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View};
+use crate::{Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View, recovery::Loss};
 
 const TIME: Millis = Millis(0);
 const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
@@ -128,4 +128,14 @@ fn takes_only_missing_markers_when_it_becomes_a_copy() {
     assert!(partition.admit(&marker(&partition), origin, true).is_ok());
     partition.appended((TIME, TIME), &marker(&partition), origin, Some(ABORT), &mut Effects::default());
     assert!(!partition.copied_log().is_sealed, "the follower lacks the marker");
+}
+
+#[test]
+fn ends_at_the_hole_when_a_copy_is_elected_with_one() {
+    let elected = |state| {
+        let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss { synced: 10, hole: Some(4) }));
+        (lead(&mut partition, 100, state).truncate_to, partition.hole())
+    };
+    assert_eq!(elected(MirrorState::Mirroring), (Some(4), Some(4)), "the driver keeps the later segments");
+    assert_eq!(elected(MirrorState::Stopped), (None, None));
 }
