@@ -51,7 +51,7 @@ impl TopicMirror {
     pub fn refusal(&self) -> String {
         format!(
             "The topic is a read-only copy of the mirror {}. Use the source cluster, or switch with \
-             kafka-cluster-mirrors --stop",
+             kafka-cluster-mirrors --stop --drain",
             self.name
         )
     }

@@ -13,7 +13,7 @@ const COPY_ANEW: &str = "Keep the copy with --stop, or delete the topic here to 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows the meaning of its fields")]
 pub enum Problem {
-    #[error("the leader compares its log with the source's")]
+    #[error("the leader waits for the source, to compare both logs")]
     Unchecked,
     #[error("a transaction of this cluster is open. The copy begins after its commit, abort or timeout")]
     OwnTransaction,

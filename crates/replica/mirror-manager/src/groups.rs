@@ -47,7 +47,9 @@ impl Link {
     pub(crate) async fn follow_groups(self: Arc<Self>) {
         loop {
             let interval = millis(self.connected().await.source.settings.offsets_ms);
-            if !self.is_stopped() {
+            if self.is_stopped() {
+                self.keep(&self.groups_report, &Status::default());
+            } else {
                 Box::pin(self.copy_offsets(false)).await;
             }
             sleep(interval).await;

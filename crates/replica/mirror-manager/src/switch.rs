@@ -176,7 +176,11 @@ impl Link {
     pub(crate) async fn watch_ends(self: Arc<Self>) {
         let mut reported = 0;
         loop {
-            let view = self.connected().await;
+            let mut view = self.connected().await;
+            // Only current metadata shows that the source has become a copy of this cluster.
+            if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
+                view = self.refresh().await.unwrap_or(view);
+            }
             if !self.source_ends(&view, |state| state != MirrorState::Mirroring).await.is_empty() {
                 let mut grown = FirstFew::default();
                 for (topic, state, index, status) in self.logs().partitions() {

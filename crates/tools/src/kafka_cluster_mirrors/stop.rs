@@ -11,6 +11,8 @@ use tokio::time::sleep;
 use super::{Mirror, meter::Meter, mirror::POLL};
 use crate::cluster::{count, few};
 
+const IF_LOST: &str = "Hint: If the source is lost, use --stop without --drain.";
+
 impl Mirror<'_> {
     /// Returns false if a planned switch has left records behind.
     pub(super) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
@@ -62,7 +64,7 @@ impl Mirror<'_> {
             };
             let Err(reason) = verdict else { return Ok(logs) };
             if meter.now() >= deadline {
-                bail!("the time is over, and the topics are still copies: {reason}");
+                bail!("the time is over, and the topics are still copies: {reason}\n{IF_LOST}");
             }
             meter.show(&[logs], &reason);
             sleep(2 * POLL).await;
@@ -70,8 +72,13 @@ impl Mirror<'_> {
     }
 
     async fn round(&self) -> Result<Round> {
+        let topics = self.ask(Action::CopyTopics).await?;
+        // Each further query would wait for a dead source, too.
+        if let Some(note) = topics.notes.iter().find(|note| note.is_error && note.topic.is_none()) {
+            bail!("{}", note.text);
+        }
         Ok(Round {
-            topics: self.ask(Action::CopyTopics).await?,
+            topics,
             offsets: self.ask(Action::CopyOffsets).await?,
             logs: self.ask(Action::Measure).await?,
         })
@@ -144,7 +151,7 @@ impl Mirror<'_> {
             }
             if unseen.count() > 0 {
                 self.say(format!(
-                    "The loss is unknown for {unseen}: the leader has never reached the source."
+                    "The loss is unknown for {unseen}: its present leader has not reached the source."
                 ));
             }
             self.say("Groups continue at their last copied offsets, and may repeat records.");
