@@ -210,3 +210,14 @@ def test_knows_no_lag_when_the_source_is_away(pair):
     mirror.run("--describe", code=NEEDS_ATTENTION)
     source.start()
     mirror.until_partition("orders", state="MIRRORING", lag=0)
+
+
+def test_names_the_remedy_when_a_command_is_mistaken(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    assert "topics.include" in mirror.run("--create", "--mirror-config", "file", "--topics", "orders", code=ERROR)
+    assert "'.*' matches all" in mirror.run("--stop", "--topics", "*", code=ERROR)
+    mirror.run("--pause")
+    mirror.until_partition("orders", state="PAUSED")
+    assert "Use --resume" in mirror.run("--start", "--topics", "orders", code=ERROR)

@@ -92,6 +92,9 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
     given.require(required)?;
     let allowed = [&[action, "bootstrap-server", "command-config", "json"], required, optional].concat();
     match given.names().find(|name| !allowed.contains(name)) {
+        Some("topics") if required.contains(&"mirror-config") => {
+            Err(given.usage(format!("--{action} takes its topics from topics.include in --mirror-config.")))
+        }
         Some(other) => Err(given.usage(format!("--{other} cannot be used with --{action}."))),
         None => given.refuse_if(given.values("mirror") == [""], "--mirror needs a name.").map(|()| action),
     }
@@ -100,7 +103,10 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
 /// Returns false if the mirror needs attention.
 async fn run(action: &str, given: &Given, console: &mut Console) -> Result<bool> {
     let value = |name| given.value(name).map_err(|error| anyhow!("{error}"));
-    let patterns = |list| Patterns::parse(list).ok_or_else(|| anyhow!("--topics needs regular expressions"));
+    let patterns = |list| {
+        Patterns::parse(list)
+            .ok_or_else(|| anyhow!("--topics needs regular expressions. '.*' matches all topics"))
+    };
     let timeout = given.number("timeout").map_err(|error| anyhow!("{error}"))?.unwrap_or(DEFAULT_TIMEOUT);
     let mut mirror = Mirror {
         client: cluster::client(

@@ -161,6 +161,10 @@ fn check_key(key: &str, value: &str) -> Result<(), String> {
         let fits = value.len() <= MAX_VALUE;
         return if fits { Ok(()) } else { Err(format!("{key} is longer than {MAX_VALUE} bytes")) };
     }
+    // MirrorMaker has these keys.
+    if ["topics", "groups"].contains(&key) {
+        return Err(format!("a mirror has no key {key}. Did you mean {key}.include?"));
+    }
     // A broken line of a password or of a private key looks like a key, too.
     let is_name = key.contains('.') && key.bytes().all(|byte| byte == b'.' || byte.is_ascii_lowercase());
     if !is_name || key.len() > 100 {
@@ -196,8 +200,9 @@ impl Reader<'_> {
     }
 
     fn patterns(&self, key: &str) -> Result<Patterns, String> {
-        Patterns::parse(self.text(key))
-            .ok_or_else(|| format!("{key} must be a list of regular expressions, of at most 4,000 bytes"))
+        Patterns::parse(self.text(key)).ok_or_else(|| {
+            format!("{key} must be a list of regular expressions like orders.*, of at most 4,000 bytes")
+        })
     }
 
     /// Refuses keys that would promise a protection without an effect.
@@ -241,7 +246,8 @@ pub(crate) mod tests {
     #[test]
     fn names_the_remedy_and_no_secret_when_a_key_is_wrong() {
         let sasl = "security.protocol=SASL_PLAINTEXT";
-        let cases: [(&[&str], &str); 7] = [
+        let cases: [(&[&str], &str); 8] = [
+            (&["topics=a"], "Did you mean topics.include?"),
             (&["topic.include=a"], "Did you mean topics.include?"),
             (&["hush="], "backslash"),
             (&["bootstrap.servers=ann:hush@a:1"], "HOST:PORT"),

@@ -78,6 +78,9 @@ impl Mirror<'_> {
                 )
             );
         }
+        if names.is_empty() && found.topics.values().any(|topic| topic.state() == MirrorState::Paused) {
+            bail!("these topics are copies already. Use --resume for the paused ones");
+        }
         for names in names.chunks(MAX_STARTED) {
             self.alter(Change::Start(names.to_vec())).await?;
         }

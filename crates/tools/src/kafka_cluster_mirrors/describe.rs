@@ -46,6 +46,8 @@ impl Mirror<'_> {
         drop(meter);
         if self.is_json {
             self.print_json(&mirrors, only_failed);
+        } else if mirrors.is_empty() {
+            self.say("This cluster has no mirror. --create makes one.");
         } else {
             for mirror in &mirrors {
                 self.print_tables(mirror, only_failed);
