@@ -3,7 +3,7 @@
 import pytest
 
 from harness import mirroring, tiering
-from harness.clients import rdkafka
+from harness.clients import rdkafka, writes
 from harness.clients.applications import WordCount, program
 from harness.mirroring import (
     Mirror,
@@ -170,3 +170,20 @@ def test_admits_a_kafka_broker_only_when_no_copy_exists(new_broker, new_cluster)
     mirror.run("--stop")
     kafka.wait_started()
     assert "broker 2 runs Kafka" in mirror.run("--start", "--topics", "orders", code=mirroring.ERROR)
+
+
+@pytest.mark.root("each node has its own network namespace")
+def test_refuses_the_drain_when_a_replaced_leader_answers(new_cluster, new_broker):
+    source = new_cluster("1+2", kind="kafka", hosts="ipv4").start()
+    old, new = source.brokers
+    writes.create(source, "orders", [[old.number, new.number]])
+    tiering.fill(old, "orders", 5)
+    destination = new_broker(mirroring.SMALL).start()
+    mirror = Mirror(old, destination).create()
+    until_copied(old, destination, "orders")
+    source.network.isolate(old.number)
+    until("a write to the next leader", lambda: writes.accepts(new, "orders", 0))
+    assert "brokers disagree" in mirror.run("--stop", "--drain", "--timeout", "5", code=mirroring.ERROR)
+    old.kill()
+    mirror.run("--stop", "--drain")
+    assert log_of(destination, "orders") == log_of(new, "orders")

@@ -6,10 +6,13 @@ use std::{
     time::Duration,
 };
 
-use ottla_client::{Client, ClientOptions, ConfigScope, Error, Node, PeerOptions, Resource, To, text};
+use futures::future::try_join_all;
+use ottla_client::{
+    Client, ClientOptions, ConfigScope, Error, Node, PeerOptions, Resource, To, text, topic_name,
+};
 use ottla_codec::messages::{
     DescribeGroupsRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, OffsetFetchRequest,
-    offset_fetch_response::OffsetFetchResponseTopic,
+    metadata_request::MetadataRequestTopic, offset_fetch_response::OffsetFetchResponseTopic,
 };
 use ottla_config::{ConfigSource, MemoryPart};
 use ottla_mirror_core::{
@@ -35,6 +38,8 @@ const NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
 const RELIABLE_EPOCHS: i16 = 9;
 /// Most topics in one DescribeConfigs. Further ones get another request.
 const MAX_DESCRIBED: usize = 200;
+/// Most brokers that confirm the metadata at a time. Further ones are asked afterwards.
+const MAX_CONFIRMING: usize = 8;
 
 /// The connections to a source.
 pub(crate) struct Source {
@@ -55,6 +60,43 @@ pub(crate) struct SourceView {
 impl PartialEq for SourceView {
     fn eq(&self, other: &Self) -> bool {
         self.brokers == other.brokers && self.topics == other.topics
+    }
+}
+
+impl SourceView {
+    /// Checks that all brokers of this view name the same brokers, and the same leaders of these topics.
+    ///
+    /// A Kafka broker that is cut off from its controller goes on with its old metadata and its old log ends.
+    pub(crate) async fn confirm(&self, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
+        for brokers in self.brokers.chunks(MAX_CONFIRMING) {
+            try_join_all(brokers.iter().map(|broker| self.confirm_at(broker.id, topics))).await?;
+        }
+        Ok(())
+    }
+
+    async fn confirm_at(&self, broker: NodeId, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
+        let asked =
+            topics.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+        let request = MetadataRequest::default()
+            .with_topics(Some(asked.collect()))
+            .with_allow_auto_topic_creation(false);
+        let answer = self.source.client.once_in(4..=RELIABLE_EPOCHS, To::Node(broker), |_| request).await;
+        let (version, response) =
+            answer.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
+        let theirs = self.source.read(version, response);
+        // Brokers of different versions may show different epochs.
+        let leaders = |view: &Self, name: &str| {
+            view.topics
+                .get(name)
+                .map(|topic| Vec::from_iter(topic.leaders.values().map(|(leader, _)| *leader)))
+        };
+        if theirs.brokers == self.brokers && topics.iter().all(|it| leaders(&theirs, it) == leaders(self, it))
+        {
+            return Ok(());
+        }
+        let text = "the source's brokers disagree about its brokers or leaders. If that lasts, stop the broker that \
+                    is cut off from its controller";
+        Err(text.to_owned())
     }
 }
 

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_client::Spec;
-use ottla_mirror_core::{Action, Change, Status, stored};
+use ottla_mirror_core::{Action, Change, Note, Status, stored};
 use ottla_replica_manager::Ticket;
 use ottla_service::block_in_place;
 use ottla_types::{Backoff, FirstFew, MirrorState, Offset, TopicPartition, millis};
@@ -114,12 +114,17 @@ impl Link {
     /// Compares the partitions that this broker leads with the source's present ends.
     pub(crate) async fn measure(&self) -> Result<Status, String> {
         let view = self.refresh().await?;
-        let tickets = self.source_ends(&view, |_| true).await.into_iter().filter_map(|(led, end)| {
+        let ends = self.source_ends(&view, |_| true).await;
+        let topics = ends.iter().map(|(led, _)| led.replica.name().topic.clone()).collect();
+        let doubt = Box::pin(view.confirm(&topics)).await.err();
+        let tickets = ends.into_iter().filter_map(|(led, end)| {
             let local = Some(led.replica.view()).filter(|it| it.leads_copy && it.log_end == end)?;
             Some((led.replica.name().clone(), led.replica.secure_copy(local.leader_epoch)?))
         });
         let tickets = tickets.collect();
-        Ok(self.secured(tickets).await)
+        let mut report = self.secured(tickets).await;
+        report.notes.extend(doubt.map(Note::error));
+        Ok(report)
     }
 
     /// Returns a report in which a partition is complete if its tickets have succeeded.

@@ -1,5 +1,6 @@
 //! The steps of a switch. Simulates `switch.rs` of `ottla-mirror-manager`.
 
+use ottla_metadata::Image;
 use ottla_mirror_core::{
     Action, Change, Status,
     stored::{self, MirroredTopic},
@@ -13,7 +14,7 @@ use crate::{
     broker::{REQUEST_TIMEOUT_MS, coordinator::marker_batch},
     env::Env,
     message::Message,
-    mirroring::{MIRROR, Reply, Request, alteration},
+    mirroring::{MIRROR, OUTSIDE, Reply, Request, TOPICS, alteration},
     replica::{SYNC_MS, Ticket, place},
 };
 
@@ -65,7 +66,7 @@ impl Port {
 
     /// Compares the partitions that this broker leads with the source's present ends.
     pub(super) async fn measure(&self) -> Option<Status> {
-        self.refresh().await?;
+        let view = self.refresh().await?;
         let mut ends = Vec::new();
         for tp in self.with(|broker, _| Vec::from_iter(broker.link.led.keys().copied())).await {
             if let Some(job) = self.with(move |broker, _| broker.job(tp)).await
@@ -75,6 +76,7 @@ impl Port {
                 ends.push((tp, end));
             }
         }
+        self.confirm(&view).await?;
         let reached = self.with(|broker, env| {
             let reached = ends.into_iter().filter_map(|(tp, end)| {
                 broker.link.led.get_mut(&tp)?.saw(end, env.wall);
@@ -84,6 +86,22 @@ impl Port {
             reached.collect()
         });
         Some(self.secured(reached.await).await)
+    }
+
+    /// Checks that all brokers of the source's metadata name the same leaders.
+    async fn confirm(&self, view: &Image) -> Option<()> {
+        let leaders = |image: &Image| {
+            TOPICS.map(|(name, _)| {
+                image.topic(name).map(|it| Vec::from_iter(it.iter().map(|(_, it)| it.leader)))
+            })
+        };
+        for broker in view.alive_brokers() {
+            match self.ask(OUTSIDE + broker.id, |id| Message::Metadata { id }).await {
+                Message::MetadataIs { image, .. } if leaders(&image) == leaders(view) => {}
+                _ => return None,
+            }
+        }
+        Some(())
     }
 
     /// Returns a report in which these partitions are complete, if they get replicated and synced in time.
