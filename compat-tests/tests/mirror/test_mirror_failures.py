@@ -202,18 +202,3 @@ def test_keeps_offsets_when_an_outage_outlasts_retention(pair):
     until_committed(destination, "local", "orders", -1)
     mirror.run("--stop")
     assert committed(destination, "readers", "orders") == (7, "")
-
-
-@pytest.mark.parametrize("lost", [0, 1], ids=["first", "middle"])
-def test_copies_again_when_the_copy_has_lost_a_file(pair, lost):
-    source, destination = pair()
-    filled(source, "orders", 0, {"internal.segment.bytes": tiering.TIERED["internal.segment.bytes"]})
-    mirror = Mirror(source, destination).create()
-    for _ in range(8):
-        tiering.fill(source, "orders", 5)
-        until_copied(source, destination, "orders")
-    assert destination.terminate() == 0
-    destination.segments("orders")[:-1][lost].unlink()
-    destination.start()
-    mirror.run("--stop", "--drain", "--timeout", "30")
-    assert log_of(destination, "orders") == log_of(source, "orders")

@@ -37,6 +37,7 @@ fn with_checksums(input: &[u8]) -> Bytes {
 fn accepted(end: i64, records: &Bytes) -> Vec<Batch> {
     let terms = Terms {
         leader_epoch: 1000,
+        start_epoch: None,
         tombstone_ms: None,
         follows_deletions: true,
         complete_at: None,

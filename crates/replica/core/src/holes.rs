@@ -30,7 +30,13 @@ impl Holes {
         self.0.last().map_or(Self::NO_EPOCH, |(epoch, _)| *epoch)
     }
 
-    pub(crate) fn add(&mut self, epoch: LeaderEpoch, hole: Offset) {
+    /// Returns the first missing offsets of the elections before `epoch`.
+    pub fn before(&self, epoch: LeaderEpoch) -> impl Iterator<Item = Offset> {
+        self.0.iter().filter(move |(elected, _)| *elected < epoch).map(|(_, hole)| *hole)
+    }
+
+    /// Lists the hole of an election in `epoch`.
+    pub fn add(&mut self, epoch: LeaderEpoch, hole: Offset) {
         let mut all: Epochs = [&self.0[..], &[(epoch, hole)]].concat();
         if all.len() > MAX_HOLES {
             let (_, oldest) = all.remove(0);

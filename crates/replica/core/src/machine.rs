@@ -316,15 +316,13 @@ impl Partition {
                 self.state = State::Leader(leader);
                 self.list_hole(leader_epoch, recovering, out);
                 self.drop_unused_epoch(out);
-                if !self.leads_copy() && self.epochs.assign(leader_epoch, self.log_end) {
-                    out.assign_epoch = Some((leader_epoch, self.log_end));
-                }
+                self.begin_epoch(out);
             }
         }
         match self.hole() {
             // A copy must be a prefix of its source. As on a follower, the later segments are kept aside and
             // fetched again.
-            Some(hole) if self.leads_copy() => self.cut_back(hole, out),
+            Some(hole) if self.must_be_prefix() => self.cut_back(hole, out),
             _ => self.trusted(out),
         }
         if let State::Leader(leader) = &mut self.state {
@@ -332,6 +330,16 @@ impl Partition {
         }
         self.advance(now);
         out.moved = true;
+    }
+
+    /// Lets a leader's epoch begin at the log end, unless all its batches are copied.
+    fn begin_epoch(&mut self, out: &mut Effects) {
+        if let Some(epoch) = self.leads()
+            && !self.leads_copy()
+            && self.epochs.assign(epoch, self.log_end)
+        {
+            out.assign_epoch = Some((epoch, self.log_end));
+        }
     }
 
     fn follow(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
@@ -449,7 +457,7 @@ impl Partition {
         if leader.isr.len() < self.required(leader) || (self.awaits_store && !leader.remotes.is_empty()) {
             return false;
         }
-        let reached = leader.replicated_to(self.log_end, now, self.rules.replica_lag_time_max_ms);
+        let reached = leader.replicated_to(self.complete_end(), now, self.rules.replica_lag_time_max_ms);
         if reached <= self.high_watermark {
             return false;
         }

@@ -3,17 +3,23 @@
 //! A cursor lasts until the first error of any kind. Its successor compares both logs again: first their
 //! leader epochs, then the last common batch. Sources without topic ids or real epochs need the second step.
 
+mod gaps;
+
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
 use ottla_replica_core::{CopiedLog, EpochEnd};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
+use self::gaps::Gap;
 use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};
 
 /// Position of the format's number in a batch of any format.
 const MAGIC_AT: usize = 16;
 /// Highest offset of a source. A higher one could overflow later, and counts as damage.
 const MAX_OFFSET: Offset = Offset::MAX / 2;
+
+/// Reads the header of the first local batch that ends at an offset or later.
+type BatchAt<'a> = dyn Fn(Offset) -> Result<Option<BatchHeader>, Problem> + 'a;
 
 /// The source's log, as ListOffsets and OffsetForLeaderEpoch show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +37,8 @@ pub struct SourceLog {
 pub struct Terms {
     /// Epoch of this cluster's leader.
     pub leader_epoch: LeaderEpoch,
+    /// The epoch in which the topic was started, if this cluster has owned it before.
+    pub start_epoch: Option<LeaderEpoch>,
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_ms: Option<i64>,
     /// True if records that the source deletes are deleted here, too.
@@ -71,6 +79,8 @@ pub struct Cursor {
     last_epoch: LeaderEpoch,
     last_timestamp: Option<Millis>,
     source_end: Offset,
+    /// The gaps that the source has not confirmed yet. Each needs one response.
+    gaps: Vec<Gap>,
     /// The last common batch, until the source has sent it again.
     to_compare: Option<BatchHeader>,
     /// The problem that stands once that batch is equal.
@@ -90,7 +100,7 @@ impl Cursor {
         terms: Terms,
         local: &CopiedLog,
         source: &SourceLog,
-        batch_at: &dyn Fn(Offset) -> Result<Option<BatchHeader>, Problem>,
+        batch_at: &BatchAt<'_>,
     ) -> Result<Self, Problem> {
         if local.needs_epoch {
             return Err(Problem::NeedsEpoch(terms.leader_epoch));
@@ -119,6 +129,7 @@ impl Cursor {
             last_epoch: if has_own_epoch { -1 } else { last_epoch },
             last_timestamp: last.map(|last| Millis(last.max_timestamp)),
             source_end: source.end,
+            gaps: gaps::find(&terms, local, &(source.start..fork), batch_at)?,
             to_compare,
             divergence,
             may_restart: may_restart(&terms, local, source)? || has_own_epoch,
@@ -137,7 +148,10 @@ impl Cursor {
 
     /// Returns the offset for the next fetch.
     pub fn fetch_offset(&self) -> Offset {
-        self.to_compare.map_or(self.next, |last| last.last_offset())
+        match self.gaps.last() {
+            Some(gap) => gap.offsets.start,
+            None => self.to_compare.map_or(self.next, |last| last.last_offset()),
+        }
     }
 
     /// Returns the end that the local log must have.
@@ -153,6 +167,9 @@ impl Cursor {
         progress: &mut Progress,
         now: Millis,
     ) -> Accepted {
+        if !self.gaps.is_empty() {
+            return Accepted { problem: self.check_gap(records), ..Accepted::default() };
+        }
         self.source_end = source_end.clamp(0, MAX_OFFSET);
         progress.last_timestamp = self.last_timestamp;
         if self.may_restart {
@@ -186,9 +203,18 @@ impl Cursor {
         let may_fail_again = progress.problem.as_ref().is_some_and(Problem::is_failure)
             && self.log_end == self.first_end
             && self.log_end < self.source_end;
-        if self.to_compare.is_none() && !may_fail_again {
+        if self.gaps.is_empty() && self.to_compare.is_none() && !may_fail_again {
             progress.last_timestamp = self.last_timestamp;
             progress.reached(self.log_end, self.source_end.max(self.log_end), now);
+        }
+    }
+
+    fn check_gap(&mut self, records: &Bytes) -> Option<Problem> {
+        let first = batches_lenient(records.clone()).next()?;
+        let gap = self.gaps.pop()?;
+        match first {
+            Ok(batch) => (batch.header.base_offset < gap.offsets.end).then_some(gap.problem),
+            Err(error) => Some(Problem::Damaged(gap.offsets.start, error.to_string())),
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! No problem is stored. Each leader finds it again, so it ends as soon as its cause does.
 
+use std::ops::Range;
+
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
@@ -41,8 +43,14 @@ pub enum Problem {
     )]
     Diverged { fork: Offset, end: Offset, epoch: LeaderEpoch },
     #[error(
-        "the source lacks the records from offset {0} on. They cannot be removed here, because they may be \
-         compacted or in the bucket. {COPY_ANEW}"
+        "this cluster has lost records at offset {fork} that the source has. With --recover --truncate, the \
+         {} offsets from there on move into files, and are copied again if the source has them",
+        end - fork
+    )]
+    Hole { fork: Offset, end: Offset, epoch: LeaderEpoch },
+    #[error(
+        "the records from offset {0} on differ from the source's. They cannot be removed here, because they \
+         may be compacted or in the bucket. {COPY_ANEW}"
     )]
     Settled(Offset),
     #[error(
@@ -90,7 +98,9 @@ impl Problem {
     /// Returns the consent with which the partition would go on.
     pub fn consent(&self) -> Option<Consent> {
         match *self {
-            Self::Diverged { fork, epoch, .. } => Some(Consent::Truncate { offset: fork, epoch }),
+            Self::Diverged { fork, epoch, .. } | Self::Hole { fork, epoch, .. } => {
+                Some(Consent::Truncate { offset: fork, epoch })
+            }
             Self::Expired { start: to, .. } | Self::Compacted { source_end: to, .. } => {
                 Some(Consent::Skip(to))
             }
@@ -98,13 +108,16 @@ impl Problem {
         }
     }
 
+    /// Returns the offsets at the end of the local log whose removal would end this problem.
+    pub fn cut(&self) -> Option<Range<Offset>> {
+        match *self {
+            Self::Diverged { fork, end, .. } | Self::Hole { fork, end, .. } => Some(fork..end),
+            _ => None,
+        }
+    }
+
     /// Returns the offset to which the leader may truncate, if `consent` covers this problem.
     pub fn truncation(&self, consent: Option<Consent>) -> Option<Offset> {
-        let (Self::Diverged { fork, epoch, .. }, Consent::Truncate { offset, epoch: last }) =
-            (self, consent?)
-        else {
-            return None;
-        };
-        (*fork == offset && *epoch == last).then_some(offset)
+        (self.consent() == consent).then_some(self.cut()?.start)
     }
 }

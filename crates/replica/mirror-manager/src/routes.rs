@@ -111,6 +111,7 @@ fn job(view: &SourceView, topic: &MirroredTopic, led: &Arc<Led>) -> Result<(Rout
     let configs = led.replica.settings();
     let terms = Terms {
         leader_epoch: led.replica.view().leader_epoch,
+        start_epoch: topic.start_epoch,
         tombstone_ms: configs.cleanup_compact.then_some(configs.delete_retention_ms),
         follows_deletions: configs.cleanup_delete && view.source.settings.follows_deletions(),
         complete_at: led.complete_at(topic),

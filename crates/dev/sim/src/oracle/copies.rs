@@ -28,6 +28,8 @@ pub(super) struct Copies {
     released: Vec<(Offset, Entry)>,
     /// The contents of the batches that have come from the source. The source has checked their sequences.
     pub(super) copied: BTreeSet<u64>,
+    /// Offsets without a record that have come from the source. It has checked their loss.
+    pub(super) gaps: BTreeSet<Offset>,
 }
 
 impl History {
@@ -59,6 +61,17 @@ impl Oracle {
     pub(crate) fn is_writable(&self, topic: &str) -> bool {
         self.image.topic(topic).is_some()
             && self.image.configs.topic_value(topic, STATE).is_none_or(|state| &**state == "STOPPED")
+    }
+
+    /// True if this cluster has owned the partition in that leader epoch.
+    pub(crate) fn is_own_epoch(&self, tp: TopicPartitionId, epoch: LeaderEpoch) -> bool {
+        let copies = self.partitions.get(&tp).map(|history| &history.copies);
+        copies.is_some_and(|it| it.writable.contains(&epoch) || it.starting.contains(&epoch))
+    }
+
+    /// True if an allowed loss has left no record at this committed offset.
+    pub(crate) fn has_gap(&self, tp: TopicPartitionId, offset: Offset) -> bool {
+        self.partitions.get(&tp).is_some_and(|history| history.is_gap(offset))
     }
 
     pub(super) fn is_mirrored(&self, tp: TopicPartitionId) -> bool {
@@ -105,6 +118,12 @@ impl Oracle {
                 wrong("copy-refuses-writes", format!("{tp:?}: node {node} takes a write in epoch {epoch}"))?;
             }
             MirrorEvent::Copied(offset) => {
+                if let Some(log) = disks.log(node, tp) {
+                    let is_gap = |at: &Offset| log.entry(*at).is_none();
+                    history.copies.gaps.extend((0..*offset).rev().take_while(is_gap));
+                    // The substitute for a lost marker is no record either.
+                    history.copies.gaps.extend(Some(*offset).filter(is_gap));
+                }
                 let entry = disks.log(node, tp).and_then(|log| log.entry(*offset)).unwrap_or(Entry::GAP);
                 history.copies.copied.insert(entry.content);
                 history

@@ -206,9 +206,10 @@ impl History {
         }
     }
 
-    /// Commits an offset without a record, if the gap comes from a damaged log that was the best one.
+    /// Commits an offset without a record, if the gap comes from a damaged log that was the best one,
+    /// here or at the source of a mirror.
     pub(super) fn commit_gap(&mut self, epoch: LeaderEpoch) -> bool {
-        let is_allowed = self.end() < self.unclean.damaged_before;
+        let is_allowed = self.end() < self.unclean.damaged_before || self.copies.gaps.contains(&self.end());
         if is_allowed {
             self.committed.push((Entry::GAP, epoch));
             self.producers.clear();

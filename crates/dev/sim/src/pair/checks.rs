@@ -29,6 +29,15 @@ fn identity(batch: &Batch) -> Identity {
     (batch.content, batch.facts.base_offset, batch.leader_epoch)
 }
 
+/// Returns the last record before `offset`.
+fn predecessor(log: &Log, offset: Offset) -> Option<Entry> {
+    (0..offset).rev().find_map(|at| log.entry(at))
+}
+
+fn gaps(log: &Log) -> impl Iterator<Item = Offset> {
+    (0..log.end()).filter(|at| log.entry(*at).is_none())
+}
+
 fn partitions() -> impl Iterator<Item = Name> {
     TOPICS.into_iter().flat_map(|(topic, count)| (0..count).map(move |index| (topic, index)))
 }
@@ -68,6 +77,8 @@ impl Promise {
 pub(super) struct Checks {
     /// The batches that were below a leader's high watermark in each cluster, each with its predecessor.
     served: [BTreeMap<Identity, (BatchInfo, Option<Entry>)>; 2],
+    /// The offsets that a leader has lacked while its cluster owned the partition. A copy has no other gaps.
+    gaps: BTreeSet<(Name, Offset)>,
     /// The partitions whose switch has begun and is not checked yet, with their cluster.
     switching: Vec<(usize, Name)>,
     /// The allowed losses of synced records before that switch. A further one excuses its partition.
@@ -95,11 +106,10 @@ impl Checks {
     ) -> Result<(), Violation> {
         let log = |tp: &TopicPartitionId| worlds[side].nodes.get(&node)?.disk.logs.get(tp);
         match note {
-            Note::Led { tp, high_watermark, .. } => {
+            Note::Led { tp, epoch, high_watermark } => {
                 self.serves(side, log(tp), 0, *high_watermark);
-                let oracle = &worlds[side].oracle;
-                if oracle.image.topic_by_id(tp.topic).is_some_and(|it| !oracle.is_writable(&it.name)) {
-                    let gap = log(tp).and_then(|log| (0..log.end()).find(|at| log.entry(*at).is_none()));
+                if let Some(log) = log(tp) {
+                    let gap = self.new_gap(&worlds[side].oracle, *tp, *epoch, log);
                     unless(
                         "copy-is-prefix",
                         gap.map(|at| format!("{tp:?}: node {node} leads without {at}")),
@@ -109,11 +119,13 @@ impl Checks {
             Note::HighWatermark { tp, leads: true, from, to, .. } => self.serves(side, log(tp), *from, *to),
             Note::Mirrors { tp, event: MirrorEvent::Copied(offset), .. } => {
                 self.counts.batches += 1;
-                let Some((log, batch)) = log(tp).and_then(|log| Some((log, log.batch_at(*offset)?))) else {
+                let Some((log, batch)) =
+                    log(tp).and_then(|log| Some((log, log.read(*offset, Offset::MAX, 1).pop()?)))
+                else {
                     return wrong("copy-is-prefix", format!("{tp:?}: node {node} has not stored {offset}"));
                 };
-                let ours = (batch.facts, log.entry(offset - 1));
-                let theirs = self.served[1 - side].get(&identity(batch));
+                let ours = (batch.facts, predecessor(log, *offset));
+                let theirs = self.served[1 - side].get(&identity(&batch));
                 if theirs != Some(&ours) {
                     wrong(
                         "copy-is-prefix",
@@ -136,10 +148,27 @@ impl Checks {
         Ok(())
     }
 
+    /// Notes the gaps of a new leader. Returns the first one that has arisen within a copy.
+    fn new_gap(
+        &mut self,
+        oracle: &Oracle,
+        tp: TopicPartitionId,
+        epoch: LeaderEpoch,
+        log: &Log,
+    ) -> Option<Offset> {
+        let topic = &oracle.image.topic_by_id(tp.topic)?.name;
+        let name = partitions().find(|name| *name == (&**topic, tp.partition))?;
+        if oracle.is_own_epoch(tp, epoch) {
+            self.gaps.extend(gaps(log).map(|at| (name, at)));
+        }
+        gaps(log).find(|at| !self.gaps.contains(&(name, *at)))
+    }
+
     fn serves(&mut self, side: usize, log: Option<&Log>, from: Offset, to: Offset) {
         let Some(log) = log else { return };
         for batch in log.read(from, to, usize::MAX) {
-            self.served[side].insert(identity(&batch), (batch.facts, log.entry(batch.facts.base_offset - 1)));
+            self.served[side]
+                .insert(identity(&batch), (batch.facts, predecessor(log, batch.facts.base_offset)));
         }
     }
 
@@ -193,10 +222,13 @@ fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
     last.values().find(|facts| !facts.control).map(|facts| format!("{name:?} has no marker for {facts:?}"))
 }
 
-/// Checks that both clusters have the same batches, and no open transaction.
-pub(super) fn check_equal(worlds: &[World]) -> Result<(), Violation> {
+/// Checks that both clusters have the same batches, and no open transaction. The standby keeps the batches
+/// that its source has lost within its log.
+pub(super) fn check_equal(worlds: &[World], standby: usize) -> Result<(), Violation> {
+    let source = &worlds[1 - standby].oracle;
     partitions().try_for_each(|name| {
-        let differs = (&committed(&worlds[0].oracle, name) ^ &committed(&worlds[1].oracle, name)).pop_first();
+        let differs = &committed(source, name) ^ &committed(&worlds[standby].oracle, name);
+        let differs = differs.into_iter().find(|it| !source.has_gap(source.id_of(name.0, name.1), it.1));
         unless(
             "copy-catches-up",
             differs.map(|it| format!("{name:?}: only one cluster has the batch {it:?}")),

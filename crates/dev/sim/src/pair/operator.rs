@@ -136,7 +136,7 @@ impl Pair<'_> {
         self.until("clusters-settle", |pair| {
             let copies = pair.watch()?;
             let recovered = pair.worlds.iter().try_for_each(World::check_recovered);
-            let settled = recovered.and_then(|()| super::checks::check_equal(pair.worlds));
+            let settled = recovered.and_then(|()| super::checks::check_equal(pair.worlds, pair.standby));
             Ok(copies.and(settled.map_err(|it| format!("{}: {}", it.check, it.what))))
         })
     }

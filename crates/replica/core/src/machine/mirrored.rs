@@ -6,7 +6,7 @@ use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerEpoch, Produ
 
 use super::{AppendRefusal, Effects, Partition, State};
 use crate::{
-    BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd,
+    BatchInfo, EpochEnd, Holes, LeaderEpochs, Origin, TransactionEnd,
     producers::{reset_limit, resetting},
 };
 
@@ -19,6 +19,8 @@ pub struct CopiedLog {
     pub end: Offset,
     /// The epochs of its batches.
     pub epochs: LeaderEpochs,
+    /// The holes with which it was elected. They may be filled by now.
+    pub holes: Holes,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
     /// True if the leader has truncated its log, and may append only in a new epoch.
@@ -38,6 +40,11 @@ impl Partition {
     /// True if this replica leads, and all new batches come from another cluster.
     pub fn leads_copy(&self) -> bool {
         self.leader().is_some_and(|leader| leader.copies)
+    }
+
+    /// True if this leader's records after a hole must go, because no client has written them.
+    pub(super) fn must_be_prefix(&self) -> bool {
+        self.leads_copy() || self.rules.mirror == Some(MirrorState::Stopping)
     }
 
     /// Checks that no mirror owns the partition.
@@ -66,6 +73,7 @@ impl Partition {
             start: self.log_start,
             end: self.log_end,
             epochs: self.epochs.clone(),
+            holes: self.holes.clone(),
             has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
             needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
             is_sealed: self.rules.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
@@ -79,7 +87,7 @@ impl Partition {
     pub fn accepts_copy(&self, epoch: LeaderEpoch, end: Offset) -> bool {
         let is_open = self.leader().is_some_and(|leader| leader.copies && !leader.has_truncated);
         let is_wanted = self.rules.mirror == Some(MirrorState::Mirroring);
-        is_open && is_wanted && self.leader_epoch() == epoch && self.log_end == end
+        is_open && is_wanted && self.hole().is_none() && self.leader_epoch() == epoch && self.log_end == end
     }
 
     /// Records a batch that a mirror has appended. `epoch` is the batch's leader epoch. `time` has the
@@ -109,7 +117,7 @@ impl Partition {
     /// epochs, which remove its remembered batches.
     pub fn stop_markers(&self, old_ids: ProducerId, most: usize) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
         let leader = self.leader()?;
-        if self.check_writable() != Err(AppendRefusal::MirrorStopping) {
+        if self.check_writable() != Err(AppendRefusal::MirrorStopping) || self.hole().is_some() {
             return None;
         }
         let markers = self.producers().iter().filter_map(|(id, known)| {

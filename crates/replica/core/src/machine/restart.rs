@@ -134,6 +134,11 @@ impl Partition {
             && loss.hole.take_if(|hole| self.log_end <= *hole || self.local_start == self.log_end).is_some()
         {
             out.store_loss = true;
+            if self.leader().is_some() && !self.leads_copy() {
+                // The mirror stops, so nothing is fetched again. The cut has also removed the leader's epoch.
+                self.begin_epoch(out);
+                self.trusted(out);
+            }
         }
     }
 

@@ -1,13 +1,14 @@
 //! Runs cursors against a model of the source's log.
 
 use ottla_records::BatchBuilder;
-use ottla_replica_core::LeaderEpochs;
+use ottla_replica_core::{Holes, LeaderEpochs};
 use proptest::prelude::*;
 
 use super::*;
 
 const TERMS: Terms = Terms {
     leader_epoch: 1000,
+    start_epoch: None,
     tombstone_ms: None,
     follows_deletions: true,
     complete_at: None,
@@ -19,6 +20,7 @@ const TERMS: Terms = Terms {
 struct Log {
     start: Offset,
     batches: Vec<Batch>,
+    holes: Holes,
 }
 
 impl Log {
@@ -56,16 +58,26 @@ impl Log {
 
     /// Aligns with the source at the time 1000, and applies one response.
     fn copy(&mut self, source: &Self, terms: Terms) -> Result<(), Problem> {
-        let local =
-            CopiedLog { start: self.start, end: self.end(), epochs: self.epochs(), ..CopiedLog::default() };
+        let local = CopiedLog {
+            start: self.start,
+            end: self.end(),
+            epochs: self.epochs(),
+            holes: self.holes.clone(),
+            ..CopiedLog::default()
+        };
         let epoch_end = source.epochs().end_of(local.last_epoch(), source.end());
         let theirs = SourceLog { start: source.start, end: source.end(), epoch_end };
         let mut cursor =
             Cursor::align(terms, &local, &theirs, &|at| Ok(self.since(at).next().map(|it| it.header)))?;
+        for _ in 0..cursor.gaps.len() {
+            let records = source.bytes(cursor.fetch_offset());
+            let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
+            accepted.problem.map_or(Ok(()), Err)?;
+        }
         let records = source.bytes(cursor.fetch_offset());
         let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
         if let Some(start) = accepted.start {
-            *self = Self { start, batches: Vec::new() };
+            *self = Self { start, ..Self::default() };
         }
         self.batches.extend(accepted.batches);
         assert_eq!(cursor.log_end(), self.end());
@@ -93,6 +105,22 @@ fn keeps_the_copy_when_the_source_has_expired_ahead() {
         assert_eq!((copy.copy(&source, terms), copy.start, copy.end()), (Ok(()), start, 6));
         let later = Log { start: 8, ..Log::of(&[0; 5]) };
         assert_eq!(copy.copy(&later, terms), Err(Problem::Expired { end: 6, start: 8 }));
+    }
+}
+
+#[test]
+fn reports_an_old_hole_only_when_the_source_fills_it() {
+    let started = Terms { start_epoch: Some(9), ..TERMS };
+    let whole = Log::of(&[0, 0, 0, 20]);
+    for (lost, fork, start) in [(0, 0, 2), (1, 2, 0)] {
+        let mut own = Log { start, ..Log::of(&[0, 0, 0]) };
+        own.holes.add(5, fork);
+        assert_eq!(Log { start: 0, ..own.clone() }.copy(&whole, started), Ok(()), "the hole is filled");
+        own.batches.remove(lost);
+        assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork, end: 6, epoch: 0 }));
+        let mut same = own.clone();
+        same.write(20, 0);
+        assert_eq!((own.copy(&same, started), own.end()), (Ok(()), 8));
     }
 }
 

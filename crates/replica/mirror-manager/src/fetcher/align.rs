@@ -1,6 +1,6 @@
 //! Gives partitions a new cursor, and handles the problems that end one.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use ottla_client::{Error, Spec, To, topic_name};
 use ottla_codec::messages::{
@@ -56,7 +56,7 @@ impl Fetcher {
         let batch_at = |offset| {
             let batch =
                 if offset < replica.view().local_start { None } else { replica.batches(offset).next() };
-            let unreadable = |error| Problem::Waiting(format!("cannot read the copy's last batch: {error}"));
+            let unreadable = |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
             Ok(batch.transpose().map_err(unreadable)?.map(|batch| batch.header))
         };
         let cursor = Cursor::align(job.terms, local, source, &batch_at)?;
@@ -149,7 +149,7 @@ fn epochs_request(due: &[(Job, CopiedLog)]) -> OffsetForLeaderEpochRequest {
 
 /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
 fn truncate_if_allowed(job: &Job, problem: Problem) -> Problem {
-    let Problem::Diverged { fork, end, .. } = problem else { return problem };
+    let Some(Range { start: fork, end }) = problem.cut() else { return problem };
     let replica = &job.led.replica;
     if replica.is_settled(fork) {
         return Problem::Settled(fork);

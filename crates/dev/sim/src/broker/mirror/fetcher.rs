@@ -109,8 +109,9 @@ impl Port {
                 let epoch_end = ottla_replica_core::EpochEnd::UNKNOWN;
                 return Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &|_| Ok(None));
             }
-            let header = |batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
-            let batch_at = |offset| Ok(log.batch_at(offset).map(header));
+            let header =
+                |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
+            let batch_at = |offset| Ok(log.read(offset, Offset::MAX, 1).first().map(header));
             Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &batch_at)
         })
         .await
@@ -130,6 +131,7 @@ impl Broker {
         let theirs = self.link.view.as_ref()?.partition_by_id(source.topic, source.partition)?;
         let terms = Terms {
             leader_epoch: self.replicas.get(&tp)?.partition.leads()?,
+            start_epoch: copy.start_epoch,
             tombstone_ms: None,
             follows_deletions: true,
             complete_at: None,
@@ -179,11 +181,11 @@ impl Broker {
 
     /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
     fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: Problem) -> Problem {
-        let Problem::Diverged { end, .. } = problem else { return problem };
+        let Some(cut) = problem.cut() else { return problem };
         let consent =
             if env.has(PlantedFault::AssumeConsent) { problem.consent() } else { job.terms.consent };
         let Some(offset) = problem.truncation(consent) else { return problem };
-        let Some((replica, log)) = self.copy(env, job, end) else { return out_of_date() };
+        let Some((replica, log)) = self.copy(env, job, cut.end) else { return out_of_date() };
         replica.truncate_copy(env, log, offset);
         Problem::NeedsEpoch(job.terms.leader_epoch)
     }

@@ -139,3 +139,15 @@ fn ends_at_the_hole_when_a_copy_is_elected_with_one() {
     assert_eq!(elected(MirrorState::Mirroring), (Some(4), Some(4)), "the driver keeps the later segments");
     assert_eq!(elected(MirrorState::Stopped), (None, None));
 }
+
+#[test]
+fn ends_at_the_hole_when_elected_during_a_switch() {
+    let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss { synced: 10, hole: Some(4) }));
+    let mut effects = lead(&mut partition, 100, MirrorState::Stopping);
+    assert_eq!(effects.truncate_to, Some(4));
+    assert_eq!(partition.stop_markers(0, 1), None, "the disk may refuse the cut");
+    partition.on(TIME, Event::Truncated { end: 4, producers: Box::default() }, &mut effects);
+    assert_eq!((effects.assign_epoch, partition.loss()), (Some((100, 4)), None));
+    assert_eq!(partition.end_of_epoch(3), EpochEnd { epoch: 3, end_offset: 4 });
+    assert_eq!(partition.stop_markers(0, 1), Some(Vec::new()));
+}

@@ -1,0 +1,92 @@
+"""A cluster with a mirror loses a file within a log."""
+
+import pytest
+
+from harness import tiering
+from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, bounds, filled, log_of, until_copied, write
+from harness.waiting import until
+
+pytestmark = [
+    pytest.mark.only("ottla", reason="no release of Kafka has mirrors"),
+    pytest.mark.parametrize("lost", [0, 1], ids=["first", "middle"]),
+]
+SMALL_SEGMENTS = {"internal.segment.bytes": tiering.TIERED["internal.segment.bytes"]}
+
+
+def fill(source, leader) -> None:
+    """Writes in steps, so that both logs get several segments."""
+    for _ in range(8):
+        tiering.fill(source, "orders", 5)
+        until_copied(source, leader, "orders")
+
+
+def copied(source, destination) -> Mirror:
+    filled(source, "orders", 0, SMALL_SEGMENTS)
+    mirror = Mirror(source, destination).create()
+    fill(source, destination)
+    return mirror
+
+
+def remove_segment(broker, lost: int) -> int:
+    """Stops the broker, removes a segment, and returns its first offset."""
+    assert broker.terminate() == 0
+    segment = broker.segments("orders")[:-1][lost]
+    segment.unlink()
+    return int(segment.stem)
+
+
+def lose_file(broker, lost: int) -> int:
+    hole = remove_segment(broker, lost)
+    broker.start()
+    until("the leader", lambda: bounds(broker, "orders"))
+    return hole
+
+
+def test_copies_again_when_the_copy_has_lost_a_file(pair, lost):
+    source, destination = pair()
+    mirror = copied(source, destination)
+    lose_file(destination, lost)
+    mirror.run("--stop", "--drain", "--timeout", "30")
+    assert log_of(destination, "orders") == log_of(source, "orders")
+    until("the removal of the kept segments", lambda: not list(destination.data.glob("*-stray")))
+
+
+def test_keeps_a_prefix_when_the_switch_elects_a_hole(new_broker, new_cluster, lost):
+    source = new_broker().start()
+    cluster = new_cluster("1+2", overrides={"offsets.topic.num.partitions": "1"}).start()
+    filled(source, "orders", 0, SMALL_SEGMENTS)
+    mirror = Mirror(source, cluster).create({"replication.factor": "1"})
+    [leader] = until("the leader", lambda: [node for node in cluster.brokers if bounds(node, "orders")])
+    fill(source, leader)
+    hole = remove_segment(leader, lost)
+    assert "the brokers go on with the switch" in mirror.run("--stop", "--timeout", "1", code=ERROR)
+    leader.start()
+    mirror.until_partition("orders", state="STOPPED", offset=hole)
+    assert log_of(leader, "orders") == [batch for batch in log_of(source, "orders") if batch.base_offset < hole]
+    until("the first write", lambda: write(leader, "orders") == (0, hole))
+    assert list(leader.data.glob("*-stray/*.log"))
+
+
+def test_fills_the_hole_when_its_cluster_fails_back(pair, lost):
+    main, standby = pair()
+    copied(main, standby).run("--stop")
+    tiering.fill(standby, "orders", 5)
+    hole = lose_file(main, lost)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    back.attempt("--start", "--topics", "orders")
+    refusal = back.run("--stop", "--drain", "--timeout", "2", code=ERROR)
+    assert f"has lost records at offset {hole}" in refusal
+    back.run("--recover", "--truncate")
+    back.run("--stop", "--drain")
+    assert log_of(main, "orders") == log_of(standby, "orders")
+
+
+def test_fails_back_when_both_clusters_have_the_hole(pair, lost):
+    main, standby = pair()
+    filled(main, "orders", 40, SMALL_SEGMENTS)
+    lose_file(main, lost)
+    Mirror(main, standby).create().run("--stop", "--drain")
+    tiering.fill(standby, "orders", 5)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    back.run("--start", "--topics", "orders")
+    until_copied(standby, main, "orders")
