@@ -22,6 +22,12 @@ pub struct Round {
 
 impl Round {
     fn check(&self) -> Result<(), String> {
+        // A failure names its remedy, and the notes may be only its consequences.
+        for (topic, _, index, partition) in self.logs.partitions() {
+            if let Some(failure) = partition.and_then(|it| it.problem.as_ref()).filter(|it| it.is_failure()) {
+                return Err(format!("{topic}-{index}: {failure}"));
+            }
+        }
         let mut notes = self.topics.notes.iter().chain(&self.offsets.notes).chain(&self.logs.notes);
         if let Some(note) = notes.find(|note| note.is_error) {
             return Err(note.text.clone());

@@ -94,8 +94,8 @@ impl SourceView {
         {
             return Ok(());
         }
-        let text = "the source's brokers disagree about its brokers or leaders. If that lasts, stop the broker that \
-                    is cut off from its controller";
+        let text = "the source's brokers disagree about its brokers or leaders. If that lasts, stop the \
+                    broker that is cut off from its controller";
         Err(text.to_owned())
     }
 }
