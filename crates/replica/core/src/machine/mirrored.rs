@@ -42,7 +42,7 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.copies)
     }
 
-    /// True if this leader's records after a hole must go, because no client has written them.
+    /// True if this leader's records after a hole must go, so that its log is a prefix of the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
         self.leads_copy() || self.rules.mirror == Some(MirrorState::Stopping)
     }
