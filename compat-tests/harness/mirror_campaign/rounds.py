@@ -179,6 +179,32 @@ class KilledLeaders(Campaign):
         return running.result()
 
 
+class OneFault(Campaign):
+    """Injects the same fault at a leader of the same side, in the middle of each step. The sites need disks."""
+
+    def __init__(self, sites: list[Site], seed: int, fault: Callable, hits_source: bool):
+        super().__init__(sites, seed)
+        self.fault, self.hits_source = fault, hits_source
+        #: The steps that have had the fault.
+        self.hit: set[str] = set()
+
+    def step(self, name, work, sign) -> None:
+        # The source of an emergency switch is dead already.
+        if self.hits_source and name == "stop":
+            return work()
+        site, other = (self.main, self.standby) if self.hits_source else (self.standby, self.main)
+        leader = faults.node_with("leader", site, self.dice)
+        before = sign()
+        running = self.thread.submit(work)
+        site.until(f"the step {name}", lambda: running.done() or sign() != before)
+        with self.fault(leader, other):
+            site.watch(running.done, max(DURATIONS))
+        self.hit.add(name)
+        site.settle()
+        other.until(f"the end of the step {name}", running.done)
+        return running.result()
+
+
 class MixedFaults(Campaign):
     """Injects a random fault before, in or directly after each step. The sites need disks."""
 

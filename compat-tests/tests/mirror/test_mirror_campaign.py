@@ -7,8 +7,8 @@ import pytest
 
 from harness import settings
 from harness.disks.skips import if_applicable
-from harness.mirror_campaign import checks
-from harness.mirror_campaign.rounds import Campaign, KilledLeaders, MixedFaults, say
+from harness.mirror_campaign import checks, faults
+from harness.mirror_campaign.rounds import Campaign, KilledLeaders, MixedFaults, OneFault, say
 from harness.mirror_campaign.site import PARTITIONS, two_sites
 from harness.wire.raw import build_batch
 
@@ -22,10 +22,10 @@ ROUNDS = 10
 def new_campaign(tmp_path):
     with ExitStack() as stack:
 
-        def make(kind: type[Campaign], seed: int = 0, file_system: str | None = None, fsync: str = "alone"):
+        def make(kind: type[Campaign], seed: int = 0, file_system: str | None = None, fsync: str = "alone", **more):
             with if_applicable():
                 sites = stack.enter_context(two_sites(tmp_path, file_system, fsync))
-            return stack.enter_context(closing(kind(sites, seed)))
+            return stack.enter_context(closing(kind(sites, seed, **more)))
 
         yield make
 
@@ -46,6 +46,18 @@ def test_switches_and_fails_back_when_faults_mix(new_campaign, seed):
         run = campaign.dice.choice([campaign.planned_round, campaign.emergency_round])
         say(f"switch {number + 1}: {run.__name__} to {campaign.standby.name}")
         run()
+
+
+@pytest.mark.long
+@pytest.mark.root("mounts file systems on loop devices, and cuts links")
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("hits_source", [True, False], ids=["source", "copy"])
+@pytest.mark.parametrize("fault", [faults.kill, faults.cut_all_links, faults.cut_power])
+def test_switches_and_fails_back_when_each_step_has_a_fault(new_campaign, fault, hits_source):
+    campaign = new_campaign(OneFault, file_system="ext4", fault=fault, hits_source=hits_source)
+    campaign.emergency_round()
+    campaign.planned_round()
+    assert campaign.hit >= {"copy", "drain", "start", "truncate"}
 
 
 @pytest.mark.long
