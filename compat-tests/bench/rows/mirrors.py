@@ -82,7 +82,9 @@ def distant(run: Run) -> None:
                 _create_mirror(source, destination)
                 rate = _rate(_watch(destination, ends, []))
             run.record(f"{name}, {label}: MB/s", rate)
-            run.record(f"{name}, {label}: % of the bare TCP copy", rate / bare * 100)
+            # More partitions use several connections, so their ratio would flatter the mirror.
+            if partitions == 1:
+                run.record(f"{name}, {label}: % of the bare TCP copy", rate / bare * 100)
 
 
 def switch(run: Run) -> None:
