@@ -10,6 +10,7 @@
 
   <properties>
     <kafka.version>4.4.0</kafka.version>
+    <scala.version>2.13</scala.version>
     <jars>${project.basedir}/jars</jars>
     <log4j.version>2.24.3</log4j.version>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -18,7 +19,7 @@
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
-      <artifactId>kafka_2.13</artifactId>
+      <artifactId>kafka_${scala.version}</artifactId>
       <version>${kafka.version}</version>
     </dependency>
     <dependency>
@@ -51,6 +52,26 @@
   </dependencies>
 
   <profiles>
+    <profile>
+      <id>oldest-source</id>
+      <activation>
+        <property>
+          <name>kafka.version</name>
+          <value>2.1.1</value>
+        </property>
+      </activation>
+      <properties>
+        <scala.version>2.12</scala.version>
+      </properties>
+      <dependencies>
+        <!-- The ZooKeeper of this Kafka cannot resolve addresses on Java 17. -->
+        <dependency>
+          <groupId>org.apache.zookeeper</groupId>
+          <artifactId>zookeeper</artifactId>
+          <version>3.5.9</version>
+        </dependency>
+      </dependencies>
+    </profile>
     <profile>
       <id>streams</id>
       <activation>

@@ -45,6 +45,8 @@ class Relay:
         self.lost: int | None = None
         #: Changes the bytes of each response, except for those to Produce.
         self.change = lambda response: response
+        #: Sees the bytes of each request before the broker does, except for Produce.
+        self.inspect = lambda request: None
 
     def to(self, broker) -> "Relay":
         """Starts to forward connections to this broker."""
@@ -96,6 +98,7 @@ class Relay:
                             pass  # the client waits in vain, and connects again
                         return
                     if _key(request) != PRODUCE:
+                        self.inspect(request)
                         client.sendall(frame(self.change(_ask(broker, request))))
                         self._ended = self._late is not None and (self._ended or _key(request) == END_TXN)
                         continue

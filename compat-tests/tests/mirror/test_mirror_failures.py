@@ -4,8 +4,10 @@ import shutil
 import time
 
 import pytest
+from confluent_kafka.admin import NewPartitions
 
 from harness import tiering
+from harness.clients import rdkafka
 from harness.mirroring import (
     NEEDS_ATTENTION,
     Mirror,
@@ -61,6 +63,9 @@ def test_skips_only_with_consent_when_records_expire_ahead(pair):
     assert "deleted the offsets 10 to 21" in mirror.until_failed("orders")
     tiering.fill(source, "orders", 5, partition=1)
     until_copied(source, destination, "orders", 1)
+    admin = rdkafka.admin(source.bootstrap)
+    admin.create_partitions([NewPartitions("orders", 3)])["orders"].result()
+    mirror.until_partition("orders", 2, state="MIRRORING")
     assert "Nothing was changed" in mirror.run("--recover", "--truncate", code=NEEDS_ATTENTION)
     assert log_of(destination, "orders") == copy
 
@@ -107,7 +112,8 @@ def test_cuts_nothing_when_a_started_topic_is_unrelated(pair):
     for topic in own:
         assert "is not the one that was copied" in mirror.until_failed(topic)
     assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
-    mirror.run("--stop")
+    source.kill()
+    assert mirror.run("--stop").count("the source may have other records") == len(own)
     assert {topic: log_of(destination, topic) for topic in own} == own
     assert write(destination, "longer") == (0, 15)
 

@@ -1,10 +1,16 @@
 """A cluster with a mirror loses a file within a log."""
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from types import SimpleNamespace
+
 import pytest
 
-from harness import tiering
-from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, bounds, filled, log_of, until_copied, write
+from harness import settings, tiering
+from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, bounds, filled, log_of, producer_id, until_copied, write
 from harness.waiting import until
+from harness.wire.relay import Relay
 
 pytestmark = [
     pytest.mark.only("ottla", reason="no release of Kafka has mirrors"),
@@ -67,18 +73,63 @@ def test_keeps_a_prefix_when_the_switch_elects_a_hole(new_broker, new_cluster, l
     assert list(leader.data.glob("*-stray/*.log"))
 
 
+@pytest.mark.long
+def test_copies_again_when_a_file_is_lost_after_the_drain(pair, lost):
+    source, destination = pair()
+    # With an earlier producer, a switch writes markers. They would keep the copy from going on.
+    producer_id(destination)
+    copied(source, destination)
+    drained, may_switch = threading.Event(), threading.Event()
+
+    def hold_the_switch(request: bytes) -> None:
+        if b'"Stop' in request:
+            drained.set()
+            may_switch.wait(settings.PATIENCE)
+
+    with closing(Relay().to(destination)) as relay, ThreadPoolExecutor() as pool:
+        relay.inspect = hold_the_switch
+        tool = Mirror(source, SimpleNamespace(bootstrap=f"127.0.0.1:{relay.port}"))
+        switch = pool.submit(tool.run, "--stop", "--drain")
+        assert drained.wait(settings.PATIENCE)
+        assert source.terminate() == 0
+        lose_file(destination, lost)
+        may_switch.set()
+        until("the end of the first switch", lambda: "copies orders again" in destination.log)
+        assert write(destination, "orders")[0] != 0
+        source.start()
+        switch.result()
+    assert log_of(destination, "orders")[:-1] == log_of(source, "orders")
+    assert write(destination, "orders") == (0, 41)
+
+
 def test_fills_the_hole_when_its_cluster_fails_back(pair, lost):
     main, standby = pair()
     copied(main, standby).run("--stop")
     tiering.fill(standby, "orders", 5)
+    tiering.fill(main, "orders", 3, size=50)
     hole = lose_file(main, lost)
     back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
-    back.attempt("--start", "--topics", "orders")
-    refusal = back.run("--stop", "--drain", "--timeout", "2", code=ERROR)
+    assert "lacks the 3 records from offset 40" in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    back.run("--recover", "--truncate", code=NEEDS_ATTENTION)
+    refusal = back.run("--stop", "--drain", "--timeout", "1", code=ERROR)
     assert f"has lost records at offset {hole}" in refusal
     back.run("--recover", "--truncate")
     back.run("--stop", "--drain")
     assert log_of(main, "orders") == log_of(standby, "orders")
+
+
+@pytest.mark.long
+def test_keeps_the_hole_when_the_operator_skips_it(pair, lost):
+    main, standby = pair()
+    copied(main, standby).run("--stop")
+    tiering.fill(standby, "orders", 5)
+    lose_file(main, lost)
+    kept = log_of(main, "orders")
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    back.run("--recover", "--skip")
+    back.until_partition("orders", state="MIRRORING", offset=45)
+    assert log_of(main, "orders") == [*kept, log_of(standby, "orders")[-1]]
 
 
 def test_fails_back_when_both_clusters_have_the_hole(pair, lost):

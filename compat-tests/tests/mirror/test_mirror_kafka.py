@@ -19,7 +19,7 @@ from harness.mirroring import (
 from harness.nodes import kafka3
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire import transactional
+from harness.wire import requests, transactional
 from harness.wire.groups import Client, hand_over
 
 pytestmark = [
@@ -38,7 +38,7 @@ def brokers(new_broker):
     )
 
 
-@pytest.fixture(params=["2.4.1", "2.7.2"])
+@pytest.fixture(params=["2.1.1", "2.4.1", "2.7.2"])
 def old_kafka(request, new_broker, tmp_path):
     """A broker with ZooKeeper, and without topic ids."""
     port = free_port()
@@ -137,11 +137,11 @@ def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):
     mirror = Mirror(source, destination).create()
     producer = transactional.Client(source, "writer")
     for value in (b"aborted", b"committed"):
-        assert (producer.add("orders"), producer.produce("orders", value), producer.end(value == b"committed")) == (
-            0,
-            0,
-            0,
-        )
+        assert producer.add("orders") == 0
+        # Kafka 2.1 has no later version.
+        request = requests.produce(7, "orders", producer.batch(value), TransactionalId="writer")
+        assert requests.only_partition(producer.connection.ask(*request), "orders")["ErrorCode"] == 0
+        assert producer.end(value == b"committed") == 0
     commit(source, "readers", "orders", 7, "copied")
     mirror.run("--stop", "--drain", "--topics", "orders")
     assert log_of(destination, "orders") == log_of(source, "orders")
@@ -172,18 +172,32 @@ def test_admits_a_kafka_broker_only_when_no_copy_exists(new_broker, new_cluster)
     assert "broker 2 runs Kafka" in mirror.run("--start", "--topics", "orders", code=mirroring.ERROR)
 
 
-@pytest.mark.root("each node has its own network namespace")
-def test_refuses_the_drain_when_a_replaced_leader_answers(new_cluster, new_broker):
+def with_replaced_leader(new_cluster, new_broker, config: dict[str, str]) -> tuple:
+    """Cuts the only bootstrap server off from its cluster. Returns the mirror, and the old and the new leader."""
     source = new_cluster("1+2", kind="kafka", hosts="ipv4").start()
     old, new = source.brokers
     writes.create(source, "orders", [[old.number, new.number]])
     tiering.fill(old, "orders", 5)
     destination = new_broker(mirroring.SMALL).start()
-    mirror = Mirror(old, destination).create()
+    mirror = Mirror(old, destination).create(config)
     until_copied(old, destination, "orders")
     source.network.isolate(old.number)
     until("a write to the next leader", lambda: writes.accepts(new, "orders", 0))
+    return mirror, old, new
+
+
+@pytest.mark.root("each node has its own network namespace")
+def test_finds_the_next_leader_when_a_replaced_one_answers(new_cluster, new_broker):
+    mirror, _, new = with_replaced_leader(new_cluster, new_broker, {})
+    until_copied(new, mirror.destination, "orders")
+    mirror.run("--stop", "--drain")
+
+
+@pytest.mark.root("each node has its own network namespace")
+def test_refuses_the_drain_when_a_replaced_leader_answers(new_cluster, new_broker):
+    # Within this interval, the mirror does not look for newer metadata at another broker.
+    mirror, old, new = with_replaced_leader(new_cluster, new_broker, {"refresh.topics.interval.ms": "600000"})
     assert "brokers disagree" in mirror.run("--stop", "--drain", "--timeout", "5", code=mirroring.ERROR)
     old.kill()
     mirror.run("--stop", "--drain")
-    assert log_of(destination, "orders") == log_of(new, "orders")
+    assert log_of(mirror.destination, "orders") == log_of(new, "orders")

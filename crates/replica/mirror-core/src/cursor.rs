@@ -79,7 +79,7 @@ pub struct Cursor {
     last_epoch: LeaderEpoch,
     last_timestamp: Option<Millis>,
     source_end: Offset,
-    /// The gaps that the source has not confirmed yet. Each needs one response.
+    /// The gaps that the source has not confirmed yet. Each needs one response, after the comparison.
     gaps: Vec<Gap>,
     /// The last common batch, until the source has sent it again.
     to_compare: Option<BatchHeader>,
@@ -148,9 +148,9 @@ impl Cursor {
 
     /// Returns the offset for the next fetch.
     pub fn fetch_offset(&self) -> Offset {
-        match self.gaps.last() {
-            Some(gap) => gap.offsets.start,
-            None => self.to_compare.map_or(self.next, |last| last.last_offset()),
+        match self.to_compare {
+            Some(last) => last.last_offset(),
+            None => self.gaps.last().map_or(self.next, |gap| gap.offsets.start),
         }
     }
 
@@ -167,7 +167,7 @@ impl Cursor {
         progress: &mut Progress,
         now: Millis,
     ) -> Accepted {
-        if !self.gaps.is_empty() {
+        if self.to_compare.is_none() && !self.gaps.is_empty() {
             return Accepted { problem: self.check_gap(records), ..Accepted::default() };
         }
         self.source_end = source_end.clamp(0, MAX_OFFSET);
@@ -226,10 +226,13 @@ impl Cursor {
             let checked = batch.and_then(|it| it.verify_crc().and_then(|()| it.compression()).map(|_| it));
             let batch = checked.map_err(|error| Problem::Damaged(self.fetch_offset(), error.to_string()))?;
             let header = &batch.header;
-            if let Some(last) = self.to_compare.take()
-                && self.compare(&last, header)?
-            {
-                continue;
+            if let Some(last) = self.to_compare.take() {
+                let is_common = self.compare(&last, header)?;
+                if !self.gaps.is_empty() {
+                    break;
+                } else if is_common {
+                    continue;
+                }
             }
             if let Err(reason) = self.check_order(header, self.may_restart && batches.is_empty()) {
                 // No checksum covers offset and epoch, so the previous batch may be the damaged one.

@@ -2,12 +2,38 @@
 //!
 //! The source cannot be locked. So it must show the same offsets in two rounds, some time apart.
 
-use ottla_types::{Millis, MirrorState, Offset};
+use std::collections::BTreeSet;
+
+use ottla_types::{Millis, MirrorState, NodeId, Offset};
 
 use crate::{GroupState, GroupStatus, PartitionStatus, Status};
 
 /// Milliseconds for which the source must not change. A slower producer is only reported after the switch.
 const QUIET_MS: i64 = 1_000;
+
+/// The metadata on which all brokers of the source must agree, before its ends count.
+///
+/// A Kafka broker that is cut off from its controller goes on with its old metadata and its old log ends.
+/// Leader epochs are left out, because brokers of different versions may show different ones.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SourceLeaders {
+    /// The running brokers.
+    pub brokers: BTreeSet<NodeId>,
+    /// The leaders of each measured topic. `None` for a missing topic.
+    pub topics: Vec<Option<Vec<NodeId>>>,
+}
+
+impl SourceLeaders {
+    /// Checks the answer of one of the brokers.
+    ///
+    /// # Errors
+    /// The reason why the switch must wait.
+    pub fn confirm(&self, answer: &Self) -> Result<(), String> {
+        let text = "the source's brokers disagree about its brokers or leaders. If that lasts, stop the \
+                    broker that is cut off from its controller";
+        if self == answer { Ok(()) } else { Err(text.to_owned()) }
+    }
+}
 
 /// The answers of one round, in the order of their queries.
 #[derive(Clone, Debug, Default)]

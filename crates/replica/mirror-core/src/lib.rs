@@ -10,6 +10,7 @@
 //! | `progress` | the lag of a partition |
 //! | `topics`, `acls` | the topics, configs and ACLs that follow the source |
 //! | `drain` | the conditions of a planned switch |
+//! | `switch` | the topics that become writable |
 
 pub mod acls;
 mod cursor;
@@ -21,6 +22,7 @@ mod settings;
 mod shown;
 mod status;
 pub mod stored;
+pub mod switch;
 pub mod topics;
 
 pub use cursor::{Accepted, Cursor, SourceLog, Terms};

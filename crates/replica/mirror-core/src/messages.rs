@@ -1,5 +1,7 @@
 //! The requests of OttlaMirror and OttlaAlterMirror. They have no `Debug`, because settings hold secrets.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use ottla_types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -42,8 +44,8 @@ pub enum Action {
     CopyOffsets,
     /// Asks the source for its end offsets, and secures the copies that have reached them.
     Measure,
-    /// Writes and secures the markers of the topics that stop.
-    EndCopy,
+    /// Writes and secures the markers of these stopping topics.
+    EndCopy(BTreeSet<String>),
     /// Moves the offsets of this broker's groups back to these ends of partitions.
     LowerOffsets(Vec<(String, i32, Offset)>),
 }
@@ -74,10 +76,14 @@ pub enum Change {
     Resume(Vec<String>),
     /// Begins the switch. Once no topic is copied, none joins.
     Stop(Vec<String>),
+    /// Begins a planned switch, which must keep these ends of each topic's partitions.
+    StopAt(Vec<(String, Vec<Offset>)>),
     /// Lets failed partitions go on.
     Recover(Vec<(String, i32, Consent)>),
     /// Ends the switch of topics, each with its first own epoch.
     Finish(Vec<(String, LeaderEpoch)>),
+    /// Cancels the switch of a topic with this first own epoch. The topic is copied again.
+    Cancel(String, LeaderEpoch),
     /// Creates or updates a topic.
     CopyTopic(TopicCopy),
     /// Gives partitions a leader epoch above these.

@@ -44,10 +44,16 @@ pub enum Problem {
     Diverged { fork: Offset, end: Offset, epoch: LeaderEpoch },
     #[error(
         "this cluster has lost records at offset {fork} that the source has. With --recover --truncate, the \
-         {} offsets from there on move into files, and are copied again if the source has them",
+         {} offsets from there on move into files, and are copied again if the source has them. Or keep \
+         the gap with --recover --skip",
         end - fork
     )]
     Hole { fork: Offset, end: Offset, epoch: LeaderEpoch },
+    #[error(
+        "this cluster may have lost records at offset {fork} that the source has. Its log is compacted or in \
+         the bucket, so it cannot be checked or repaired. {COPY_ANEW}. Or accept that with --recover --skip"
+    )]
+    SettledHole { fork: Offset, end: Offset },
     #[error(
         "the records from offset {0} on differ from the source's. They cannot be removed here, because they \
          may be compacted or in the bucket. {COPY_ANEW}"
@@ -95,16 +101,49 @@ impl Problem {
         )
     }
 
-    /// Returns the consent with which the partition would go on.
-    pub fn consent(&self) -> Option<Consent> {
+    /// True for a failure at one place of the log. It is no sign of another topic with the same name.
+    pub fn concerns_records(&self) -> bool {
+        self.is_failure()
+            && !matches!(self, Self::Denied | Self::Missing | Self::Recreated | Self::Differs(_))
+    }
+
+    /// Returns the offset from which the local log may differ from the source's.
+    pub fn fork(&self) -> Option<Offset> {
+        match *self {
+            Self::Recreated | Self::Differs(_) => Some(0),
+            Self::Settled(fork) | Self::SettledHole { fork, .. } => Some(fork),
+            _ => Some(self.cut()?.start),
+        }
+    }
+
+    /// Returns the consent of `--recover --truncate`, if the partition would go on with it.
+    pub fn consent_to_truncate(&self) -> Option<Consent> {
         match *self {
             Self::Diverged { fork, epoch, .. } | Self::Hole { fork, epoch, .. } => {
                 Some(Consent::Truncate { offset: fork, epoch })
             }
-            Self::Expired { start: to, .. } | Self::Compacted { source_end: to, .. } => {
-                Some(Consent::Skip(to))
-            }
             _ => None,
+        }
+    }
+
+    /// Returns the consent of `--recover --skip`, if the partition would go on with it.
+    pub fn consent_to_skip(&self) -> Option<Consent> {
+        match *self {
+            Self::Expired { start: to, .. }
+            | Self::Compacted { source_end: to, .. }
+            | Self::Hole { end: to, .. }
+            | Self::SettledHole { end: to, .. } => Some(Consent::Skip(to)),
+            _ => None,
+        }
+    }
+
+    /// Returns the problem that remains if the records of [`cut`](Self::cut) cannot be removed.
+    #[must_use]
+    pub fn settled(self) -> Self {
+        match self {
+            Self::Diverged { fork, .. } => Self::Settled(fork),
+            Self::Hole { fork, end, .. } => Self::SettledHole { fork, end },
+            other => other,
         }
     }
 
@@ -118,6 +157,6 @@ impl Problem {
 
     /// Returns the offset to which the leader may truncate, if `consent` covers this problem.
     pub fn truncation(&self, consent: Option<Consent>) -> Option<Offset> {
-        (self.consent() == consent).then_some(self.cut()?.start)
+        (self.consent_to_truncate() == consent).then_some(self.cut()?.start)
     }
 }

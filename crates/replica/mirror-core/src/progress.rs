@@ -12,6 +12,8 @@ const FRESH_MS: i64 = 15_000;
 pub struct Progress {
     /// `None` while batches are copied.
     pub problem: Option<Problem>,
+    /// See [`PartitionStatus::fork`].
+    fork: Option<Offset>,
     /// The source's high watermark, and the time at which it was seen.
     source_end: Option<(Offset, Millis)>,
     /// An earlier value of `source_end` that the copy has not reached yet.
@@ -27,11 +29,25 @@ pub struct Progress {
 impl Default for Progress {
     fn default() -> Self {
         let problem = Some(Problem::Unchecked);
-        Self { problem, source_end: None, goal: None, reached: None, last_timestamp: None, blank_at: None }
+        Self {
+            problem,
+            fork: None,
+            source_end: None,
+            goal: None,
+            reached: None,
+            last_timestamp: None,
+            blank_at: None,
+        }
     }
 }
 
 impl Progress {
+    /// Notes why nothing is copied. Returns the previous problem.
+    pub fn stalled(&mut self, problem: Problem) -> Option<Problem> {
+        self.fork = problem.fork().or(self.fork);
+        self.problem.replace(problem)
+    }
+
     /// Notes the source's high watermark.
     pub fn saw(&mut self, source_end: Offset, now: Millis) {
         self.source_end = Some((source_end, now));
@@ -40,6 +56,7 @@ impl Progress {
     /// Notes that the copy equals the source up to `end`.
     pub(crate) fn reached(&mut self, end: Offset, source_end: Offset, now: Millis) {
         self.problem = None;
+        self.fork = None;
         self.saw(source_end, now);
         if end >= source_end {
             self.goal = self.source_end;
@@ -62,8 +79,9 @@ impl Progress {
             .max(self.last_timestamp.filter(|time| (0..=now.0).contains(&time.0)))
     }
 
-    /// Fills in the source's end and the lag. `status` already has the copy's offset and problem.
+    /// Fills in the fork, the source's end and the lag. `status` already has the copy's offset and problem.
     pub fn describe(&self, status: &mut PartitionStatus, now: Millis) {
+        status.fork = self.fork;
         let Some((source_end, seen_at)) = self.source_end else { return };
         status.source_offset = Some(source_end);
         status.source_age_ms = Some(now.since(seen_at).max(0));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{LeaderEpoch, MirrorState, Offset, ProducerId};
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
+use crate::{Change, Problem};
 
 /// The report of one broker, or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +49,11 @@ impl TopicStatus {
         self.partitions.iter().all(|partition| partition.as_ref().is_some_and(holds))
     }
 
+    /// Returns the end of each partition's copy. It is 0 if the leader has not reported.
+    pub fn ends(&self) -> Vec<Offset> {
+        self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
+    }
+
     /// Returns [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), if all leaders want it stored.
     pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
         self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
@@ -79,6 +84,8 @@ pub struct PartitionStatus {
     pub lag_ms: Option<i64>,
     /// `None` unless the partition should be copied, and is not.
     pub problem: Option<Problem>,
+    /// The last [`Problem::fork`], unless the logs were equal since. It outlasts an outage of the source.
+    pub fork: Option<Offset>,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
     /// True if the query's action has found nothing missing, and has secured the log.
@@ -196,6 +203,15 @@ impl Status {
             let state = topic.state();
             (0..).zip(&topic.partitions).map(move |(index, it)| (name.as_str(), state, index, it.as_ref()))
         })
+    }
+
+    /// Returns the change that begins the planned switch of these topics, at their reported ends.
+    pub fn stop_at_ends(&self, names: Vec<String>) -> Change {
+        let topics = names.into_iter().filter_map(|name| {
+            let ends = self.topics.get(&name)?.ends();
+            Some((name, ends))
+        });
+        Change::StopAt(topics.collect())
     }
 
     /// Returns the report of one partition.

@@ -27,7 +27,7 @@ pub const START_EPOCH: &str = "ottla.mirror.start.epoch";
 /// Key of a topic: see [`MirroredTopic::own_epoch`].
 pub const OWN_EPOCH: &str = "ottla.mirror.own.epoch";
 
-/// Number of partitions that share a key for [`MirroredTopic::complete_at`].
+/// Number of partitions that share a key with their offsets.
 const PARTITIONS_PER_KEY: usize = 100;
 
 fn complete_key(number: usize) -> String {
@@ -51,6 +51,24 @@ fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Opt
     let offset: Offset = numbers.nth(partition % PARTITIONS_PER_KEY)?.parse().ok()?;
     // The log is shorter after a restore or an unclean election.
     (offset <= log_end).then_some(Millis(time))
+}
+
+fn drained_key(number: usize) -> String {
+    format!("{PREFIX}drained.{number}")
+}
+
+/// Returns the keys and values of a topic for [`MirroredTopic::drained_ends`].
+pub fn drained_values(ends: &[Offset]) -> Vec<(String, String)> {
+    let values = ends.chunks(PARTITIONS_PER_KEY).enumerate().map(|(number, chunk)| {
+        let offsets: Vec<String> = chunk.iter().map(Offset::to_string).collect();
+        (drained_key(number), offsets.join(" "))
+    });
+    values.collect()
+}
+
+/// True for the keys of a topic that describe its last switch.
+pub fn is_switch_key(key: &str) -> bool {
+    key == OWN_EPOCH || key.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with("drained."))
 }
 
 /// Returns the key of a topic that has the [`Consent`] for a partition.
@@ -150,6 +168,20 @@ impl MirroredTopic {
     pub fn complete_at(&self, partition: i32, log_end: Offset) -> Option<Millis> {
         stored_time(&self.configs, partition as usize, log_end)
             .max(self.start_epoch.is_none().then_some(self.since))
+    }
+
+    /// Returns the end that a planned switch must keep, for each partition. An emergency switch has none.
+    pub fn drained_ends(&self) -> impl Iterator<Item = Offset> {
+        let values = (0..).map_while(|number| self.configs.get(drained_key(number).as_str()));
+        values.flat_map(|value| value.split(' ')).map_while(|offset| offset.parse().ok())
+    }
+
+    /// True if a log lacks records that the planned switch must keep. Its open transactions have ended at the
+    /// source, so they must not be aborted.
+    pub fn lacks_drained(&self, partition: i32, log_end: Offset) -> bool {
+        let index = partition as usize;
+        let value = self.configs.get(drained_key(index / PARTITIONS_PER_KEY).as_str());
+        value.and_then(|it| it.split(' ').nth(index % PARTITIONS_PER_KEY)?.parse().ok()) > Some(log_end)
     }
 
     /// Returns the operator's last consent for a partition.

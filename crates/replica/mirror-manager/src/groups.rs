@@ -213,6 +213,7 @@ impl Link {
         drop(ottla_net::blocking::lock(&self.committing));
         let ends = ends
             .iter()
+            .filter(|(.., end)| *end >= 0)
             .filter(|(name, ..)| report.topics.get(name).is_some_and(|it| it.state().is_read_only()));
         let ends = Arc::new(
             ends.map(|(name, index, end)| (TopicPartition::new(name.as_str(), *index), *end)).collect(),

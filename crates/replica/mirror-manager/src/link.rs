@@ -83,7 +83,7 @@ impl Led {
 
     /// Stores a problem, and logs each new kind of failure.
     pub(crate) fn report(&self, problem: Problem) {
-        let before = self.progress.lock().problem.replace(problem.clone());
+        let before = self.progress.lock().stalled(problem.clone());
         let kind = std::mem::discriminant;
         if problem.is_failure() && before.as_ref().map(kind) != Some(kind(&problem)) {
             warn!("The mirror cannot copy {}: {problem}. See kafka-cluster-mirrors", self.replica.name());
@@ -144,6 +144,7 @@ impl Link {
     pub(crate) async fn watch_source(self: Arc<Self>) {
         let mut pause = REFRESH_PAUSE;
         let mut before = None;
+        let mut turn_began = self.parts.clock.ticks();
         loop {
             let view = self.refresh().await.ok();
             if view != before {
@@ -152,7 +153,13 @@ impl Link {
             before = view;
             sleep(pause.next_wait()).await;
             if let Some(view) = &before {
-                let _ = timeout(millis(view.source.settings.topics_ms), self.doubt.notified()).await;
+                let interval_ms = view.source.settings.topics_ms;
+                let _ = timeout(millis(interval_ms), self.doubt.notified()).await;
+                let now = self.parts.clock.ticks();
+                if now.since(turn_began) >= interval_ms {
+                    turn_began = now;
+                    view.pass_turn();
+                }
             }
         }
     }

@@ -77,7 +77,7 @@ impl Mirrors {
                 (Action::CopyTopics, Some(link)) => link.copy_topics().boxed().await,
                 (Action::CopyOffsets, Some(link)) => link.copy_offsets(true).boxed().await,
                 (Action::Measure, Some(link)) => link.measure().boxed().await?,
-                (Action::EndCopy, Some(link)) => link.end_copies().await,
+                (Action::EndCopy(topics), Some(link)) => link.end_copies(&topics).await,
                 (Action::LowerOffsets(ends), Some(link)) => link.lower_offsets(&ends).await,
             };
             Ok(vec![status])

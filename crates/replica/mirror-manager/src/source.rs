@@ -18,6 +18,7 @@ use ottla_config::{ConfigSource, MemoryPart};
 use ottla_mirror_core::{
     Settings, Values,
     acls::Acl,
+    drain::SourceLeaders,
     topics::{CopiedConfigs, SourceTopic},
 };
 use ottla_net::{
@@ -27,11 +28,14 @@ use ottla_net::{
 use ottla_sasl_providers::SystemCredentials;
 use ottla_service::block_in_place;
 use ottla_types::{ErrorCode, NodeId, TopicId, is_topic_name};
+use parking_lot::Mutex;
 
 use crate::MirrorParts;
 
 /// Longest time without progress of a request, and for all attempts of a call. Then it fails.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for the broker whose turn it is. Then any broker is asked.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest time without any packet. A link between regions stalls for longer than one within a cluster.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
 /// First version of Metadata whose leader epochs are always current (KAFKA-9212).
@@ -47,6 +51,15 @@ pub(crate) struct Source {
     pub(crate) client: Client,
     /// Makes the fetchers' own connections, because their requests wait for records.
     pub(crate) fetchers: Connections<NodeId>,
+    turn: Mutex<Turn>,
+}
+
+/// The broker that is asked for metadata.
+#[derive(Clone, Copy, Default)]
+struct Turn {
+    broker: Option<NodeId>,
+    /// False if any broker is asked instead, because this one has failed, or was always the only one.
+    is_usable: bool,
 }
 
 /// The metadata of a source.
@@ -65,8 +78,6 @@ impl PartialEq for SourceView {
 
 impl SourceView {
     /// Checks that all brokers of this view name the same brokers, and the same leaders of these topics.
-    ///
-    /// A Kafka broker that is cut off from its controller goes on with its old metadata and its old log ends.
     pub(crate) async fn confirm(&self, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
         for brokers in self.brokers.chunks(MAX_CONFIRMING) {
             try_join_all(brokers.iter().map(|broker| self.confirm_at(broker.id, topics))).await?;
@@ -83,20 +94,26 @@ impl SourceView {
         let answer = self.source.client.once_in(4..=RELIABLE_EPOCHS, To::Node(broker), |_| request).await;
         let (version, response) =
             answer.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
-        let theirs = self.source.read(version, response);
-        // Brokers of different versions may show different epochs.
-        let leaders = |view: &Self, name: &str| {
-            view.topics
-                .get(name)
-                .map(|topic| Vec::from_iter(topic.leaders.values().map(|(leader, _)| *leader)))
-        };
-        if theirs.brokers == self.brokers && topics.iter().all(|it| leaders(&theirs, it) == leaders(self, it))
-        {
-            return Ok(());
+        self.leaders(topics).confirm(&self.source.read(version, response).leaders(topics))
+    }
+
+    fn leaders(&self, topics: &BTreeSet<Arc<str>>) -> SourceLeaders {
+        let of_topic = |topic: &SourceTopic| topic.leaders.values().map(|(leader, _)| *leader).collect();
+        SourceLeaders {
+            brokers: self.brokers.iter().map(|broker| broker.id).collect(),
+            topics: topics.iter().map(|name| self.topics.get(&**name).map(of_topic)).collect(),
         }
-        let text = "the source's brokers disagree about its brokers or leaders. If that lasts, stop the \
-                    broker that is cut off from its controller";
-        Err(text.to_owned())
+    }
+
+    /// Lets the next broker of this view answer the following requests for metadata.
+    ///
+    /// A broker that is cut off from its controller still lists the others, but they no longer list it. So
+    /// the turn leaves such a broker, and does not return.
+    pub(crate) fn pass_turn(&self) {
+        let mut turn = self.source.turn.lock();
+        let later = self.brokers.iter().find(|broker| Some(broker.id) > turn.broker);
+        turn.broker = later.or(self.brokers.first()).map(|broker| broker.id);
+        turn.is_usable = self.brokers.len() > 1 || turn.is_usable;
     }
 }
 
@@ -129,16 +146,14 @@ impl Source {
         let fetchers = Connections::new(peers.clone(), memory.min(4 * settings.response_bytes));
         let bootstrap = settings.servers.clone();
         let options = ClientOptions { bootstrap, controllers: false, peers, timeout: TIMEOUT, notice: None };
-        Ok(Arc::new(Self { settings, client: Client::new(options), fetchers }))
+        Ok(Arc::new(Self { settings, client: Client::new(options), fetchers, turn: Mutex::default() }))
     }
 
     /// Asks for the metadata. Fails if the cluster has another id than `expected`.
     pub(crate) async fn view(self: &Arc<Self>, expected: Option<&str>) -> Result<SourceView, String> {
-        let request = |_| MetadataRequest::default().with_topics(None);
-        let answer = |version, response| Ok::<_, Error>(self.read(version, response));
-        let view = self.client.call("Metadata", To::Any, request, answer).await;
-        let view = view.map_err(|error| format!("cannot reach the source: {error}"))?;
+        let view = self.metadata().await.map_err(|error| format!("cannot reach the source: {error}"))?;
         if let Some(expected) = expected.filter(|id| **id != view.cluster_id) {
+            self.turn.lock().is_usable = false;
             return Err(format!(
                 "cluster {} answers in place of the source {expected}. Correct bootstrap.servers with --alter",
                 view.cluster_id
@@ -146,6 +161,22 @@ impl Source {
         }
         self.client.set_nodes(view.brokers.clone());
         Ok(view)
+    }
+
+    async fn metadata(self: &Arc<Self>) -> Result<SourceView, Error> {
+        let request = |_| MetadataRequest::default().with_topics(None);
+        let turn = *self.turn.lock();
+        if let Turn { broker: Some(broker), is_usable: true } = turn {
+            match self.client.once("Metadata", To::Node(broker), TURN_TIMEOUT, request).await {
+                Ok((version, response)) if !response.brokers.is_empty() => {
+                    return Ok(self.read(version, response));
+                }
+                _ => self.turn.lock().is_usable = false,
+            }
+        }
+        self.client
+            .call("Metadata", To::Any, request, |version, response| Ok(self.read(version, response)))
+            .await
     }
 
     fn read(self: &Arc<Self>, version: i16, response: MetadataResponse) -> SourceView {

@@ -3,11 +3,21 @@
 //! 1. Leaders write their markers, and secure their logs.
 //! 2. Coordinators lower the offsets that are beyond the copy.
 //! 3. The controller makes the topic writable.
+//!
+//! A planned switch is canceled before the first step if a log has become shorter since the drain.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_client::Spec;
-use ottla_mirror_core::{Action, Change, Note, Status, stored};
+use ottla_mirror_core::{
+    Action, Change, Note, Status,
+    stored::{self, MirroredTopic},
+    switch::{Compared, Ended},
+};
 use ottla_replica_manager::Ticket;
 use ottla_service::block_in_place;
 use ottla_types::{Backoff, FirstFew, MirrorState, Offset, TopicPartition, millis};
@@ -22,6 +32,8 @@ use crate::{
 
 /// Pause before the steps are repeated.
 const RETRY: Backoff = Backoff::from_millis(20, 1_000);
+/// Most topics in one round of the steps. Further ones get another round.
+const MAX_TOPICS: usize = 1_000;
 /// Longest wait for syncs and followers. A slower partition is reported as incomplete.
 pub(crate) const SECURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time in milliseconds between two looks at the ends of paused and stopped topics.
@@ -49,34 +61,35 @@ impl Link {
 
     /// Makes those topics writable whose leaders are all ready.
     async fn finish_ready(&self) -> Result<(), String> {
-        let topics = self.topics();
-        let (own, mut ready) =
-            tokio::join!(self.end_copies(), self.with_others(self.heading(), Action::EndCopy));
-        ready.merge(own);
-        ready
-            .topics
-            .retain(|_, topic| topic.state() == MirrorState::Stopping && topic.all(|it| it.is_complete));
-        let ends: Vec<_> = ready
-            .partitions()
-            .filter_map(|(name, _, index, it)| Some((name.to_owned(), index, it?.offset)))
-            .collect();
-        for ends in ends.chunks(MAX_PARTITIONS) {
-            let lowered =
-                self.with_others(self.lower_offsets(ends).await, Action::LowerOffsets(ends.to_vec())).await;
-            if !lowered.covers_all_groups() {
-                return Err("a group coordinator of this cluster is not ready".to_owned());
-            }
-            // A broker that has not seen the switch yet may still copy offsets.
-            ready
-                .topics
-                .retain(|name, _| lowered.topics.get(name).is_some_and(|it| !it.state().precedes_switch()));
+        let mut topics = self.topics();
+        topics.retain(|topic| topic.state == MirrorState::Stopping);
+        let mut outcome = Ok(());
+        for topics in topics.chunks(MAX_TOPICS) {
+            outcome = outcome.and(self.finish_some(topics).await);
         }
-        let finished: Vec<_> = topics
-            .iter()
-            .filter(|it| ready.topics.contains_key(&*it.topic.name))
-            .filter_map(|it| Some((it.topic.name.to_string(), it.own_epoch?)))
-            .collect();
-        for topics in finished.chunks(MAX_PARTITIONS) {
+        outcome
+    }
+
+    async fn finish_some(&self, topics: &[MirroredTopic]) -> Result<(), String> {
+        let Compared { shortened, intact } =
+            Compared::of(topics, &self.with_others(self.logs(), Action::Describe).await);
+        for (topic, epoch) in &shortened {
+            self.alter(Change::Cancel(topic.clone(), *epoch)).await?;
+            warn!(
+                "The mirror {} copies {topic} again, because this cluster has lost records during the planned \
+                 switch. Repeat --stop --drain, unless it still runs",
+                self.name
+            );
+        }
+        let others = self.with_others(self.heading(), Action::EndCopy(intact.clone()));
+        let (own, mut answers) = tokio::join!(self.end_copies(&intact), others);
+        answers.merge(own);
+        let mut ended = Ended::of(topics, &answers);
+        for ends in std::mem::take(&mut ended.ends).chunks(MAX_PARTITIONS) {
+            let own = self.lower_offsets(ends).await;
+            ended.lowered(&self.with_others(own, Action::LowerOffsets(ends.to_vec())).await)?;
+        }
+        for topics in ended.ready.chunks(MAX_PARTITIONS) {
             self.alter(Change::Finish(topics.to_vec())).await?;
             info!(
                 "The mirror {} has made topics writable: {}, such as {}",
@@ -85,17 +98,18 @@ impl Link {
                 topics[0].0
             );
         }
-        ready.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
+        answers.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
     }
 
-    /// Writes the markers of the stopping partitions that this broker leads.
-    pub(crate) async fn end_copies(&self) -> Status {
+    /// Writes the markers of the stopping partitions that this broker leads in these topics.
+    pub(crate) async fn end_copies(&self, names: &BTreeSet<String>) -> Status {
         let old_ids = stored::old_producer_ids(&self.parts.image.get()).unwrap_or(i64::MAX);
         let mut topics = self.topics();
-        topics.retain(|topic| topic.state == MirrorState::Stopping);
-        let end_copy = |led: Arc<Led>| {
+        topics.retain(|topic| topic.state == MirrorState::Stopping && names.contains(&*topic.topic.name));
+        let end_copy = |topic: &MirroredTopic, led: Arc<Led>| {
             let name = led.replica.name();
-            let epoch = led.replica.view().leader_epoch;
+            let view =
+                Some(led.replica.view()).filter(|it| !topic.lacks_drained(name.partition, it.log_end))?;
             let mut aborted = |first, producer| {
                 warn!(
                     "The switch has aborted the transaction of producer {producer} in {name}, from offset {first} on"
@@ -103,10 +117,13 @@ impl Link {
                 led.aborted.lock().push((first, producer));
             };
             led.replica.end_copy(old_ids, &mut aborted).ok()?;
-            Some((name.clone(), led.replica.secure_copy(epoch)?))
+            Some((name.clone(), led.replica.secure_copy(view.leader_epoch)?))
         };
         let tickets = block_in_place(|| {
-            topics.iter().flat_map(|topic| self.led_in(topic)).filter_map(end_copy).collect()
+            topics
+                .iter()
+                .flat_map(|topic| self.led_in(topic).into_iter().filter_map(|led| end_copy(topic, led)))
+                .collect()
         });
         self.secured(tickets).await
     }

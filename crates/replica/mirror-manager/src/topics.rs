@@ -6,7 +6,7 @@ use futures::future::join_all;
 use ottla_config::mirror::TopicMirror;
 use ottla_metadata::Image;
 use ottla_mirror_core::{
-    Action, Change, Note, Status, TopicCopy, acls, stored::MirroredTopic, topics::CopiedConfigs,
+    Action, Change, Note, Problem, Status, TopicCopy, acls, stored::MirroredTopic, topics::CopiedConfigs,
 };
 use ottla_types::{MirrorState, millis};
 use tokio::time::sleep;
@@ -93,9 +93,15 @@ impl Link {
                 }
                 None if is_selected && image.topic(name).is_none() => names.push(name.as_str()),
                 None if is_selected => {
-                    let text =
-                        "it exists in this cluster. Make it a copy with --start, or add it to topics.exclude";
-                    report.notes.insert(Note::of_topic(name, text));
+                    let text = match owner {
+                        Some(other) => {
+                            format!("the mirror {} copies it. Add it to topics.exclude", other.name)
+                        }
+                        None => "it exists in this cluster. Make it a copy with --start, or add it to \
+                                 topics.exclude"
+                            .to_owned(),
+                    };
+                    report.notes.insert(Note::of_topic(name, &text));
                 }
                 _ => {}
             }
@@ -132,11 +138,15 @@ impl Link {
             let epoch = leaders.lowest(|it| it.is_sealed.then_some(it.leader_epoch))?;
             return Some(TopicCopy { sealed_epoch: Some(epoch), ..update });
         }
-        let has_changed = !update.configs.is_empty() || update.partitions > copy.topic.partition_count();
-        // The retention of another topic with the same name could delete this one's records.
+        let has_grown = update.partitions > copy.topic.partition_count();
+        let has_changed = has_grown || !update.configs.is_empty();
+        // A shorter retention could delete records that only a failed copy still has.
         if leaders.all(|it| it.problem.is_none()) {
             let complete_at = leaders.complete_at();
             return (has_changed || complete_at.is_some()).then_some(TopicCopy { complete_at, ..update });
+        }
+        if has_grown && leaders.all(|it| it.problem.as_ref().is_none_or(Problem::concerns_records)) {
+            return Some(TopicCopy { configs: Vec::new(), ..update });
         }
         if has_changed {
             let text = "its configs and partitions follow the source once all partitions are MIRRORING";

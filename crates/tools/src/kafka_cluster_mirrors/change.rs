@@ -55,7 +55,7 @@ impl Mirror<'_> {
     pub(super) async fn set_state(&mut self, verb: &str, change: fn(Vec<String>) -> Change) -> Result<bool> {
         let mut chosen = self.chosen().await?;
         chosen.topics.retain(|_, topic| topic.state().is_copy());
-        let changed = self.alter_copies(&chosen, change).await?;
+        let changed = self.alter_copies(&chosen, &change).await?;
         self.say(format!("{verb} {}.", count(changed, "topic")));
         Ok(true)
     }
@@ -94,10 +94,10 @@ impl Mirror<'_> {
 
     pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
         let status = self.chosen().await?;
-        let given = |problem: &Problem| {
-            problem
-                .consent()
-                .filter(|consent| if matches!(consent, Consent::Skip(_)) { skips } else { truncates })
+        let given = |problem: &Problem| match problem.consent_to_truncate() {
+            Some(consent) if truncates => Some(consent),
+            _ if skips => problem.consent_to_skip(),
+            _ => None,
         };
         let consents = status.partitions().filter_map(|(topic, _, index, partition)| {
             Some((topic.to_owned(), index, given(partition?.problem.as_ref()?)?))
@@ -110,7 +110,10 @@ impl Mirror<'_> {
         for consents in consents.chunks(MAX_PARTITIONS) {
             self.give(consents).await?;
         }
-        self.say_outcome(&|problem| given(problem).is_some()).await
+        // A truncation can reveal a hole, which needs another consent.
+        let is_given =
+            |needed| matches!(needed, Consent::Skip(_)) || consents.iter().any(|it| it.2 == needed);
+        self.say_outcome(&|problem| given(problem).is_some_and(is_given)).await
     }
 
     async fn give(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {

@@ -90,7 +90,7 @@ impl Mirror<'_> {
     pub(super) async fn alter_copies(
         &self,
         status: &Status,
-        change: fn(Vec<String>) -> Change,
+        change: &dyn Fn(Vec<String>) -> Change,
     ) -> Result<usize> {
         let copies: Vec<_> =
             status.topics.iter().filter(|(_, topic)| topic.state().precedes_switch()).collect();

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use ottla_mirror_core::{
-    Action, Change, GroupState, Status,
+    Action, Change, GroupState, PartitionStatus, Status,
     drain::{Drain, Round},
 };
 use ottla_types::{FirstFew, Millis, MirrorState};
@@ -11,6 +11,8 @@ use tokio::time::sleep;
 use super::{Mirror, meter::Meter, mirror::POLL};
 use crate::cluster::{count, few};
 
+/// Milliseconds for which a broker may still show a stopping topic as a copy. Then the switch is repeated.
+const NOTICE_MS: i64 = 3_000;
 const IF_LOST: &str = "Hint: If the source is lost, use --stop without --drain.";
 
 impl Mirror<'_> {
@@ -21,19 +23,25 @@ impl Mirror<'_> {
         let mut status = self.chosen().await?;
         // This changes nothing, but shows a missing permission before the long wait.
         self.alter(Change::Resume(Vec::new())).await?;
-        // A new topic can join until the last one has stopped.
+        // A new topic can join until the last one has stopped. The brokers can also cancel a switch.
         loop {
             if is_planned {
                 status = Box::pin(self.drain(&mut meter, deadline)).await?;
+                self.alter_copies(&status, &|names| status.stop_at_ends(names)).await?;
+            } else {
+                self.alter_copies(&status, &Change::Stop).await?;
             }
-            self.alter_copies(&status, Change::Stop).await?;
             for local in status.groups.iter().filter(|it| it.state == GroupState::Local) {
                 self.say(format!(
                     "Group {:?} keeps the offsets in {} that it has in this cluster.",
                     local.group, local.topic
                 ));
             }
-            status = self.wait_until_writable(&status, &mut meter, deadline).await?;
+            let after = self.wait_until_writable(&status, &mut meter, deadline).await?;
+            if let Some(name) = status.topics.keys().find(|name| !after.topics.contains_key(*name)) {
+                bail!("the topic {name} was deleted here during its switch. See --describe for the others");
+            }
+            status = after;
             if !status.topics.values().any(|topic| topic.state().precedes_switch()) {
                 break;
             }
@@ -84,21 +92,25 @@ impl Mirror<'_> {
         })
     }
 
+    /// Returns the state when the topics of `stopped` are writable, or when one of them is a copy again.
     async fn wait_until_writable(
         &self,
         stopped: &Status,
         meter: &mut Meter,
         deadline: Millis,
     ) -> Result<Status> {
+        let noticed = meter.now().plus(NOTICE_MS);
         loop {
             sleep(POLL).await;
             let reason = match self.ask(Action::Describe).await {
                 Ok(status) => {
-                    let waiting =
-                        status.topics.iter().filter(|(_, topic)| topic.state() != MirrorState::Stopped);
-                    let waiting =
-                        few(waiting.map(|(name, _)| name).filter(|name| stopped.topics.contains_key(*name)));
-                    if waiting.count() == 0 {
+                    let waiting = status.topics.iter().filter(|(name, topic)| {
+                        topic.state() != MirrorState::Stopped && stopped.topics.contains_key(*name)
+                    });
+                    let is_canceled = (noticed..deadline).contains(&meter.now())
+                        && waiting.clone().any(|(_, topic)| topic.state().is_copy());
+                    let waiting = few(waiting.map(|(name, _)| name));
+                    if waiting.count() == 0 || is_canceled {
                         return Ok(status);
                     }
                     format!(
@@ -122,24 +134,12 @@ impl Mirror<'_> {
         for (topic, _, index, partition) in status.partitions() {
             let partition = partition.cloned().unwrap_or_default();
             oldest_ms = oldest_ms.max(partition.source_age_ms);
-            match partition.source_offset {
-                None => unseen.push(format_args!("{topic}-{index}")),
-                Some(end) if end > partition.offset => {
-                    is_exact = false;
-                    self.say(format!(
-                        "{topic}-{index}: only the source has the offsets {} to {}.",
-                        partition.offset,
-                        end - 1
-                    ));
-                }
-                Some(_) => {}
+            if partition.source_offset.is_none() {
+                unseen.push(format_args!("{topic}-{index}"));
             }
-            for (first, producer) in partition.aborted {
+            for loss in known_losses(&partition) {
                 is_exact = false;
-                self.say(format!(
-                    "{topic}-{index}: aborted the transaction of producer {producer} from offset {first} on. \
-                     Other partitions may have its commit."
-                ));
+                self.say(format!("{topic}-{index}: {loss}."));
             }
         }
         if !is_planned {
@@ -158,4 +158,21 @@ impl Mirror<'_> {
         }
         is_exact
     }
+}
+
+fn known_losses(partition: &PartitionStatus) -> Vec<String> {
+    let mut losses = Vec::new();
+    if let Some(fork) = partition.fork {
+        losses.push(format!("the copy had failed. From offset {fork} on, the source may have other records"));
+    }
+    if let Some(end) = partition.source_offset.filter(|end| *end > partition.offset) {
+        losses.push(format!("only the source has the offsets {} to {}", partition.offset, end - 1));
+    }
+    for (first, producer) in &partition.aborted {
+        losses.push(format!(
+            "aborted the transaction of producer {producer} from offset {first} on. Other partitions may have \
+             its commit"
+        ));
+    }
+    losses
 }

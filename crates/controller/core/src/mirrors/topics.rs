@@ -3,7 +3,7 @@
 //! A topic becomes a copy, and ends to be one, together with a new leader epoch of each partition. So no
 //! epoch has both copied and own batches.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::{
     messages::{
@@ -21,7 +21,7 @@ use ottla_mirror_core::{
     stored::{self, MirroredTopic},
     to_json,
 };
-use ottla_types::{ApiError, LeaderEpoch, MirrorState, TopicId, is_protected_topic};
+use ottla_types::{ApiError, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
 
 use super::{Outcome, outcome, refusal};
 use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, quoted};
@@ -176,16 +176,51 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    pub(super) fn stop_drained_copies(
+        &mut self,
+        mirror: &str,
+        topics: Vec<(String, Vec<Offset>)>,
+    ) -> Outcome {
+        let topics = BTreeMap::from_iter(topics);
+        for (name, ends) in &topics {
+            let copy = MirroredTopic::find(self.image(), mirror, name);
+            let Some(copy) = copy.filter(|copy| ends.len() <= copy.topic.partitions.len()) else {
+                return Err(refusal(format!(
+                    "{} was deleted after its drain. Repeat the command",
+                    quoted(name)
+                )));
+            };
+            if copy.state.is_copy() {
+                for (key, value) in stored::drained_values(ends) {
+                    self.set_topic_key(name, &key, &value);
+                }
+            }
+        }
+        self.stop_copies(mirror, &Vec::from_iter(topics.into_keys()))
+    }
+
     pub(super) fn finish_copies(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> Outcome {
         for (name, own_epoch) in topics {
-            let copy = MirroredTopic::find(self.image(), mirror, name);
-            if copy
-                .is_some_and(|copy| copy.state == MirrorState::Stopping && copy.own_epoch == Some(*own_epoch))
-            {
+            if self.find_stopping(mirror, name, *own_epoch).is_some() {
                 self.set_topic_key(name, STATE, MirrorState::Stopped.name());
             }
         }
         Ok(())
+    }
+
+    pub(super) fn cancel_switch(&mut self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Outcome {
+        if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, own_epoch) {
+            self.remove_hidden(&ConfigResource::topic(name), &stored::is_switch_key);
+            self.set_topic_key(name, STATE, MirrorState::Mirroring.name());
+            self.raise_all_epochs(&topic, next_epoch(&topic));
+            self.set_mirror_key(mirror, stored::STOPPED, None);
+        }
+        Ok(())
+    }
+
+    fn find_stopping(&self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Option<MirroredTopic> {
+        let copy = MirroredTopic::find(self.image(), mirror, name);
+        copy.filter(|copy| copy.state == MirrorState::Stopping && copy.own_epoch == Some(own_epoch))
     }
 
     pub(super) fn store_consents(&mut self, mirror: &str, consents: &[(String, i32, Consent)]) -> Outcome {

@@ -149,7 +149,7 @@ impl Port {
             Action::CopyTopics => self.copy_topics().await,
             Action::CopyOffsets => self.copy_offsets(true).await,
             Action::Measure => self.measure().await,
-            Action::EndCopy => Some(self.end_copies().await),
+            Action::EndCopy(topics) => Some(self.end_copies(topics).await),
             Action::LowerOffsets(ends) => Some(self.lower_offsets(&ends).await),
             _ => Some(self.logs().await),
         };

@@ -2,13 +2,13 @@
 
 use ottla_mirror_core::{Change, stored::Mirror};
 
-use super::Pair;
+use super::{Pair, tool::names};
 use crate::{
     client::{Client, Copier, Producer},
     env::Addr,
     is_founded,
     mirroring::TOPICS,
-    oracle::Violation,
+    oracle::{Violation, wrong},
     population,
     world::World,
 };
@@ -18,10 +18,8 @@ const PRODUCER: Addr = 1100;
 const COPIERS: std::ops::Range<Addr> = 1400..1402;
 /// Virtual time in microseconds for which a disaster cuts the link. The switch must end before that.
 const DISASTER_US: u64 = 3_600_000_000;
-
-fn names() -> Vec<String> {
-    TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
-}
+/// Most attempts of one planned switch. Then the run fails.
+const MAX_DRAINS: usize = 10;
 
 /// Replaces the idempotent producer. It gets its ids from the broker with the lowest ones, because those are
 /// most likely to equal ids of the other cluster.
@@ -105,25 +103,52 @@ impl Pair<'_> {
     }
 
     fn switch(&mut self) -> Result<(), Violation> {
-        let promise = if self.rng.permille(500) {
-            kill_applications(self.source());
-            Some(self.drain()?)
+        if self.rng.permille(500) {
+            self.switch_as_planned()?;
         } else {
             // The applications of the source go on, so the logs diverge.
             if self.rng.permille(700) {
                 self.cut_link(DISASTER_US);
                 self.work(500_000)?;
             }
-            None
-        };
-        self.checks.begin_switch(self.worlds, self.standby, promise);
-        self.until("switch-ends", |pair| pair.alter(Change::Stop(names())))?;
-        self.until("switch-ends", |pair| {
-            let waiting = names().into_iter().find(|name| !pair.standby().oracle.is_writable(name));
-            Ok(waiting.map_or(Ok(()), |name| Err(format!("{name} is not writable"))))
-        })?;
+            self.checks.begin_switch(self.worlds, self.standby, None);
+            while !self.stop(&|| Change::Stop(names()))? {}
+        }
         start_copiers(self.standby());
         Ok(())
+    }
+
+    fn switch_as_planned(&mut self) -> Result<(), Violation> {
+        kill_applications(self.source());
+        let (promise, mut logs) = self.drain()?;
+        self.checks.begin_switch(self.worlds, self.standby, Some(promise));
+        // Few switches meet a loss. A higher end looks the same to the brokers, so they cancel more often.
+        let first = logs.topics.values_mut().find_map(|topic| topic.partitions.first_mut()?.as_mut());
+        if let Some(partition) = first
+            && self.rng.permille(300)
+        {
+            partition.offset += 1;
+        }
+        for _ in 0..MAX_DRAINS {
+            if self.stop(&|| logs.stop_at_ends(names()))? {
+                return Ok(());
+            }
+            (_, logs) = self.drain()?;
+        }
+        wrong("switch-ends", "the brokers cancel each planned switch".to_owned())
+    }
+
+    /// Begins a switch, and waits for its end. False if the brokers have canceled it for a topic.
+    fn stop(&mut self, change: &dyn Fn() -> Change) -> Result<bool, Violation> {
+        self.until("switch-ends", |pair| pair.alter(change()))?;
+        self.until("switch-ends", |pair| {
+            let copies = pair.copies();
+            let oracle = &pair.standby().oracle;
+            let waiting =
+                names().into_iter().find(|name| !oracle.is_writable(name) && !copies.contains(name));
+            Ok(waiting.map_or(Ok(()), |name| Err(format!("{name} is not writable"))))
+        })?;
+        Ok(self.copies().is_empty())
     }
 
     /// Heals all faults, and waits until both clusters have recovered and are equal.

@@ -2,8 +2,9 @@
 
 use ottla_controller_core::Answer;
 use ottla_mirror_core::{
-    Action, Change, Consent, GroupState, Status,
+    Action, Change, Consent, GroupState, Status, TopicStatus,
     drain::{Drain, Round},
+    stored::MirroredTopic,
     to_json,
 };
 use ottla_types::NodeId;
@@ -12,7 +13,7 @@ use super::{Attempt, Pair, checks::Promise};
 use crate::{
     PlantedFault,
     message::Message,
-    mirroring::{OUTSIDE, TOPICS, alteration, merged, query},
+    mirroring::{MIRROR, OUTSIDE, TOPICS, alteration, merged, query},
     oracle::Violation,
     skew::Skew,
 };
@@ -20,13 +21,14 @@ use crate::{
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
 
-/// Checks that a report shows all topics as copies.
-fn check_copies(status: &Status) -> Result<(), String> {
+pub(super) fn names() -> Vec<String> {
+    TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
+}
+
+/// Checks that a report shows these topics as copies.
+fn check_copies(status: &Status, names: &[String]) -> Result<(), String> {
     let is_copy = |name: &str| status.topics.get(name).is_some_and(|topic| topic.state().is_copy());
-    TOPICS
-        .iter()
-        .find(|(name, _)| !is_copy(name))
-        .map_or(Ok(()), |(name, _)| Err(format!("{name} is no copy")))
+    names.iter().find(|name| !is_copy(name)).map_or(Ok(()), |name| Err(format!("{name} is no copy")))
 }
 
 impl Pair<'_> {
@@ -68,13 +70,19 @@ impl Pair<'_> {
         })
     }
 
+    /// Returns the topics that are copies in the committed metadata.
+    pub(super) fn copies(&mut self) -> Vec<String> {
+        let topics = MirroredTopic::all(&self.standby().oracle.image, MIRROR);
+        topics.iter().filter(|it| it.state.is_copy()).map(|it| it.topic.name.to_string()).collect()
+    }
+
     /// Succeeds if all partitions are being copied.
     pub(super) fn watch(&mut self) -> Attempt {
         self.ask(&Action::CopyTopics)?;
         let status = self.ask(&Action::Describe)?;
         self.recover(&status)?;
         let waiting = status.partitions().find(|(.., it)| it.is_none_or(|it| it.problem.is_some()));
-        Ok(waiting.map_or_else(|| check_copies(&status), |partition| Err(format!("{partition:?}"))))
+        Ok(waiting.map_or_else(|| check_copies(&status, &names()), |partition| Err(format!("{partition:?}"))))
     }
 
     /// Agrees to each truncation that a report asks for, like `--recover --truncate`.
@@ -82,7 +90,7 @@ impl Pair<'_> {
         let mut ends = Vec::new();
         let mut consents = Vec::new();
         for (topic, _, index, partition) in status.partitions() {
-            let consent = partition.and_then(|it| it.problem.as_ref()?.consent());
+            let consent = partition.and_then(|it| it.problem.as_ref()?.consent_to_truncate());
             if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
                 ends.push((topic.to_owned(), index, offset));
                 consents.push((topic.to_owned(), index, consent));
@@ -100,12 +108,15 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Waits until the rounds of `--stop --drain` allow the switch. Returns what the switch must keep.
-    pub(super) fn drain(&mut self) -> Result<Promise, Violation> {
+    /// Waits until the rounds of `--stop --drain` allow the switch. Returns what the switch must keep, and
+    /// the last report about the logs.
+    pub(super) fn drain(&mut self) -> Result<(Promise, Status), Violation> {
+        let mut logs = Status::default();
         let mut drain = Drain::default();
         let mut promise = Promise::of(self.worlds, self.standby);
         if self.fault == Some(PlantedFault::SkipDrain) {
-            return Ok(promise);
+            logs.topics.extend(names().into_iter().map(|name| (name, TopicStatus::default())));
+            return Ok((promise, logs));
         }
         self.until("drain-ends", |pair| {
             promise = Promise::of(pair.worlds, pair.standby);
@@ -119,8 +130,11 @@ impl Pair<'_> {
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
             let verdict = drain.judge(&round, began, Skew::TRUE.local(pair.now()));
             pair.recover(&round.logs)?;
-            Ok(verdict.and_then(|()| check_copies(&round.logs)))
+            logs = round.logs;
+            // A late request of a canceled switch may have stopped a topic again.
+            let copies = pair.copies();
+            Ok(verdict.and_then(|()| check_copies(&logs, &copies)))
         })?;
-        Ok(promise)
+        Ok((promise, logs))
     }
 }

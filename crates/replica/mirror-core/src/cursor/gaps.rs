@@ -30,13 +30,20 @@ pub(super) fn find(
     let epoch = local.last_epoch();
     let copy_epoch = terms.start_epoch.map(|start| start.saturating_add(EPOCH_GAP));
     let Some(copy_epoch) = copy_epoch.filter(|first| epoch < *first) else { return Ok(Vec::new()) };
-    let mut holes: Vec<_> = local.holes.before(copy_epoch).filter(|hole| *hole < shared.end).collect();
+    // A hole below both starts still counts, because its end is unknown.
+    let mut holes: Vec<_> = local.holes.before(copy_epoch).collect();
+    holes.retain(|hole| *hole < shared.end && !terms.may_skip(hole + 1));
     holes.sort_unstable();
     let mut gaps = Vec::new();
     for hole in holes.into_iter().rev() {
-        let next =
-            if hole < local.start { local.start } else { batch_at(hole)?.map_or(hole, |it| it.base_offset) };
-        let offsets = hole.max(shared.start)..next.min(shared.end);
+        let first = hole.max(shared.start);
+        let next = if hole < local.start {
+            local.start
+        } else {
+            // Without a local batch, the hole is in the bucket. Nothing shows that it was filled.
+            batch_at(hole)?.map_or(first + 1, |it| it.base_offset)
+        };
+        let offsets = first..next.min(shared.end);
         if !offsets.is_empty() {
             gaps.push(Gap { offsets, problem: Problem::Hole { fork: hole, end: local.end, epoch } });
         }

@@ -19,6 +19,8 @@ const TERMS: Terms = Terms {
 #[derive(Clone, Debug, Default)]
 struct Log {
     start: Offset,
+    /// Earlier batches are only in the bucket.
+    local_start: Offset,
     batches: Vec<Batch>,
     holes: Holes,
 }
@@ -67,9 +69,10 @@ impl Log {
         };
         let epoch_end = source.epochs().end_of(local.last_epoch(), source.end());
         let theirs = SourceLog { start: source.start, end: source.end(), epoch_end };
-        let mut cursor =
-            Cursor::align(terms, &local, &theirs, &|at| Ok(self.since(at).next().map(|it| it.header)))?;
-        for _ in 0..cursor.gaps.len() {
+        let batch_at =
+            |at| Ok(if at < self.local_start { None } else { self.since(at).next().map(|it| it.header) });
+        let mut cursor = Cursor::align(terms, &local, &theirs, &batch_at)?;
+        while !cursor.gaps.is_empty() {
             let records = source.bytes(cursor.fetch_offset());
             let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
             accepted.problem.map_or(Ok(()), Err)?;
@@ -100,12 +103,47 @@ fn keeps_the_copy_when_the_source_has_expired_ahead() {
     let problem = Log::of(&[0]).copy(&source, TERMS).expect_err("a gap");
     assert_eq!(problem, Problem::Expired { end: 2, start: 4 });
     for (follows_deletions, start) in [(true, 4), (false, 0)] {
-        let terms = Terms { follows_deletions, consent: problem.consent(), ..TERMS };
+        let terms = Terms { follows_deletions, consent: problem.consent_to_skip(), ..TERMS };
         let mut copy = Log::of(&[0]);
         assert_eq!((copy.copy(&source, terms), copy.start, copy.end()), (Ok(()), start, 6));
         let later = Log { start: 8, ..Log::of(&[0; 5]) };
         assert_eq!(copy.copy(&later, terms), Err(Problem::Expired { end: 6, start: 8 }));
     }
+}
+
+#[test]
+fn reports_a_hole_when_it_is_only_in_the_bucket() {
+    let started = Terms { start_epoch: Some(9), ..TERMS };
+    let whole = Log::of(&[0, 0, 0, 0]);
+    let mut copy = Log { local_start: 6, ..whole.clone() };
+    copy.batches.remove(1);
+    copy.holes.add(1, 2);
+    assert_eq!(copy.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 8, epoch: 0 }));
+    assert_eq!(copy.copy(&copy.clone(), started), Ok(()));
+}
+
+#[test]
+fn reports_a_hole_when_the_source_starts_within_it() {
+    let mut own = Log { start: 6, ..Log::of(&[0; 5]) };
+    own.holes.add(1, 2);
+    let source = Log { start: 4, ..Log::of(&[0; 5]) };
+    let started = Terms { start_epoch: Some(9), ..TERMS };
+    let problem = own.copy(&source, started).expect_err("a hole");
+    assert_eq!(problem, Problem::Hole { fork: 2, end: 10, epoch: 0 });
+    assert_eq!(own.copy(&source, Terms { consent: problem.consent_to_skip(), ..started }), Ok(()));
+}
+
+#[test]
+fn compares_the_logs_first_when_one_has_a_hole() {
+    let started = Terms { start_epoch: Some(9), ..TERMS };
+    let mut own = Log::of(&[0; 4]);
+    own.batches.remove(1);
+    own.holes.add(1, 2);
+    let forked = Log::of(&[0, 0, 0, 20]);
+    assert_eq!(own.copy(&forked, started), Err(Problem::Diverged { fork: 6, end: 8, epoch: 0 }));
+    let mut unrelated = Log::of(&[0; 3]);
+    unrelated.write(0, 7);
+    assert_eq!(own.copy(&unrelated, started), Err(Problem::Differs(8)));
 }
 
 #[test]
@@ -128,8 +166,11 @@ fn reports_an_old_hole_only_when_the_source_fills_it() {
 fn offers_a_truncation_only_when_the_logs_are_related() {
     let problem = Log::of(&[0, 0, 1]).copy(&Log::of(&[0, 5]), TERMS).expect_err("a fork");
     assert_eq!(problem, Problem::Diverged { fork: 2, end: 6, epoch: 1 });
-    assert_eq!(problem.truncation(problem.consent()), Some(2));
-    assert_eq!(Problem::Diverged { fork: 2, end: 6, epoch: 5 }.truncation(problem.consent()), None);
+    assert_eq!(problem.truncation(problem.consent_to_truncate()), Some(2));
+    assert_eq!(
+        Problem::Diverged { fork: 2, end: 6, epoch: 5 }.truncation(problem.consent_to_truncate()),
+        None
+    );
     let mut unrelated = Log::default();
     unrelated.write(0, 7);
     assert_eq!(Log::of(&[0, 0]).copy(&unrelated, TERMS), Err(Problem::Differs(2)));
@@ -146,7 +187,7 @@ fn refuses_a_gap_only_when_tombstones_may_be_gone() {
     for terms in [
         Terms { tombstone_ms: Some(1000), ..late },
         Terms { complete_at: Some(Millis(1)), ..late },
-        Terms { consent: problem.consent(), ..late },
+        Terms { consent: problem.consent_to_skip(), ..late },
     ] {
         assert_eq!(Log::of(&[0]).copy(&source, terms), Ok(()));
     }

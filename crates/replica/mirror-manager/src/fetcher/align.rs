@@ -152,7 +152,7 @@ fn truncate_if_allowed(job: &Job, problem: Problem) -> Problem {
     let Some(Range { start: fork, end }) = problem.cut() else { return problem };
     let replica = &job.led.replica;
     if replica.is_settled(fork) {
-        return Problem::Settled(fork);
+        return problem.settled();
     }
     let Some(offset) = problem.truncation(job.terms.consent) else { return problem };
     let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: end };

@@ -182,8 +182,11 @@ impl Broker {
     /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
     fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: Problem) -> Problem {
         let Some(cut) = problem.cut() else { return problem };
-        let consent =
-            if env.has(PlantedFault::AssumeConsent) { problem.consent() } else { job.terms.consent };
+        let consent = if env.has(PlantedFault::AssumeConsent) {
+            problem.consent_to_truncate()
+        } else {
+            job.terms.consent
+        };
         let Some(offset) = problem.truncation(consent) else { return problem };
         let Some((replica, log)) = self.copy(env, job, cut.end) else { return out_of_date() };
         replica.truncate_copy(env, log, offset);

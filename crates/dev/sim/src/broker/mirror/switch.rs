@@ -1,9 +1,13 @@
 //! The steps of a switch. Simulates `switch.rs` of `ottla-mirror-manager`.
 
+use std::collections::BTreeSet;
+
 use ottla_metadata::Image;
 use ottla_mirror_core::{
     Action, Change, Status,
+    drain::SourceLeaders,
     stored::{self, MirroredTopic},
+    switch::{Compared, Ended},
 };
 use ottla_state_machine::Marker;
 use ottla_types::{MirrorState, TopicPartitionId};
@@ -20,6 +24,12 @@ use crate::{
 
 const ABORT: Marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
 
+fn leaders(image: &Image) -> SourceLeaders {
+    let of_topic = |(name, _)| Some(image.topic(name)?.iter().map(|(_, it)| it.leader).collect());
+    let brokers = image.alive_brokers().map(|broker| broker.id).collect();
+    SourceLeaders { brokers, topics: TOPICS.map(of_topic).into() }
+}
+
 impl Port {
     pub(super) async fn finish_switches(self) {
         loop {
@@ -35,31 +45,25 @@ impl Port {
 
     /// Makes those topics writable whose leaders are all ready.
     async fn finish_ready(&self, topics: &[MirroredTopic]) {
-        let mut ready = self.ask_brokers(&Action::EndCopy).await;
-        ready
-            .topics
-            .retain(|_, topic| topic.state() == MirrorState::Stopping && topic.all(|it| it.is_complete));
-        if ready.topics.is_empty() {
+        let Compared { shortened, intact } = Compared::of(topics, &self.ask_brokers(&Action::Describe).await);
+        for (topic, epoch) in shortened {
+            self.ask_controller(alteration(Change::Cancel(topic, epoch))).await;
+        }
+        let mut ended = Ended::of(topics, &self.ask_brokers(&Action::EndCopy(intact)).await);
+        if ended.ready.is_empty() {
             return;
         }
-        let ends =
-            ready.partitions().filter_map(|(name, _, index, it)| Some((name.to_owned(), index, it?.offset)));
-        let lowered = self.ask_brokers(&Action::LowerOffsets(ends.collect())).await;
-        if lowered.covers_all_groups() {
-            ready
-                .topics
-                .retain(|name, _| lowered.topics.get(name).is_some_and(|it| !it.state().precedes_switch()));
-            let finished = topics.iter().filter(|it| ready.topics.contains_key(&*it.topic.name));
-            let finished = finished.filter_map(|it| Some((it.topic.name.to_string(), it.own_epoch?)));
-            self.ask_controller(alteration(Change::Finish(finished.collect()))).await;
+        let answers = self.ask_brokers(&Action::LowerOffsets(ended.ends.clone())).await;
+        if ended.lowered(&answers).is_ok() {
+            self.ask_controller(alteration(Change::Finish(ended.ready))).await;
         }
     }
 
     /// Writes the markers of the stopping partitions that this broker leads.
-    pub(super) async fn end_copies(&self) -> Status {
-        let ended = self.with(|broker, env| {
+    pub(super) async fn end_copies(&self, names: BTreeSet<String>) -> Status {
+        let ended = self.with(move |broker, env| {
             let all: Vec<_> = broker.replicas.keys().copied().collect();
-            all.into_iter().filter(|tp| broker.end_copy(env, *tp).is_some()).collect()
+            all.into_iter().filter(|tp| broker.end_copy(env, *tp, &names).is_some()).collect()
         });
         self.secured(ended.await).await
     }
@@ -90,14 +94,10 @@ impl Port {
 
     /// Checks that all brokers of the source's metadata name the same leaders.
     async fn confirm(&self, view: &Image) -> Option<()> {
-        let leaders = |image: &Image| {
-            TOPICS.map(|(name, _)| {
-                image.topic(name).map(|it| Vec::from_iter(it.iter().map(|(_, it)| it.leader)))
-            })
-        };
-        for broker in view.alive_brokers() {
-            match self.ask(OUTSIDE + broker.id, |id| Message::Metadata { id }).await {
-                Message::MetadataIs { image, .. } if leaders(&image) == leaders(view) => {}
+        let ours = leaders(view);
+        for broker in &ours.brokers {
+            match self.ask(OUTSIDE + broker, |id| Message::Metadata { id }).await {
+                Message::MetadataIs { image, .. } => ours.confirm(&leaders(&image)).ok()?,
                 _ => return None,
             }
         }
@@ -147,10 +147,15 @@ impl Broker {
     }
 
     /// Writes all markers of a partition. `None` unless this broker leads it, and its mirror stops.
-    fn end_copy(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) -> Option<()> {
+    fn end_copy(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, names: &BTreeSet<String>) -> Option<()> {
+        let name = names.get(&*self.image.topic_by_id(tp.topic)?.name)?;
+        let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
         let old_ids = stored::old_producer_ids(&self.image).unwrap_or(i64::MAX);
         let old_ids = if env.has(PlantedFault::KeepCopiedProducers) { 0 } else { old_ids };
         let (replica, log) = if env.hangs { None } else { self.replica(tp) }?;
+        if copy.lacks_drained(tp.partition, log.end()) {
+            return None;
+        }
         loop {
             let producers = replica.partition.stop_markers(old_ids, 2)?;
             if producers.is_empty() || env.has(PlantedFault::SkipStopMarkers) {
