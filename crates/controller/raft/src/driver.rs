@@ -341,8 +341,7 @@ impl<M: Machine> Driver<M> {
         // this thread to do so later.
         let membership = self.core.membership();
         let fresh = self.published_view.as_ref().is_some_and(|(at, of, voters)| {
-            // A view from before the leader became active lacks the progress of the followers.
-            (of.leader, of.epoch, of.is_active) == (new.leader, new.epoch, new.is_active)
+            (of.leader, of.epoch) == (new.leader, new.epoch)
                 && voters == membership
                 && now.since(*at) < MAX_VIEW_AGE_MS
         });
