@@ -198,8 +198,8 @@ struct Driver<M: Machine> {
     next_token: u64,
     /// Time at which a stopping leader no longer waits for its successor. `None` before the stop.
     leave_by: Option<Millis>,
-    /// Time, status and voters of the last published view.
-    published_view: Option<(Millis, Status, Membership)>,
+    /// Time, status and voters of the last published view, and its number of members with a known log end.
+    published_view: Option<(Millis, Status, Membership, usize)>,
     /// Time since which no leader is known.
     leaderless_since: Option<Duration>,
 }
@@ -340,15 +340,17 @@ impl<M: Machine> Driver<M> {
         // Publish new voters at once, whatever the age of the view. On a single voter nothing else would wake
         // this thread to do so later.
         let membership = self.core.membership();
-        let fresh = self.published_view.as_ref().is_some_and(|(at, of, voters)| {
-            (of.leader, of.epoch) == (new.leader, new.epoch)
+        // A new leader serves requests before its followers answer. Their log ends must not stay unknown.
+        let heard = self.core.members_heard();
+        let fresh = self.published_view.as_ref().is_some_and(|(at, of, voters, heard_then)| {
+            (of.leader, of.epoch, *heard_then) == (new.leader, new.epoch, heard)
                 && voters == membership
                 && now.since(*at) < MAX_VIEW_AGE_MS
         });
         if !fresh {
             let membership = membership.clone();
             self.shared.set_view(self.core.quorum(self.clock.wall()));
-            self.published_view = Some((now, new.clone(), membership));
+            self.published_view = Some((now, new.clone(), membership, heard));
         }
         self.status.send_if_modified(|old| {
             let changed = *old != new;

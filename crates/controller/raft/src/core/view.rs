@@ -90,6 +90,11 @@ impl<M: Machine> Core<M> {
         }
     }
 
+    /// Returns the number of members that have sent a message to this leader.
+    pub(crate) fn members_heard(&self) -> usize {
+        self.contacts.values().filter(|contact| contact.has_sent()).count()
+    }
+
     /// Returns the state of one replica. Only the leader knows how far others are.
     fn replica(&self, raft_id: u64, id: NodeId, directory_id: Uuid, wall: Millis) -> ReplicaView {
         let (log_end, fetched, caught_up) = if raft_id == self.raft_id {
