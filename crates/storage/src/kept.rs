@@ -100,6 +100,12 @@ impl KeptSegments {
         Ok(true)
     }
 
+    /// True if a segment still waits for its comparison.
+    #[must_use]
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Removes the directory if it is empty. Returns false if it stays.
     #[must_use]
     pub fn remove_if_empty(&self) -> bool {

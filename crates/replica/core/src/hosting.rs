@@ -66,7 +66,8 @@ pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, im
 /// the replica is eligible to lead. `None` while the log still has the old segments.
 pub fn refetched_end(partition: &Partition, is_eligible: bool, must_start_over: bool) -> Option<Offset> {
     match partition.loss() {
-        None if is_eligible => Some(Offset::MAX),
+        // The replicas of a mirror's copy are eligible while the source still sends the records again.
+        None if is_eligible && partition.check_writable().is_ok() => Some(Offset::MAX),
         Some(loss) if loss.hole.is_some() || must_start_over => None,
         _ => Some(partition.log_end()),
     }

@@ -54,7 +54,8 @@ impl Kept {
             tracing::warn!("{} cannot compare a kept segment, which therefore stays: {fault}", replica.name);
             true
         });
-        if !was_due && up_to == Offset::MAX {
+        let is_copy = || replica.with(|owned| owned.partition.check_writable().is_err());
+        if !kept.has_waiting() && (up_to == Offset::MAX || is_copy()) {
             finish(&kept);
             return None;
         }
