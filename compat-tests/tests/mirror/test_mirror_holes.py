@@ -51,10 +51,13 @@ def lose_file(broker, lost: int) -> int:
 def test_copies_again_when_the_copy_has_lost_a_file(pair, lost):
     source, destination = pair()
     mirror = copied(source, destination)
+    assert source.terminate() == 0
     lose_file(destination, lost)
+    until("the kept segments", lambda: list(destination.data.glob("*-stray")))
+    source.start()
+    until("the removal of the kept segments", lambda: not list(destination.data.glob("*-stray")))
     mirror.run("--stop", "--drain", "--timeout", "30")
     assert log_of(destination, "orders") == log_of(source, "orders")
-    until("the removal of the kept segments", lambda: not list(destination.data.glob("*-stray")))
 
 
 def test_keeps_a_prefix_when_the_switch_elects_a_hole(new_broker, new_cluster, lost):
@@ -141,3 +144,22 @@ def test_fails_back_when_both_clusters_have_the_hole(pair, lost):
     back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
     back.run("--start", "--topics", "orders")
     until_copied(standby, main, "orders")
+
+
+def test_fills_a_second_hole_when_the_source_lacks_the_first(pair, lost):
+    main, standby = pair()
+    mirror = copied(main, standby)
+    fill(main, standby)
+    mirror.run("--stop")
+    remove_segment(main, lost)
+    first_kept, second_hole = main.segments("orders")[lost : lost + 2]
+    second_hole.unlink()
+    main.start()
+    start = int(first_kept.stem)
+    tiering.delete_records(standby, "orders", start)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    report = back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    assert f"has lost records at offset {int(second_hole.stem)} " in report
+    back.run("--recover", "--truncate")
+    back.run("--stop", "--drain")
+    assert [batch for batch in log_of(main, "orders") if batch.base_offset >= start] == log_of(standby, "orders")

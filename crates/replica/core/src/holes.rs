@@ -30,9 +30,9 @@ impl Holes {
         self.0.last().map_or(Self::NO_EPOCH, |(epoch, _)| *epoch)
     }
 
-    /// Returns the first missing offsets of the elections before `epoch`.
-    pub fn before(&self, epoch: LeaderEpoch) -> impl Iterator<Item = Offset> {
-        self.0.iter().filter(move |(elected, _)| *elected < epoch).map(|(_, hole)| *hole)
+    /// Returns the epoch and the first missing offset of each election before `epoch`.
+    pub fn before(&self, epoch: LeaderEpoch) -> impl Iterator<Item = (LeaderEpoch, Offset)> {
+        self.0.iter().copied().filter(move |(elected, _)| *elected < epoch)
     }
 
     /// Lists the hole of an election in `epoch`.

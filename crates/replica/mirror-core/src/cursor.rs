@@ -11,6 +11,7 @@ use ottla_replica_core::{CopiedLog, EpochEnd};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use self::gaps::Gap;
+pub use self::gaps::GapSearch;
 use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};
 
 /// Position of the format's number in a batch of any format.
@@ -99,6 +100,7 @@ impl Cursor {
     pub fn align(
         terms: Terms,
         local: &CopiedLog,
+        gaps: &GapSearch,
         source: &SourceLog,
         batch_at: &BatchAt<'_>,
     ) -> Result<Self, Problem> {
@@ -129,7 +131,7 @@ impl Cursor {
             last_epoch: if has_own_epoch { -1 } else { last_epoch },
             last_timestamp: last.map(|last| Millis(last.max_timestamp)),
             source_end: source.end,
-            gaps: gaps::find(&terms, local, &(source.start..fork), batch_at)?,
+            gaps: gaps.within(local, &(source.start..fork)),
             to_compare,
             divergence,
             may_restart: may_restart(&terms, local, source)? || has_own_epoch,

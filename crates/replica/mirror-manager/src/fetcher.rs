@@ -15,7 +15,7 @@ use std::{
 use ottla_client::Address;
 use ottla_codec::messages::{FetchResponse, fetch_response::PartitionData};
 use ottla_config::MemoryPart;
-use ottla_mirror_core::{Cursor, Problem, Terms};
+use ottla_mirror_core::{Cursor, GapSearch, Problem, Terms};
 use ottla_net::{blocking::block_in_place_if, peer::Peer};
 use ottla_replica_core::{
     Holes,
@@ -81,6 +81,8 @@ pub(crate) struct Jobs {
 struct Entry {
     job: Job,
     cursor: Option<Cursor>,
+    /// `None` before the first comparison.
+    gaps: Option<GapSearch>,
     source_start: Offset,
     backoff: Backoff,
 }
@@ -175,7 +177,7 @@ impl Fetcher {
                 job.led.aborted.lock().clear();
                 self.core.remove(&key);
                 self.unaligned.insert(key, now);
-                Entry { job, cursor: None, source_start: 0, backoff: RETRY }
+                Entry { job, cursor: None, gaps: None, source_start: 0, backoff: RETRY }
             });
             self.entries.insert(key, entry);
         }
@@ -258,7 +260,7 @@ impl Fetcher {
         frame: &FrameRef,
     ) -> Result<(), Problem> {
         let is_asked = self.core.check(&key, ErrorCode::NONE, self.now()) != Verdict::Ignore;
-        let (true, Some(Entry { job, cursor: Some(cursor), source_start, backoff })) =
+        let (true, Some(Entry { job, cursor: Some(cursor), source_start, backoff, .. })) =
             (is_asked, self.entries.get_mut(&key))
         else {
             return Ok(());

@@ -1,15 +1,22 @@
 //! Finds records that this cluster lost while it owned a topic, and that the source still has.
 //!
-//! Leader epochs do not show such a hole, so a failback would keep it. The source may also have the same gap.
-//! Only a fetch can tell.
+//! Leader epochs do not show such a hole, so a failback would keep it. An election lists only its first hole,
+//! so the log is read from there to its end at that election. The source may have the same gaps. Only a fetch
+//! can tell.
 
 use std::ops::Range;
 
+use ottla_records::BatchHeader;
 use ottla_replica_core::CopiedLog;
-use ottla_types::Offset;
+use ottla_types::{LeaderEpoch, Offset};
 
-use super::{BatchAt, Terms};
+use super::Terms;
 use crate::{EPOCH_GAP, Problem};
+
+/// Most gaps that are looked up. A compacted log can have one after each batch.
+const MAX_GAPS: usize = 100;
+/// Bytes of batches after which a search lets the other partitions go on.
+const STEP_BYTES: usize = 16 << 20;
 
 /// Offsets without a local batch.
 #[derive(Clone, Debug)]
@@ -19,34 +26,65 @@ pub(super) struct Gap {
     pub(super) problem: Problem,
 }
 
-/// Returns the gaps to look up within the `shared` offsets of the source. The lowest one is the last.
-pub(super) fn find(
-    terms: &Terms,
-    local: &CopiedLog,
-    shared: &Range<Offset>,
-    batch_at: &BatchAt<'_>,
-) -> Result<Vec<Gap>, Problem> {
-    // A copy cuts its own holes. Once it has a batch of so high an epoch, the older holes have been checked.
-    let epoch = local.last_epoch();
-    let copy_epoch = terms.start_epoch.map(|start| start.saturating_add(EPOCH_GAP));
-    let Some(copy_epoch) = copy_epoch.filter(|first| epoch < *first) else { return Ok(Vec::new()) };
-    // A hole below both starts still counts, because its end is unknown.
-    let mut holes: Vec<_> = local.holes.before(copy_epoch).collect();
-    holes.retain(|hole| *hole < shared.end && !terms.may_skip(hole + 1));
-    holes.sort_unstable();
-    let mut gaps = Vec::new();
-    for hole in holes.into_iter().rev() {
-        let first = hole.max(shared.start);
-        let next = if hole < local.start {
-            local.start
-        } else {
-            // Without a local batch, the hole is in the bucket. Nothing shows that it was filled.
-            batch_at(hole)?.map_or(first + 1, |it| it.base_offset)
+/// The search for the gaps of one log. It is valid as long as its [`Terms`].
+///
+/// Offsets that it has not read count as a gap, so that no loss passes unnoticed.
+#[derive(Clone, Debug, Default)]
+pub struct GapSearch {
+    found: Vec<Range<Offset>>,
+    unread: Range<Offset>,
+}
+
+impl GapSearch {
+    /// Begins a search. It reads nothing unless this cluster has elected a log with a hole before `--start`.
+    pub fn new(terms: &Terms, local: &CopiedLog) -> Self {
+        // A copy cuts its own holes. Once it has a batch of so high an epoch, the older holes are checked.
+        let copy_epoch = terms.start_epoch.map(|start| start.saturating_add(EPOCH_GAP));
+        let Some(copy_epoch) = copy_epoch.filter(|first| local.last_epoch() < *first) else {
+            return Self::default();
         };
-        let offsets = first..next.min(shared.end);
-        if !offsets.is_empty() {
-            gaps.push(Gap { offsets, problem: Problem::Hole { fork: hole, end: local.end, epoch } });
+        let unread = local
+            .holes
+            .before(copy_epoch)
+            .map(|(elected, hole)| hole..end_at_election(local, elected))
+            .filter(|offsets| !offsets.is_empty() && !terms.may_skip(offsets.start + 1))
+            .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
+        Self { found: Vec::new(), unread: unread.unwrap_or_default() }
+    }
+
+    /// Returns the offset from which the log must be read. `None` when the search is over.
+    pub fn next_offset(&self) -> Option<Offset> {
+        (!self.unread.is_empty() && self.found.len() < MAX_GAPS).then_some(self.unread.start)
+    }
+
+    /// Reads some of the `headers`, which are those of all readable batches from the
+    /// [next offset](Self::next_offset) on.
+    pub fn read(&mut self, mut headers: impl Iterator<Item = BatchHeader>) {
+        let mut bytes = 0;
+        while bytes < STEP_BYTES && self.next_offset().is_some() {
+            let Some(header) = headers.next() else {
+                return self.found.push(std::mem::take(&mut self.unread));
+            };
+            if self.unread.start < header.base_offset {
+                self.found.push(self.unread.start..header.base_offset.min(self.unread.end));
+            }
+            self.unread.start = header.next_offset();
+            bytes += header.size_in_bytes();
         }
     }
-    Ok(gaps)
+
+    /// Returns the gaps to look up within the `shared` offsets of the source. The lowest one is the last.
+    pub(super) fn within(&self, local: &CopiedLog, shared: &Range<Offset>) -> Vec<Gap> {
+        let gaps = self.found.iter().chain([&self.unread]).rev().map(|missing| Gap {
+            offsets: missing.start.max(shared.start)..missing.end.min(shared.end),
+            problem: Problem::Hole { fork: missing.start, end: local.end, epoch: local.last_epoch() },
+        });
+        gaps.filter(|gap| !gap.offsets.is_empty()).collect()
+    }
+}
+
+/// Returns the end that the log had at an election, or a later offset.
+fn end_at_election(local: &CopiedLog, elected: LeaderEpoch) -> Offset {
+    let first = local.epochs.entries().iter().find(|(epoch, _)| *epoch >= elected);
+    first.map_or(local.end, |(_, start)| *start)
 }

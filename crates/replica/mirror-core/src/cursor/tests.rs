@@ -71,7 +71,11 @@ impl Log {
         let theirs = SourceLog { start: source.start, end: source.end(), epoch_end };
         let batch_at =
             |at| Ok(if at < self.local_start { None } else { self.since(at).next().map(|it| it.header) });
-        let mut cursor = Cursor::align(terms, &local, &theirs, &batch_at)?;
+        let mut gaps = GapSearch::new(&terms, &local);
+        while let Some(offset) = gaps.next_offset() {
+            gaps.read(self.since(offset.max(self.start).max(self.local_start)).map(|it| it.header));
+        }
+        let mut cursor = Cursor::align(terms, &local, &gaps, &theirs, &batch_at)?;
         while !cursor.gaps.is_empty() {
             let records = source.bytes(cursor.fetch_offset());
             let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
@@ -119,7 +123,30 @@ fn reports_a_hole_when_it_is_only_in_the_bucket() {
     copy.batches.remove(1);
     copy.holes.add(1, 2);
     assert_eq!(copy.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 8, epoch: 0 }));
-    assert_eq!(copy.copy(&copy.clone(), started), Ok(()));
+    assert!(copy.copy(&copy.clone(), started).is_err(), "the bucket may hide a second hole");
+    assert_eq!(copy.copy(&Log { start: 6, ..whole }, started), Ok(()));
+}
+
+#[test]
+fn reports_the_last_hole_when_the_source_shares_the_others() {
+    let started = Terms { start_epoch: Some(9), ..TERMS };
+    // The search gives up after 100 gaps.
+    for (shared_holes, fork) in [(1, 6), (150, 402)] {
+        let mut source = Log::of(&[0; 400]);
+        (1..=shared_holes).for_each(|index| drop(source.batches.remove(index)));
+        let mut own = source.clone();
+        own.batches.remove(shared_holes + 1);
+        own.holes.add(1, 2);
+        assert_eq!(own.copy(&source, started), Err(Problem::Hole { fork, end: 800, epoch: 0 }));
+    }
+}
+
+#[test]
+fn reports_no_hole_when_an_election_only_lost_the_tail() {
+    let source = Log::of(&[0, 3, 3, 3]);
+    let mut own = Log { local_start: 6, ..source.clone() };
+    own.holes.add(3, 2);
+    assert_eq!(own.copy(&source, Terms { start_epoch: Some(9), ..TERMS }), Ok(()));
 }
 
 #[test]

@@ -7,20 +7,35 @@ use ottla_codec::messages::{
     OffsetForLeaderEpochRequest,
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_mirror_core::{Change, Cursor, Problem, SourceLog};
+use ottla_mirror_core::{Change, Cursor, GapSearch, Problem, SourceLog};
 use ottla_replica_core::{CopiedLog, EpochEnd};
 use ottla_replica_manager::{CopyError, LogEnd};
 use ottla_service::block_in_place;
 use ottla_types::{ErrorCode, TopicPartition, TopicPartitionId};
 use tracing::warn;
 
-use super::{Fetcher, Job, position};
+use super::{Entry, Fetcher, Job, position};
 use crate::requests::MAX_PARTITIONS;
 
 /// Milliseconds by which a comparison may come early, so that it shares the requests of others.
 const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
+
+impl Entry {
+    /// Reads the next part of the log that may have holes. True if the search is over.
+    fn search_gaps(&mut self, local: &CopiedLog) -> bool {
+        let replica = &self.job.led.replica;
+        let gaps = self.gaps.get_or_insert_with(|| GapSearch::new(&self.job.terms, local));
+        if let Some(offset) = gaps.next_offset() {
+            block_in_place(|| {
+                let batches = replica.batches(offset.max(replica.view().local_start));
+                gaps.read(batches.map_while(Result::ok).map(|batch| batch.header));
+            });
+        }
+        gaps.next_offset().is_none()
+    }
+}
 
 impl Fetcher {
     /// Compares the partitions whose pause is over. True if there were any.
@@ -30,9 +45,10 @@ impl Fetcher {
         keys.sort_unstable();
         let mut due = Vec::new();
         for key in keys {
-            let job = self.entries[&key].job.clone();
-            match job.led.replica.copied_log() {
-                Some(local) => due.push((job, local)),
+            let Some(entry) = self.entries.get_mut(&key) else { continue };
+            match entry.job.led.replica.copied_log() {
+                Some(local) if entry.search_gaps(&local) => due.push((entry.job.clone(), local)),
+                Some(_) => drop(self.unaligned.insert(key, self.now())),
                 None => self.fail(key, Problem::Waiting(CopyError::Disk.to_string())),
             }
         }
@@ -59,9 +75,11 @@ impl Fetcher {
             let unreadable = |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
             Ok(batch.transpose().map_err(unreadable)?.map(|batch| batch.header))
         };
-        let cursor = Cursor::align(job.terms, local, source, &batch_at)?;
-        self.core.assign(replica.id(), job.source_epoch, position(&cursor));
-        self.entries.entry(replica.id()).and_modify(|entry| entry.cursor = Some(cursor));
+        let Some(Entry { gaps: Some(gaps), cursor, .. }) = self.entries.get_mut(&replica.id()) else {
+            return Err(Problem::Unchecked);
+        };
+        let cursor = cursor.insert(Cursor::align(job.terms, local, gaps, source, &batch_at)?);
+        self.core.assign(replica.id(), job.source_epoch, position(cursor));
         Ok(())
     }
 

@@ -3,7 +3,9 @@
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
 use bytes::Bytes;
-use ottla_mirror_core::{Change, Cursor, Problem, Progress, SourceLog, Terms, stored::MirroredTopic};
+use ottla_mirror_core::{
+    Change, Cursor, GapSearch, Problem, Progress, SourceLog, Terms, stored::MirroredTopic,
+};
 use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_core::marker;
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
@@ -105,14 +107,18 @@ impl Port {
         self.with(move |broker, env| {
             broker.progress(job.tp).saw(end, env.wall);
             let (_, log) = broker.replica(job.tp).ok_or_else(out_of_date)?;
-            if env.has(PlantedFault::SkipComparison) {
-                let epoch_end = ottla_replica_core::EpochEnd::UNKNOWN;
-                return Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &|_| Ok(None));
-            }
             let header =
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
+            let mut gaps = GapSearch::new(&job.terms, &local);
+            while let Some(offset) = gaps.next_offset() {
+                gaps.read(log.read(offset, Offset::MAX, usize::MAX).iter().map(header));
+            }
+            if env.has(PlantedFault::SkipComparison) {
+                let source = SourceLog { start, end, epoch_end: ottla_replica_core::EpochEnd::UNKNOWN };
+                return Cursor::align(job.terms, &local, &gaps, &source, &|_| Ok(None));
+            }
             let batch_at = |offset| Ok(log.read(offset, Offset::MAX, 1).first().map(header));
-            Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &batch_at)
+            Cursor::align(job.terms, &local, &gaps, &SourceLog { start, end, epoch_end }, &batch_at)
         })
         .await
     }
