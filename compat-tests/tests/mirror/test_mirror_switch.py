@@ -25,6 +25,7 @@ from harness.mirroring import (
 )
 from harness.waiting import until
 from harness.wire.connection import Connection
+from harness.wire.groups import Client
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
 
@@ -198,6 +199,27 @@ def test_reports_records_when_a_producer_was_forgotten(pair):
     assert bounds(destination, "orders") == (0, 2)
 
 
+def test_reports_records_when_they_are_in_new_partitions(pair):
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create({"topics.exclude": "__.*,excluded"})
+    mirror.run("--stop", "--drain")
+    for topic, count in (("excluded", 1), ("empty", 0), ("invoices", 1)):
+        filled(source, topic, count)
+    Client(source).grow("orders", 2)
+    tiering.fill(source, "orders", 5, partition=1)
+
+    def reported() -> list[str]:
+        return [error.split(": the source has records")[0] for error in mirror.describe()["errors"]]
+
+    until("both reports", lambda: reported() == ["topic invoices", "topic orders"])
+    assert metrics.of(destination)[metrics.sample("ottla_mirror_errors", mirror="old")] == 2
+    assert "topic invoices: the source has records" in destination.log
+    mirror.run("--start", "--topics", "orders")
+    until_copied(source, destination, "orders", 1)
+    assert reported() == []
+
+
 def test_knows_no_lag_when_the_source_is_away(pair):
     source, destination = pair()
     filled(source, "orders")
@@ -221,3 +243,5 @@ def test_names_the_remedy_when_a_command_is_mistaken(pair):
     mirror.run("--pause")
     mirror.until_partition("orders", state="PAUSED")
     assert "Use --resume" in mirror.run("--start", "--topics", "orders", code=ERROR)
+    second = Mirror(source, destination, "second")
+    assert "the mirror old copies it" in second.configure("--create", code=NEEDS_ATTENTION)

@@ -10,10 +10,12 @@
 //! | `groups` | copies offsets | the coordinator of each group |
 //! | `topics` | copies topics, configs and ACLs | the running broker with the lowest id |
 //! | `switch` | makes topics writable | the same, with the help of leaders and coordinators |
+//! | `left_behind` | reports records that only the source has | the same, and the leader of each partition |
 
 mod check;
 mod fetcher;
 mod groups;
+mod left_behind;
 mod link;
 mod metrics;
 mod mirrors;

@@ -107,6 +107,8 @@ pub(crate) struct Link {
     pub(crate) topics_report: Mutex<Status>,
     /// The result of the last copy of offsets.
     pub(crate) groups_report: Mutex<Status>,
+    /// The result of the last look at the partitions that only the source has.
+    pub(crate) missing_report: Mutex<Status>,
     /// Orders the copies of topics, so that an older one cannot undo a newer one.
     pub(crate) topics_turn: tokio::sync::Mutex<()>,
     /// Does the same for offsets.
@@ -133,6 +135,7 @@ impl Link {
             led: Mutex::default(),
             topics_report: Mutex::default(),
             groups_report: Mutex::default(),
+            missing_report: Mutex::default(),
             topics_turn: tokio::sync::Mutex::default(),
             groups_turn: tokio::sync::Mutex::default(),
             committing: Mutex::default(),
@@ -298,7 +301,7 @@ impl Link {
 
     /// Returns all that this broker knows.
     pub(crate) fn describe(&self) -> Status {
-        let mut status = Status::default();
+        let mut status = self.missing_notes();
         if !self.is_stopped() {
             status.merge(self.topics_report.lock().clone());
             status.merge(self.groups_report.lock().clone());

@@ -20,7 +20,7 @@ use ottla_mirror_core::{
 };
 use ottla_replica_manager::Ticket;
 use ottla_service::block_in_place;
-use ottla_types::{Backoff, FirstFew, MirrorState, Offset, TopicPartition, millis};
+use ottla_types::{Backoff, MirrorState, Offset, TopicPartition};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -36,8 +36,6 @@ const RETRY: Backoff = Backoff::from_millis(20, 1_000);
 const MAX_TOPICS: usize = 1_000;
 /// Longest wait for syncs and followers. A slower partition is reported as incomplete.
 pub(crate) const SECURE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time in milliseconds between two looks at the ends of paused and stopped topics.
-const WATCH_MS: i64 = 5_000;
 
 impl Link {
     pub(crate) async fn finish_switches(self: Arc<Self>) {
@@ -159,7 +157,7 @@ impl Link {
     }
 
     /// Asks the source for the ends of the partitions that this broker leads, and notes them.
-    async fn source_ends(
+    pub(crate) async fn source_ends(
         &self,
         view: &SourceView,
         is_wanted: fn(MirrorState) -> bool,
@@ -192,33 +190,5 @@ impl Link {
             }
         }
         found
-    }
-
-    /// Watches the partitions without a fetcher. After a switch, growth shows a forgotten producer.
-    pub(crate) async fn watch_ends(self: Arc<Self>) {
-        let mut reported = 0;
-        loop {
-            let mut view = self.connected().await;
-            // Only current metadata shows that the source has become a copy of this cluster.
-            if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
-                view = self.refresh().await.unwrap_or(view);
-            }
-            if !self.source_ends(&view, |state| state != MirrorState::Mirroring).await.is_empty() {
-                let mut grown = FirstFew::default();
-                for (topic, state, index, status) in self.logs().partitions() {
-                    if state == MirrorState::Stopped && status.is_some_and(|it| it.lag > Some(0)) {
-                        grown.push(format_args!("{topic}-{index}"));
-                    }
-                }
-                if std::mem::replace(&mut reported, grown.count()) < reported {
-                    warn!(
-                        "The source of the mirror {} has records that the switch has left behind: {grown}. Move \
-                         its remaining producers to this cluster",
-                        self.name
-                    );
-                }
-            }
-            sleep(millis(view.source.settings.offsets_ms.min(WATCH_MS))).await;
-        }
     }
 }

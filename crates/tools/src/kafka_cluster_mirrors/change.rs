@@ -137,9 +137,19 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// Waits until each partition is copied or has failed, and prints the problems. `is_mended` is true for
-    /// failures that are about to end.
+    /// Prints the problems that remain. `is_mended` is true for failures that are about to end.
     async fn say_outcome(&mut self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
+        let is_compared = self.wait_until_compared(is_mended).await?;
+        // Configs and new partitions have waited for the comparison.
+        self.ask(Action::CopyTopics).await?;
+        if is_compared {
+            self.wait_until_compared(is_mended).await?;
+        }
+        Ok(self.say_problems(&self.ask(Action::Describe).await?))
+    }
+
+    /// Waits until each partition is copied or has failed. False if that takes too long.
+    async fn wait_until_compared(&self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
         for _ in 0..MAX_POLLS {
             sleep(POLL).await;
             let status = self.ask(Action::Describe).await?;
@@ -153,11 +163,9 @@ impl Mirror<'_> {
             let lasts = |problem: &Problem| problem.is_failure() && !is_mended(problem);
             if status.partitions().all(|(.., it)| it.is_some_and(|it| it.problem.as_ref().is_none_or(lasts)))
             {
-                break;
+                return Ok(true);
             }
         }
-        // The configs have waited for the comparison.
-        self.ask(Action::CopyTopics).await?;
-        Ok(self.say_problems(&self.ask(Action::Describe).await?))
+        Ok(false)
     }
 }
