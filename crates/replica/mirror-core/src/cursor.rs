@@ -131,7 +131,7 @@ impl Cursor {
             last_epoch: if has_own_epoch { -1 } else { last_epoch },
             last_timestamp: last.map(|last| Millis(last.max_timestamp)),
             source_end: source.end,
-            gaps: gaps.within(local, &(source.start..fork)),
+            gaps: gaps.within(&terms, local, &(source.start..fork)),
             to_compare,
             divergence,
             may_restart: may_restart(&terms, local, source)? || has_own_epoch,

@@ -59,6 +59,12 @@ pub(crate) struct Job {
     pub(crate) source_epoch: LeaderEpoch,
 }
 
+impl Job {
+    fn has_same_leader(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.led, &other.led) && self.terms.leader_epoch == other.terms.leader_epoch
+    }
+}
+
 impl PartialEq for Job {
     fn eq(&self, other: &Self) -> bool {
         // This leader has reported a later time itself, so that needs no new cursor.
@@ -172,12 +178,15 @@ impl Fetcher {
         self.names = Names::of(&jobs.partitions);
         for job in jobs.partitions {
             let key = job.led.replica.id();
-            let entry = former.remove(&key).filter(|entry| entry.job == job).unwrap_or_else(|| {
+            let mut old = former.remove(&key);
+            let entry = old.take_if(|old| old.job == job).unwrap_or_else(|| {
+                // The search may have read a large log. A consent must not wait for another one.
+                let gaps = old.filter(|old| old.job.has_same_leader(&job)).and_then(|old| old.gaps);
                 job.led.progress.lock().problem.get_or_insert(Problem::Unchecked);
                 job.led.aborted.lock().clear();
                 self.core.remove(&key);
                 self.unaligned.insert(key, now);
-                Entry { job, cursor: None, gaps: None, source_start: 0, backoff: RETRY }
+                Entry { job, cursor: None, gaps, source_start: 0, backoff: RETRY }
             });
             self.entries.insert(key, entry);
         }

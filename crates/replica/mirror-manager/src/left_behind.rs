@@ -12,8 +12,8 @@ use crate::{link::Link, source::SourceView};
 
 /// Longest time in milliseconds between two looks at the ends of paused and stopped topics.
 const WATCH_MS: i64 = 5_000;
-const MISSING: &str = "the source has records in a partition that this cluster lacks, and the switch is over. \
-                       Move its producers to this cluster, or add it to topics.exclude";
+const MISSING: &str = "the source has records in a partition that was never copied, or deleted here. Move \
+                       its producers to this cluster. If you need none of these records, add it to topics.exclude";
 
 impl Link {
     /// Watches the partitions without a fetcher. After a switch, growth shows a forgotten producer.
@@ -49,10 +49,15 @@ impl Link {
     async fn watch_missing(&self, view: &SourceView) {
         let mut report = Status::default();
         let missing = if self.is_first_broker() { self.missing_partitions(view) } else { Vec::new() };
+        let starts = view.source.client.offsets_at(missing.clone(), Spec::EARLIEST).await;
         for (at, end) in view.source.client.offsets_at(missing, Spec::LATEST).await {
-            if end.is_ok_and(|end| end > 0) {
-                report.notes.insert(Note::of_topic(&at.topic, MISSING));
-            }
+            let note = Note::of_topic(&at.topic, MISSING);
+            let has_records = match (starts.get(&at), end) {
+                (Some(Ok(start)), Ok(end)) => *start < end,
+                // An election at the source must not interrupt the alert.
+                _ => self.missing_report.lock().notes.contains(&note),
+            };
+            report.notes.extend(has_records.then_some(note));
         }
         self.keep(&self.missing_report, &report);
     }

@@ -26,7 +26,7 @@ pub(super) struct Gap {
     pub(super) problem: Problem,
 }
 
-/// The search for the gaps of one log. It is valid as long as its [`Terms`].
+/// The search for the gaps of one log. It is valid for one epoch of this cluster's leader.
 ///
 /// Offsets that it has not read count as a gap, so that no loss passes unnoticed.
 #[derive(Clone, Debug, Default)]
@@ -57,13 +57,20 @@ impl GapSearch {
         (!self.unread.is_empty() && self.found.len() < MAX_GAPS).then_some(self.unread.start)
     }
 
-    /// Reads some of the `headers`, which are those of all readable batches from the
+    /// Reads some of the `headers`, which are those of all local batches from the
     /// [next offset](Self::next_offset) on.
-    pub fn read(&mut self, mut headers: impl Iterator<Item = BatchHeader>) {
+    ///
+    /// # Errors
+    /// The first error of `headers`. A later call continues there.
+    pub fn read(
+        &mut self,
+        mut headers: impl Iterator<Item = Result<BatchHeader, Problem>>,
+    ) -> Result<(), Problem> {
         let mut bytes = 0;
         while bytes < STEP_BYTES && self.next_offset().is_some() {
-            let Some(header) = headers.next() else {
-                return self.found.push(std::mem::take(&mut self.unread));
+            let Some(header) = headers.next().transpose()? else {
+                self.found.push(std::mem::take(&mut self.unread));
+                break;
             };
             if self.unread.start < header.base_offset {
                 self.found.push(self.unread.start..header.base_offset.min(self.unread.end));
@@ -71,15 +78,16 @@ impl GapSearch {
             self.unread.start = header.next_offset();
             bytes += header.size_in_bytes();
         }
+        Ok(())
     }
 
     /// Returns the gaps to look up within the `shared` offsets of the source. The lowest one is the last.
-    pub(super) fn within(&self, local: &CopiedLog, shared: &Range<Offset>) -> Vec<Gap> {
+    pub(super) fn within(&self, terms: &Terms, local: &CopiedLog, shared: &Range<Offset>) -> Vec<Gap> {
         let gaps = self.found.iter().chain([&self.unread]).rev().map(|missing| Gap {
             offsets: missing.start.max(shared.start)..missing.end.min(shared.end),
             problem: Problem::Hole { fork: missing.start, end: local.end, epoch: local.last_epoch() },
         });
-        gaps.filter(|gap| !gap.offsets.is_empty()).collect()
+        gaps.filter(|gap| !gap.offsets.is_empty() && !terms.may_skip(gap.offsets.end)).collect()
     }
 }
 

@@ -73,7 +73,9 @@ impl Log {
             |at| Ok(if at < self.local_start { None } else { self.since(at).next().map(|it| it.header) });
         let mut gaps = GapSearch::new(&terms, &local);
         while let Some(offset) = gaps.next_offset() {
-            gaps.read(self.since(offset.max(self.start).max(self.local_start)).map(|it| it.header));
+            // A failed read must not count as a gap.
+            assert!(gaps.read([Err(Problem::Unchecked)].into_iter()).is_err());
+            gaps.read(self.since(offset.max(self.start).max(self.local_start)).map(|it| Ok(it.header)))?;
         }
         let mut cursor = Cursor::align(terms, &local, &gaps, &theirs, &batch_at)?;
         while !cursor.gaps.is_empty() {

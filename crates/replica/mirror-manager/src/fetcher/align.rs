@@ -1,6 +1,6 @@
 //! Gives partitions a new cursor, and handles the problems that end one.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use ottla_client::{Error, Spec, To, topic_name};
 use ottla_codec::messages::{
@@ -8,10 +8,11 @@ use ottla_codec::messages::{
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
 use ottla_mirror_core::{Change, Cursor, GapSearch, Problem, SourceLog};
+use ottla_records::BatchHeader;
 use ottla_replica_core::{CopiedLog, EpochEnd};
-use ottla_replica_manager::{CopyError, LogEnd};
+use ottla_replica_manager::{CopyError, LogEnd, Replica};
 use ottla_service::block_in_place;
-use ottla_types::{ErrorCode, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, Offset, TopicPartition, TopicPartitionId};
 use tracing::warn;
 
 use super::{Entry, Fetcher, Job, position};
@@ -22,18 +23,22 @@ const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
 
+/// Returns the headers of the local batches from an offset on.
+fn headers(replica: &Arc<Replica>, from: Offset) -> impl Iterator<Item = Result<BatchHeader, Problem>> {
+    let unreadable = |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
+    replica.batches(from).map(move |batch| Ok(batch.map_err(unreadable)?.header))
+}
+
 impl Entry {
-    /// Reads the next part of the log that may have holes. True if the search is over.
-    fn search_gaps(&mut self, local: &CopiedLog) -> bool {
+    /// Reads the next part of the log that may have holes. Returns the log's state once the search is over.
+    fn search_gaps(&mut self) -> Result<Option<CopiedLog>, Problem> {
         let replica = &self.job.led.replica;
-        let gaps = self.gaps.get_or_insert_with(|| GapSearch::new(&self.job.terms, local));
+        let local = replica.copied_log().ok_or_else(|| Problem::Waiting(CopyError::Disk.to_string()))?;
+        let gaps = self.gaps.get_or_insert_with(|| GapSearch::new(&self.job.terms, &local));
         if let Some(offset) = gaps.next_offset() {
-            block_in_place(|| {
-                let batches = replica.batches(offset.max(replica.view().local_start));
-                gaps.read(batches.map_while(Result::ok).map(|batch| batch.header));
-            });
+            block_in_place(|| gaps.read(headers(replica, offset.max(replica.view().local_start))))?;
         }
-        gaps.next_offset().is_none()
+        Ok(gaps.next_offset().is_none().then_some(local))
     }
 }
 
@@ -46,10 +51,10 @@ impl Fetcher {
         let mut due = Vec::new();
         for key in keys {
             let Some(entry) = self.entries.get_mut(&key) else { continue };
-            match entry.job.led.replica.copied_log() {
-                Some(local) if entry.search_gaps(&local) => due.push((entry.job.clone(), local)),
-                Some(_) => drop(self.unaligned.insert(key, self.now())),
-                None => self.fail(key, Problem::Waiting(CopyError::Disk.to_string())),
+            match entry.search_gaps() {
+                Ok(Some(local)) => due.push((entry.job.clone(), local)),
+                Ok(None) => drop(self.unaligned.insert(key, self.now())),
+                Err(problem) => self.fail(key, problem),
             }
         }
         if due.is_empty() {
@@ -70,10 +75,11 @@ impl Fetcher {
         let replica = &job.led.replica;
         job.led.progress.lock().saw(source.end, self.link.parts.clock.wall());
         let batch_at = |offset| {
-            let batch =
-                if offset < replica.view().local_start { None } else { replica.batches(offset).next() };
-            let unreadable = |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
-            Ok(batch.transpose().map_err(unreadable)?.map(|batch| batch.header))
+            if offset < replica.view().local_start {
+                Ok(None)
+            } else {
+                headers(replica, offset).next().transpose()
+            }
         };
         let Some(Entry { gaps: Some(gaps), cursor, .. }) = self.entries.get_mut(&replica.id()) else {
             return Err(Problem::Unchecked);

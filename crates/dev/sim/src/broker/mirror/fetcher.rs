@@ -111,7 +111,7 @@ impl Port {
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
             let mut gaps = GapSearch::new(&job.terms, &local);
             while let Some(offset) = gaps.next_offset() {
-                gaps.read(log.read(offset, Offset::MAX, usize::MAX).iter().map(header));
+                gaps.read(log.read(offset, Offset::MAX, usize::MAX).iter().map(header).map(Ok))?;
             }
             if env.has(PlantedFault::SkipComparison) {
                 let source = SourceLog { start, end, epoch_end: ottla_replica_core::EpochEnd::UNKNOWN };
