@@ -163,3 +163,53 @@ def test_fills_a_second_hole_when_the_source_lacks_the_first(pair, lost):
     back.run("--recover", "--truncate")
     back.run("--stop", "--drain")
     assert [batch for batch in log_of(main, "orders") if batch.base_offset >= start] == log_of(standby, "orders")
+
+
+@pytest.mark.long
+def test_offers_only_the_skip_when_the_hole_is_in_the_bucket(pair, tmp_path, lost):
+    main, standby = pair(tiering.properties(tmp_path / "store"))
+    filled(main, "orders", 55, SMALL_SEGMENTS)
+    Mirror(main, standby).create().run("--stop", "--drain")
+    end = tiering.fill(standby, "orders", 5)
+    hole = lose_file(main, lost)
+    kept = log_of(main, "orders")
+    tiering.configure(main, "orders", tiering.TIERED)
+    tiering.until_remote(main, "orders", 50)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    report = back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    assert f"may have lost records at offset {hole} " in report
+    assert back.attempt("--recover", "--truncate").returncode != 0
+    back.run("--recover", "--skip")
+    back.until_partition("orders", state="MIRRORING", offset=end)
+    assert log_of(main, "orders") == [*kept, log_of(standby, "orders")[-1]]
+
+
+@pytest.mark.long
+def test_finds_a_late_hole_when_the_search_takes_several_steps(pair, lost):
+    main, standby = pair()
+    filled(main, "orders", 0, {"segment.bytes": str(1 << 20)})
+    # One step reads 16 MiB.
+    tiering.fill(main, "orders", 225, size=200_000)
+    lose_file(main, lost)
+    Mirror(main, standby).create().run("--stop", "--drain")
+    hole = lose_file(main, -2)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    assert f"has lost records at offset {hole} " in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    back.run("--recover", "--truncate")
+    until_copied(standby, main, "orders")
+
+
+def test_keeps_later_files_when_the_source_has_deleted_them(pair, lost):
+    source, archive = pair()
+    filled(source, "orders", 0, SMALL_SEGMENTS)
+    mirror = Mirror(source, archive).create({"topic.properties.exclude": "retention.ms"})
+    fill(source, archive)
+    tiering.delete_records(source, "orders", 40)
+    later = [file.read_bytes() for file in archive.segments("orders")[lost + 1 :]]
+    hole = lose_file(archive, lost)
+    assert f"deleted the offsets {hole} to 39" in mirror.until_failed("orders")
+    end = tiering.fill(source, "orders", 5)
+    mirror.run("--recover", "--skip")
+    mirror.until_partition("orders", state="MIRRORING", offset=end)
+    until("the warning", lambda: "may have the only copy" in archive.log)
+    assert [file.read_bytes() for file in sorted(archive.data.glob("*-stray/*.log"))] == later

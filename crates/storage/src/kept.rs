@@ -32,6 +32,8 @@ pub struct KeptSegments {
     has_rest: bool,
     /// True if the bucket may have the hole of an elected log, so that remote offsets prove no copy.
     doubts_bucket: bool,
+    /// Batches from this offset on are needed even if the log start has passed them.
+    needed_from: Offset,
 }
 
 impl KeptSegments {
@@ -40,7 +42,18 @@ impl KeptSegments {
     pub fn new(log: &Log) -> Self {
         let shared = &log.reader.shared;
         let name = names::aside(log.partition(), shared.unique(log.topic_id()), Aside::Stray);
-        Self { path: shared.path.join(name), waiting: BTreeMap::new(), has_rest: false, doubts_bucket: false }
+        Self {
+            path: shared.path.join(name),
+            waiting: BTreeMap::new(),
+            has_rest: false,
+            doubts_bucket: false,
+            needed_from: Offset::MAX,
+        }
+    }
+
+    /// Lets segments stay if a later log start passes their batches before they are compared.
+    pub fn outlast_deletions(&mut self, log: &Log) {
+        self.needed_from = self.needed_from.min(log.log_start());
     }
 
     /// Returns the directory.
@@ -91,7 +104,8 @@ impl KeptSegments {
         let (base, _) = next.remove_entry();
         let path = self.path.join(names::segment(base));
         let remote_start = if self.doubts_bucket { log.state.read().remote_start } else { None };
-        let is_fetched = has_all_batches(log, &path, base, remote_start.unwrap_or_else(|| log.log_start()));
+        let start = remote_start.unwrap_or_else(|| log.log_start()).min(self.needed_from);
+        let is_fetched = has_all_batches(log, &path, base, start);
         self.has_rest |= !matches!(is_fetched, Ok(true));
         if is_fetched? {
             log.sync_up_to(log.log_end())?;

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_replica_core::hosting::refetched_end;
+use ottla_replica_core::{Partition, hosting::refetched_end};
 use ottla_storage::{Fault, KeptSegments, Log};
 use ottla_types::{Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -19,7 +19,13 @@ pub(crate) struct Kept(Mutex<BTreeMap<TopicPartitionId, KeptSegments>>);
 
 impl Kept {
     /// Keeps the segments of a locked replica that have batches from the offset `after` on.
-    pub(crate) fn add(&self, replica: &Replica, log: &Log, after: Offset) -> Result<(), Fault> {
+    pub(crate) fn add(
+        &self,
+        replica: &Replica,
+        partition: &Partition,
+        log: &Log,
+        after: Offset,
+    ) -> Result<(), Fault> {
         let mut all = self.0.lock();
         if all.get(&replica.id()).is_some_and(KeptSegments::has_rest) {
             all.remove(&replica.id()).inspect(finish);
@@ -30,6 +36,10 @@ impl Kept {
             tracing::info!("{} keeps segments in {path} until it has fetched them again", replica.name);
             kept
         });
+        if partition.check_writable().is_err() {
+            // A mirror may continue at the start of its source. Only this cluster has the earlier records.
+            kept.outlast_deletions(log);
+        }
         kept.add(log, after)
     }
 

@@ -7,7 +7,7 @@ mod gaps;
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
-use ottla_replica_core::{CopiedLog, EpochEnd};
+use ottla_replica_core::{CopiedLog, EpochEnd, Holes};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use self::gaps::Gap;
@@ -313,12 +313,14 @@ fn fork(local: &CopiedLog, source: &SourceLog) -> Result<Offset, Problem> {
 /// True if the log may be replaced by one that begins at the source's start.
 fn may_restart(terms: &Terms, local: &CopiedLog, source: &SourceLog) -> Result<bool, Problem> {
     let is_blank = local.start == local.end && local.epochs.latest().is_none();
-    if is_blank || source.start <= local.end {
+    // A hole may have emptied the log.
+    let is_new = is_blank && local.holes.epoch() == Holes::NO_EPOCH;
+    if is_new || source.start <= local.end {
         Ok(is_blank)
     } else if local.has_open_transactions && !terms.follows_deletions {
         Err(Problem::LostOutcome(local.end))
     } else if terms.may_skip(local.end + 1) {
-        Ok(terms.follows_deletions)
+        Ok(is_blank || terms.follows_deletions)
     } else {
         Err(Problem::Expired { end: local.end, start: source.start })
     }

@@ -60,8 +60,9 @@ pub enum Problem {
     )]
     Settled(Offset),
     #[error(
-        "the source has deleted the offsets {end} to {} before they were copied. Keep the copy with --stop, \
-         or go on without them with --recover --skip",
+        "the source has deleted the offsets {end} to {}, which the copy lacks. Keep the copy with --stop. \
+         Or go on with --recover --skip. If retention follows the source, that also deletes all \
+         earlier records here",
         start - 1
     )]
     Expired { end: Offset, start: Offset },

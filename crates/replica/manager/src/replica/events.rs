@@ -189,7 +189,7 @@ impl DiskLog<'_> {
         {
             let dir = &self.replica.place().dir;
             // This may copy a whole segment.
-            let kept = dir.activity.run_long(|| dir.kept.add(self.replica, self.log, after));
+            let kept = dir.activity.run_long(|| dir.kept.add(self.replica, partition, self.log, after));
             kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
             dir.threads.scrub.alarm.ring();
         }

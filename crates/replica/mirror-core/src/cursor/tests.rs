@@ -1,7 +1,7 @@
 //! Runs cursors against a model of the source's log.
 
 use ottla_records::BatchBuilder;
-use ottla_replica_core::{Holes, LeaderEpochs};
+use ottla_replica_core::LeaderEpochs;
 use proptest::prelude::*;
 
 use super::*;
