@@ -2,6 +2,8 @@
 
 import math
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -26,6 +28,7 @@ from harness.mirroring import (
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.groups import Client
+from harness.wire.relay import Relay
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
 
@@ -206,6 +209,7 @@ def test_reports_records_when_they_are_in_new_partitions(pair):
     mirror.run("--stop", "--drain")
     for topic, count in (("excluded", 1), ("empty", 0), ("invoices", 1)):
         filled(source, topic, count)
+    tiering.delete_records(source, filled(source, "emptied"), 10)
     Client(source).grow("orders", 2)
     tiering.fill(source, "orders", 5, partition=1)
 
@@ -232,6 +236,10 @@ def test_knows_no_lag_when_the_source_is_away(pair):
     mirror.run("--describe", code=NEEDS_ATTENTION)
     source.start()
     mirror.until_partition("orders", state="MIRRORING", lag=0)
+    source.kill()
+    mirror.until_partition("orders", state="WAITING")
+    mirror.run("--stop")
+    assert mirror.until_partition("orders", state="STOPPED")["lag"] is None
 
 
 def test_names_the_remedy_when_a_command_is_mistaken(pair):
@@ -245,3 +253,26 @@ def test_names_the_remedy_when_a_command_is_mistaken(pair):
     assert "Use --resume" in mirror.run("--start", "--topics", "orders", code=ERROR)
     second = Mirror(source, destination, "second")
     assert "the mirror old copies it" in second.configure("--create", code=NEEDS_ATTENTION)
+
+
+@pytest.mark.long
+def test_names_the_topic_when_it_is_deleted_during_its_switch(pair):
+    source, destination = pair()
+    for topic in ("orders", "invoices"):
+        filled(source, topic)
+    mirror = Mirror(source, destination).create()
+    steps = []
+
+    def delete_after_the_stop(request: bytes) -> None:
+        if b'"Stop' in request:
+            steps.append("stopped")
+        elif steps == ["stopped"]:
+            steps.append("deleted")
+            mirror.until_partition("orders", state="STOPPED")
+            Client(destination).drop("orders")
+
+    with closing(Relay().to(destination)) as relay:
+        relay.inspect = delete_after_the_stop
+        tool = Mirror(source, SimpleNamespace(bootstrap=f"127.0.0.1:{relay.port}"))
+        assert "orders was deleted here during its switch" in tool.run("--stop", "--drain", code=ERROR)
+    assert write(destination, "invoices") == (0, 10)

@@ -16,6 +16,8 @@ pub struct Progress {
     fork: Option<Offset>,
     /// The source's high watermark, and the time at which it was seen.
     source_end: Option<(Offset, Millis)>,
+    /// True if the copy has waited since then. A switch hides the problem, but the lag stays unknown.
+    is_outdated: bool,
     /// An earlier value of `source_end` that the copy has not reached yet.
     goal: Option<(Offset, Millis)>,
     /// The last goal that the leader's log has reached.
@@ -33,6 +35,7 @@ impl Default for Progress {
             problem,
             fork: None,
             source_end: None,
+            is_outdated: false,
             goal: None,
             reached: None,
             last_timestamp: None,
@@ -45,12 +48,14 @@ impl Progress {
     /// Notes why nothing is copied. Returns the previous problem.
     pub fn stalled(&mut self, problem: Problem) -> Option<Problem> {
         self.fork = problem.fork().or(self.fork);
+        self.is_outdated |= matches!(problem, Problem::Waiting(_));
         self.problem.replace(problem)
     }
 
     /// Notes the source's high watermark.
     pub fn saw(&mut self, source_end: Offset, now: Millis) {
         self.source_end = Some((source_end, now));
+        self.is_outdated = false;
     }
 
     /// Notes that the copy equals the source up to `end`.
@@ -85,7 +90,7 @@ impl Progress {
         let Some((source_end, seen_at)) = self.source_end else { return };
         status.source_offset = Some(source_end);
         status.source_age_ms = Some(now.since(seen_at).max(0));
-        if status.problem.is_none() && now.since(seen_at) <= FRESH_MS {
+        if status.problem.is_none() && !self.is_outdated && now.since(seen_at) <= FRESH_MS {
             let lag = source_end.saturating_sub(status.offset).max(0);
             status.lag = Some(lag);
             let since = if lag == 0 { Some(now) } else { self.behind_since(now) };

@@ -33,7 +33,8 @@ impl Status {
                     (if problem.is_failure() { Row::FAILED } else { "WAITING" }, Some(problem.to_string()))
                 }
                 Some(PartitionStatus { lag: Some(1..), .. }) if state == MirrorState::Stopped => {
-                    let reason = "the source has later records. Move its producers to this cluster";
+                    let reason = "the source has later records. They are not copied. Move its producers to \
+                                  this cluster, and send these records again";
                     (state.name(), Some(reason.to_owned()))
                 }
                 Some(_) => (state.name(), None),

@@ -37,8 +37,11 @@ impl Mirror<'_> {
             "The mirror {} selects {topics} with {partitions} of cluster {}.",
             self.name, source.cluster_id
         ));
-        self.say("Follow it with --describe --watch, and switch with --stop --drain.");
-        Ok(self.say_problems(&Status { notes: self.copy_topics().await?.notes, ..Status::default() }))
+        let notes = self.copy_topics().await?.notes;
+        if !notes.iter().any(|note| note.is_error) {
+            self.say("Follow it with --describe --watch, and switch with --stop --drain.");
+        }
+        Ok(self.say_problems(&Status { notes, ..Status::default() }))
     }
 
     /// Lets the first broker copy the topics now. That broker may not know a new mirror yet.
@@ -104,7 +107,7 @@ impl Mirror<'_> {
         });
         let consents: Vec<_> = consents.collect();
         if consents.is_empty() {
-            self.say("Nothing was changed.");
+            self.say("Nothing was changed, because no partition waits for this consent.");
             return Ok(self.say_problems(&status));
         }
         for consents in consents.chunks(MAX_PARTITIONS) {

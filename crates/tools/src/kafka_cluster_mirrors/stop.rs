@@ -151,7 +151,7 @@ impl Mirror<'_> {
             }
             if unseen.count() > 0 {
                 self.say(format!(
-                    "The loss is unknown for {unseen}: its present leader has not reached the source."
+                    "The loss is unknown for {unseen}: the present leaders have not reached the source."
                 ));
             }
             self.say("Groups continue at their last copied offsets, and may repeat records.");
