@@ -47,7 +47,7 @@ pub(crate) enum MirrorEvent {
     Copied(Offset),
     /// A client or a coordinator of this cluster has appended a batch.
     Written { is_marker: bool },
-    /// The mirror removes these records.
+    /// The mirror removes these records and gaps.
     Cuts(Vec<(Offset, Entry)>),
 }
 

@@ -28,6 +28,8 @@ pub(super) struct Copies {
     released: Vec<(Offset, Entry)>,
     /// The contents of the batches that have come from the source. The source has checked their sequences.
     pub(super) copied: BTreeSet<u64>,
+    /// The first leader that has fetched each batch from the source, by base offset and leader epoch.
+    fetched_by: BTreeMap<(Offset, LeaderEpoch), NodeId>,
     /// Offsets without a record that have come from the source. It has checked their loss.
     pub(super) gaps: BTreeSet<Offset>,
 }
@@ -36,10 +38,28 @@ impl History {
     /// Returns a high watermark without the released records at its end.
     pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
         let released = &self.copies.released;
-        while !released.is_empty() && log.entry(end - 1).is_some_and(|it| released.contains(&(end - 1, it))) {
+        while !released.is_empty() && released.contains(&(end - 1, log.entry(end - 1).unwrap_or(Entry::GAP)))
+        {
             end -= 1;
         }
         end
+    }
+
+    fn fetched_from_source(&mut self, node: NodeId, log: &Log, offset: Offset) {
+        let copies = &mut self.copies;
+        let is_gap = |at: &Offset| log.entry(*at).is_none();
+        // The substitute for a lost marker is no record either.
+        for gap in (0..offset).rev().take_while(is_gap).chain(Some(offset).filter(is_gap)) {
+            copies.gaps.insert(gap);
+            copies.released.retain(|released| *released != (gap, Entry::GAP));
+        }
+        let entry = log.entry(offset).unwrap_or(Entry::GAP);
+        copies.copied.insert(entry.content);
+        copies.released.retain(|(at, it)| (at - it.index, Entry { index: 0, ..*it }) != (offset, entry));
+        // Two leaders can fetch the same batch. It is then on two disks, although no follower has fetched it.
+        if *copies.fetched_by.entry((offset, entry.leader_epoch)).or_insert(node) != node {
+            self.durability.copied(offset, entry.leader_epoch);
+        }
     }
 
     fn release(&mut self, removed: &[(Offset, Entry)]) {
@@ -119,17 +139,8 @@ impl Oracle {
             }
             MirrorEvent::Copied(offset) => {
                 if let Some(log) = disks.log(node, tp) {
-                    let is_gap = |at: &Offset| log.entry(*at).is_none();
-                    history.copies.gaps.extend((0..*offset).rev().take_while(is_gap));
-                    // The substitute for a lost marker is no record either.
-                    history.copies.gaps.extend(Some(*offset).filter(is_gap));
+                    history.fetched_from_source(node, log, *offset);
                 }
-                let entry = disks.log(node, tp).and_then(|log| log.entry(*offset)).unwrap_or(Entry::GAP);
-                history.copies.copied.insert(entry.content);
-                history
-                    .copies
-                    .released
-                    .retain(|(at, it)| (at - it.index, Entry { index: 0, ..*it }) != (*offset, entry));
             }
             MirrorEvent::Cuts(removed) => {
                 let consents = &history.copies.consents;

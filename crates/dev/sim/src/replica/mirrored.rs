@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, Offset};
 use super::{Replica, Ticket};
 use crate::{
     env::{Env, Note},
-    log::{Batch, Log},
+    log::{Batch, Entry, Log},
     mirroring::MirrorEvent,
 };
 
@@ -52,7 +52,9 @@ impl Replica {
     }
 
     fn cut_copy(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {
-        self.note_change(env, MirrorEvent::Cuts(log.entries_from(effects.truncate_to.unwrap_or(0))));
+        let offsets = effects.truncate_to.unwrap_or(log.start())..log.end();
+        let removed = offsets.map(|offset| (offset, log.entry(offset).unwrap_or(Entry::GAP)));
+        self.note_change(env, MirrorEvent::Cuts(removed.collect()));
         self.perform(env, log, &mut effects, false);
         self.publish(env, log, &effects);
     }
