@@ -254,4 +254,8 @@ class Broker:
 
     def segments(self, topic: str, partition: int = 0) -> list[Path]:
         """Returns the segment files of a partition, oldest first."""
-        return sorted((self.data / f"{topic}-{partition}").glob("*.log"))
+        try:
+            return sorted((self.data / f"{topic}-{partition}").glob("*.log"))
+        except FileNotFoundError:
+            # The broker has renamed the directory after glob had seen it.
+            return []

@@ -216,6 +216,10 @@ public final class Steady {
                     if (group.equals("hand") && !records.isEmpty())
                         consumer.commitSync();
                 }
+                // After an election, a commit leaves out each partition whose position the client has not validated yet.
+                consumer.assignment().forEach(consumer::position);
+                if (group.equals("hand"))
+                    consumer.commitSync();
             } finally {
                 done = true;
             }
