@@ -35,6 +35,15 @@ pub(super) struct Copies {
 }
 
 impl History {
+    /// True if the leader of `epoch` has fetched this record from the source, and has committed it.
+    ///
+    /// A replica that is ahead of a new leader is told to truncate. Before it does, that leader can fetch the
+    /// same records, and commit them without this replica.
+    pub(super) fn is_fetched_in(&self, epoch: LeaderEpoch, (offset, entry): (Offset, Entry)) -> bool {
+        self.copies.copied.contains(&entry.content)
+            && self.committed.get(offset as usize) == Some(&(entry, epoch))
+    }
+
     /// Returns a high watermark without the released records at its end.
     pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
         let released = &self.copies.released;

@@ -163,7 +163,11 @@ impl Oracle {
             Note::Truncated { tp, epoch, removed } => {
                 let history = self.partitions.entry(*tp).or_default();
                 removed.iter().for_each(|(offset, _)| history.durability.gives_up(node, *offset));
-                history.truncated(node, *tp, *epoch, removed)
+                let is_eligible =
+                    self.image.partition_by_id(tp.topic, tp.partition).is_none_or(|it| it.is_eligible(node));
+                let mut needed = removed.clone();
+                needed.retain(|record| is_eligible || !history.is_fetched_in(*epoch, *record));
+                history.truncated(node, *tp, *epoch, &needed)
             }
             Note::Copied { tp, base_offset, leader_epoch } => {
                 self.partitions.entry(*tp).or_default().durability.copied(*base_offset, *leader_epoch);

@@ -2,7 +2,7 @@
 
 use ottla_controller_core::Answer;
 use ottla_mirror_core::{
-    Action, Change, Consent, GroupState, Status, TopicStatus,
+    Action, Change, Consent, GroupState, Problem, Status, TopicStatus,
     drain::{Drain, Round},
     stored::MirroredTopic,
     to_json,
@@ -14,12 +14,15 @@ use crate::{
     PlantedFault,
     message::Message,
     mirroring::{MIRROR, OUTSIDE, TOPICS, alteration, merged, query},
-    oracle::Violation,
+    oracle::{Violation, wrong},
     skew::Skew,
 };
 
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
+/// Ends a run whose source has a hole at the last common batch. The mirror must keep its copy and fail then,
+/// and the remedy is to delete the topic, which this operator cannot do.
+pub(super) const SOURCE_HAS_HOLE: &str = "source-has-hole";
 
 pub(super) fn names() -> Vec<String> {
     TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
@@ -90,7 +93,14 @@ impl Pair<'_> {
         let mut ends = Vec::new();
         let mut consents = Vec::new();
         for (topic, _, index, partition) in status.partitions() {
-            let consent = partition.and_then(|it| it.problem.as_ref()?.consent_to_truncate());
+            let problem = partition.and_then(|it| it.problem.as_ref());
+            let source = &self.source().oracle;
+            if let Some(Problem::Differs(end @ 1..)) = problem
+                && source.has_gap(source.id_of(topic, index), end - 1)
+            {
+                return wrong(SOURCE_HAS_HOLE, format!("{topic}-{index} before {end}"));
+            }
+            let consent = problem.and_then(Problem::consent_to_truncate);
             if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
                 ends.push((topic.to_owned(), index, offset));
                 consents.push((topic.to_owned(), index, consent));
