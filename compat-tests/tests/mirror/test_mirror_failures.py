@@ -100,6 +100,32 @@ def test_cuts_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path):
     assert copy[-1] in batches(kept.read_bytes())
 
 
+@pytest.mark.parametrize("start", [17, pytest.param(20, marks=pytest.mark.long), 25])
+@pytest.mark.parametrize("consent", ["--truncate", pytest.param("--skip", marks=pytest.mark.long)])
+def test_asks_first_when_the_standby_has_deleted_the_fork(pair, consent, start):
+    main, standby = pair()
+    filled(main, "orders")
+    mirror = Mirror(main, standby).create()
+    until_copied(main, standby, "orders")
+    mirror.run("--stop")
+    tiering.fill(main, "orders", 10, size=50)
+    own = log_of(main, "orders")
+    tiering.fill(standby, "orders", 20)
+    tiering.delete_records(standby, "orders", start)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    assert "it ever had the 20 records" in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    assert log_of(main, "orders") == own
+
+    if consent == "--skip" and start < 20:
+        assert "Nothing was changed" in back.run("--recover", "--skip", code=NEEDS_ATTENTION)
+        consent = "--truncate"
+    back.run("--recover", consent)
+    until("the standby's offsets", lambda: bounds(main, "orders") == (start, 30))
+    assert log_of(main, "orders") == log_of(standby, "orders")
+    kept = [batch for file in main.data.glob("orders-0.*-stray/*.log") for batch in batches(file.read_bytes())]
+    assert kept == (own if consent == "--truncate" else [])
+
+
 def test_cuts_nothing_when_a_started_topic_is_unrelated(pair):
     source, destination = pair()
     own = {}

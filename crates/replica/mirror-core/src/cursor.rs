@@ -10,8 +10,8 @@ use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
 use ottla_replica_core::{CopiedLog, EpochEnd, Holes};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use self::gaps::Gap;
 pub use self::gaps::GapSearch;
+use self::gaps::{Gap, is_substitute};
 use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};
 
 /// Position of the format's number in a batch of any format.
@@ -111,6 +111,7 @@ impl Cursor {
             return Err(Problem::Waiting("the source has named impossible offsets".to_owned()));
         }
         let fork = fork(local, source)?;
+        check_comparable(&terms, local, source, fork)?;
         let last_epoch = local.last_epoch();
         let divergence =
             (fork < local.end).then_some(Problem::Diverged { fork, end: local.end, epoch: last_epoch });
@@ -213,8 +214,16 @@ impl Cursor {
 
     fn check_gap(&mut self, records: &Bytes) -> Option<Problem> {
         let first = batches_lenient(records.clone()).next()?;
-        let gap = self.gaps.pop()?;
+        let mut gap = self.gaps.pop()?;
         match first {
+            Ok(batch) if gap.offsets.contains(&batch.header.base_offset) && is_substitute(&batch.header) => {
+                // The source's hole may end before ours.
+                gap.offsets.start = batch.header.base_offset + 1;
+                if !gap.offsets.is_empty() {
+                    self.gaps.push(gap);
+                }
+                None
+            }
             Ok(batch) => (batch.header.base_offset < gap.offsets.end).then_some(gap.problem),
             Err(error) => Some(Problem::Damaged(gap.offsets.start, error.to_string())),
         }
@@ -310,11 +319,32 @@ fn fork(local: &CopiedLog, source: &SourceLog) -> Result<Offset, Problem> {
     }
 }
 
+/// Checks that the source's deletions cannot remove records that only this cluster ever had.
+///
+/// A log forgets the epochs of its deleted records. So if `fork` is not after the source's start, the logs
+/// may have differed anywhere before it.
+fn check_comparable(
+    terms: &Terms,
+    local: &CopiedLog,
+    source: &SourceLog,
+    fork: Offset,
+) -> Result<(), Problem> {
+    let epoch = local.last_epoch();
+    let may_be_own = terms.start_epoch.is_some_and(|start| epoch <= start) && local.start < fork;
+    let is_hidden = fork.max(source.epoch_end.end_offset) <= source.start;
+    if terms.follows_deletions && may_be_own && is_hidden && !terms.may_skip(local.end) {
+        return Err(Problem::Uncompared { fork: local.start, end: local.end, epoch, start: source.start });
+    }
+    Ok(())
+}
+
 /// True if the log may be replaced by one that begins at the source's start.
 fn may_restart(terms: &Terms, local: &CopiedLog, source: &SourceLog) -> Result<bool, Problem> {
     let is_blank = local.start == local.end && local.epochs.latest().is_none();
-    // A hole may have emptied the log.
-    let is_new = is_blank && local.holes.epoch() == Holes::NO_EPOCH;
+    let is_given_up = terms.follows_deletions
+        && matches!(terms.consent, Some(Consent::Truncate { offset, .. }) if offset == local.end);
+    // Otherwise a hole may have emptied the log.
+    let is_new = is_blank && (is_given_up || local.holes.epoch() == Holes::NO_EPOCH);
     if is_new || source.start <= local.end {
         Ok(is_blank)
     } else if local.has_open_transactions && !terms.follows_deletions {

@@ -55,6 +55,21 @@ pub enum Problem {
     )]
     SettledHole { fork: Offset, end: Offset },
     #[error(
+        "the source has deleted all offsets before {start}, so the mirror cannot check whether it ever had the \
+         {} records from offset {fork} on. Keep them with --stop. Or continue at {start}: move them into \
+         files with --recover --truncate{}",
+        end - fork,
+        if start < end { "" } else { ", or delete them with --recover --skip" }
+    )]
+    Uncompared { fork: Offset, end: Offset, epoch: LeaderEpoch, start: Offset },
+    #[error(
+        "the source has deleted all offsets before {start}, so the mirror cannot check whether it ever had the \
+         {} records from offset {fork} on. They may be compacted or in the bucket, so they cannot move into \
+         files. Keep them with --stop. Or delete them with --recover --skip, and continue at {start}",
+        end - fork
+    )]
+    SettledUncompared { fork: Offset, end: Offset, start: Offset },
+    #[error(
         "the records from offset {0} on differ from the source's. They cannot be removed here, because they \
          may be compacted or in the bucket. {COPY_ANEW}"
     )]
@@ -112,7 +127,9 @@ impl Problem {
     pub fn fork(&self) -> Option<Offset> {
         match *self {
             Self::Recreated | Self::Differs(_) => Some(0),
-            Self::Settled(fork) | Self::SettledHole { fork, .. } => Some(fork),
+            Self::Settled(fork) | Self::SettledHole { fork, .. } | Self::SettledUncompared { fork, .. } => {
+                Some(fork)
+            }
             _ => Some(self.cut()?.start),
         }
     }
@@ -120,9 +137,9 @@ impl Problem {
     /// Returns the consent of `--recover --truncate`, if the partition would go on with it.
     pub fn consent_to_truncate(&self) -> Option<Consent> {
         match *self {
-            Self::Diverged { fork, epoch, .. } | Self::Hole { fork, epoch, .. } => {
-                Some(Consent::Truncate { offset: fork, epoch })
-            }
+            Self::Diverged { fork, epoch, .. }
+            | Self::Hole { fork, epoch, .. }
+            | Self::Uncompared { fork, epoch, .. } => Some(Consent::Truncate { offset: fork, epoch }),
             _ => None,
         }
     }
@@ -130,7 +147,11 @@ impl Problem {
     /// Returns the consent of `--recover --skip`, if the partition would go on with it.
     pub fn consent_to_skip(&self) -> Option<Consent> {
         match *self {
+            // The source has other records at the last offsets, and only a truncation removes ours.
+            Self::Uncompared { start, end, .. } if start < end => None,
             Self::Expired { start: to, .. }
+            | Self::Uncompared { start: to, .. }
+            | Self::SettledUncompared { start: to, .. }
             | Self::Compacted { source_end: to, .. }
             | Self::Hole { end: to, .. }
             | Self::SettledHole { end: to, .. } => Some(Consent::Skip(to)),
@@ -144,6 +165,8 @@ impl Problem {
         match self {
             Self::Diverged { fork, .. } => Self::Settled(fork),
             Self::Hole { fork, end, .. } => Self::SettledHole { fork, end },
+            Self::Uncompared { fork, end, start, .. } if start < end => Self::Settled(fork),
+            Self::Uncompared { fork, end, start, .. } => Self::SettledUncompared { fork, end, start },
             other => other,
         }
     }
@@ -151,7 +174,9 @@ impl Problem {
     /// Returns the offsets at the end of the local log whose removal would end this problem.
     pub fn cut(&self) -> Option<Range<Offset>> {
         match *self {
-            Self::Diverged { fork, end, .. } | Self::Hole { fork, end, .. } => Some(fork..end),
+            Self::Diverged { fork, end, .. }
+            | Self::Hole { fork, end, .. }
+            | Self::Uncompared { fork, end, .. } => Some(fork..end),
             _ => None,
         }
     }

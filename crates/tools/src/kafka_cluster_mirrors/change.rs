@@ -134,7 +134,7 @@ impl Mirror<'_> {
                 Consent::Truncate { offset, .. } => format!(
                     "{topic}-{index}: the records from offset {offset} on go to {topic}-{index}.*-stray in the leader's log dir."
                 ),
-                Consent::Skip(offset) => format!("{topic}-{index}: the copy may lack records before offset {offset}."),
+                Consent::Skip(offset) => format!("{topic}-{index}: records before offset {offset} may be missing or deleted here."),
             });
         }
         Ok(())

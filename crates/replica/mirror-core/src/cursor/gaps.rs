@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use ottla_records::BatchHeader;
-use ottla_replica_core::CopiedLog;
+use ottla_replica_core::{BatchInfo, CopiedLog};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::Terms;
@@ -72,6 +72,9 @@ impl GapSearch {
                 self.found.push(std::mem::take(&mut self.unread));
                 break;
             };
+            if is_substitute(&header) {
+                continue;
+            }
             if self.unread.start < header.base_offset {
                 self.found.push(self.unread.start..header.base_offset.min(self.unread.end));
             }
@@ -89,6 +92,11 @@ impl GapSearch {
         });
         gaps.filter(|gap| !gap.offsets.is_empty() && !terms.may_skip(gap.offsets.end)).collect()
     }
+}
+
+/// True for the substitute of a lost marker. It counts as a gap, because its outcome may be a guess.
+pub(super) fn is_substitute(header: &BatchHeader) -> bool {
+    BatchInfo::from(header).is_substitute()
 }
 
 /// Returns the end that the log had at an election, or a later offset.

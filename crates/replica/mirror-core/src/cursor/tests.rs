@@ -1,6 +1,6 @@
 //! Runs cursors against a model of the source's log.
 
-use ottla_records::BatchBuilder;
+use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_core::LeaderEpochs;
 use proptest::prelude::*;
 
@@ -141,6 +141,23 @@ fn reports_the_last_hole_when_the_source_shares_the_others() {
         own.holes.add(1, 2);
         assert_eq!(own.copy(&source, started), Err(Problem::Hole { fork, end: 800, epoch: 0 }));
     }
+}
+
+#[test]
+fn reports_a_hole_when_substitutes_have_filled_it() {
+    let started = Terms { start_epoch: Some(9), ..TERMS };
+    let whole = Log::of(&[0; 3]);
+    let substitute = |offset| {
+        let builder = BatchBuilder::new(offset).leader_epoch(0).transactional(true).control(true);
+        let mut builder = builder.producer(Producer { id: offset, epoch: 0, base_sequence: 1 });
+        builder.append(1000, Some(&[0; 4]), Some(&[0; 6]), &[]);
+        Batch::parse(&builder.build(), 0).expect("whole")
+    };
+    let mut own = whole.clone();
+    own.batches.splice(1..2, [2, 3].map(substitute));
+    own.holes.add(1, 2);
+    assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 6, epoch: 0 }));
+    assert_eq!(own.copy(&own.clone(), started), Ok(()));
 }
 
 #[test]
