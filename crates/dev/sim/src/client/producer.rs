@@ -38,6 +38,9 @@ struct Queue {
     /// The place of the next batch on each open connection.
     connections: BTreeMap<Addr, Turn>,
     retry: Millis,
+    /// True after a refusal by a read-only topic. Real clients give up that batch, so brokers keep no order
+    /// after it. This client repeats it, and so sends one batch at a time until it gets another answer.
+    is_read_only: bool,
     /// The highest leader epoch that the client has seen.
     leader_epoch: LeaderEpoch,
     /// True if a batch with this producer id was acknowledged, so that leaders know it.
@@ -127,6 +130,7 @@ impl Producer {
             return;
         };
         let at = queue.pending.iter().position(asked).expect("the queue was found by this request");
+        queue.is_read_only = result == Err(ErrorCode::POLICY_VIOLATION);
         match result {
             Ok(base_offset) => {
                 let done = queue.pending.remove(at).expect("the index is valid");
@@ -196,6 +200,7 @@ impl Producer {
             connections: BTreeMap::new(),
             retry: Millis(0),
             leader_epoch: 0,
+            is_read_only: false,
             known: false,
             gone: 0,
             gaps: 0,
@@ -256,8 +261,9 @@ impl Queue {
     fn window(&self) -> u64 {
         let mut later = self.pending.iter().skip_while(|it| it.asked.is_none());
         let held = later.find(|it| !self.known && it.asked.is_none() && it.was_sent);
-        let end = self.pending.front().map_or(u64::MAX, |first| first.number + IN_FLIGHT as u64);
-        held.map_or(end, |held| held.number)
+        let size = if self.is_read_only { 1 } else { IN_FLIGHT as u64 };
+        let end = self.pending.front().map_or(u64::MAX, |first| first.number + size);
+        held.map_or(end, |held| held.number.min(end))
     }
 
     /// Marks all batches for a retry if a request has timed out, because a real client then closes the

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::mirror::STATE;
 use ottla_groups::Record;
-use ottla_replica_core::Marker;
-use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+use ottla_replica_core::{BatchInfo, Marker};
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, ProducerId, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
@@ -32,16 +32,40 @@ pub(super) struct Copies {
     fetched_by: BTreeMap<(Offset, LeaderEpoch), NodeId>,
     /// Offsets without a record that have come from the source. It has checked their loss.
     pub(super) gaps: BTreeSet<Offset>,
+    /// The producer and the offset of each substitute for a marker that a leader has had.
+    substitutes: BTreeSet<(ProducerId, Offset)>,
+}
+
+impl Copies {
+    pub(super) fn note_substitutes(&mut self, batches: &[Batch]) {
+        let found = batches.iter().filter(|batch| batch.facts.is_substitute());
+        self.substitutes.extend(found.map(|it| (it.facts.producer_id, it.facts.base_offset)));
+    }
 }
 
 impl History {
-    /// True if the leader of `epoch` has fetched this record from the source, and has committed it.
+    /// True if this record has come from the source, and the leader of `epoch` has committed it.
     ///
     /// A replica that is ahead of a new leader is told to truncate. Before it does, that leader can fetch the
     /// same records, and commit them without this replica.
     pub(super) fn is_fetched_in(&self, epoch: LeaderEpoch, (offset, entry): (Offset, Entry)) -> bool {
         self.copies.copied.contains(&entry.content)
             && self.committed.get(offset as usize) == Some(&(entry, epoch))
+    }
+
+    /// True if the topic was read-only between the committed record at `offset` and this leader epoch.
+    ///
+    /// A real producer gives up its batches then, because the error is not retriable. Ours keeps trying.
+    pub(super) fn was_read_only_since(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
+        let written = self.committed.get(offset as usize).map(|(entry, _)| entry.leader_epoch);
+        written
+            .is_some_and(|written| self.copies.starting.iter().any(|start| (written..epoch).contains(start)))
+    }
+
+    /// True if the operator has given up the records from `offset` on, and no others are committed there.
+    pub(super) fn is_given_up(&self, offset: Offset) -> bool {
+        self.committed.len() <= offset as usize
+            && self.copies.consents.iter().any(|(from, _)| *from <= offset)
     }
 
     /// Returns a high watermark without the released records at its end.
@@ -56,6 +80,7 @@ impl History {
 
     fn fetched_from_source(&mut self, node: NodeId, log: &Log, offset: Offset) {
         let copies = &mut self.copies;
+        copies.note_substitutes(&log.read(offset, offset + 1, 1));
         let is_gap = |at: &Offset| log.entry(*at).is_none();
         // The substitute for a lost marker is no record either.
         for gap in (0..offset).rev().take_while(is_gap).chain(Some(offset).filter(is_gap)) {
@@ -101,6 +126,14 @@ impl Oracle {
     /// True if an allowed loss has left no record at this committed offset.
     pub(crate) fn has_gap(&self, tp: TopicPartitionId, offset: Offset) -> bool {
         self.partitions.get(&tp).is_some_and(|history| history.is_gap(offset))
+    }
+
+    /// True if a substitute in a later hole has ended the transaction of this batch.
+    pub(crate) fn has_substitute(&self, tp: TopicPartitionId, batch: &BatchInfo) -> bool {
+        let later = (batch.producer_id, batch.last_offset)..(batch.producer_id, Offset::MAX);
+        self.partitions
+            .get(&tp)
+            .is_some_and(|it| it.copies.substitutes.range(later).any(|(_, at)| it.is_gap(*at)))
     }
 
     pub(super) fn is_mirrored(&self, tp: TopicPartitionId) -> bool {

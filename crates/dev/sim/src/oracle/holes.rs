@@ -49,6 +49,7 @@ impl Oracle {
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
         if partition.is_some_and(|it| it.is_in_sync(node) || it.elr.contains(&node))
             && !history.awaits_unclean()
+            && !history.is_given_up(offsets.start)
         {
             return wrong(
                 "truncated-committed",

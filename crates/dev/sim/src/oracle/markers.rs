@@ -22,6 +22,7 @@ impl Oracle {
         let history = self.partitions.get_mut(&tp).filter(|history| history.unclean.has_election);
         let (Some(history), Some(log)) = (history, disks.log(node, tp)) else { return Ok(()) };
         let batches = log.read(log.start(), log.end(), usize::MAX);
+        history.copies.note_substitutes(&batches);
         let mut markers = BTreeMap::new();
         for batch in batches.iter().rev().filter(|batch| batch.facts.transactional) {
             if batch.facts.control {

@@ -234,7 +234,14 @@ impl History {
             let what = format!("{tp:?}: batch {} is committed, written for {:?}", batch.content, batch.tp);
             return wrong("records-stay-in-their-topic", what);
         }
-        // The oracle forgets a producer only after a loss, and learns it again from this batch.
+        if self
+            .producers
+            .get(&facts.producer_id)
+            .is_some_and(|(end, _)| self.was_read_only_since(end - 1, batch.leader_epoch))
+        {
+            self.producers.remove(&facts.producer_id);
+        }
+        // The oracle forgets a producer only then or after a loss, and learns it again from this batch.
         let is_resumed = facts.producer_id >= 0
             && !self.producers.contains_key(&facts.producer_id)
             && self.may_lack_predecessor(facts);

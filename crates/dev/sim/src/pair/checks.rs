@@ -219,7 +219,9 @@ impl Checks {
 fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
     let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.facts.transactional);
     let last: BTreeMap<_, _> = batches.map(|it| (it.facts.producer_id, it.facts)).collect();
-    last.values().find(|facts| !facts.control).map(|facts| format!("{name:?} has no marker for {facts:?}"))
+    let tp = oracle.id_of(name.0, name.1);
+    let open = last.values().find(|facts| !facts.control && !oracle.has_substitute(tp, facts));
+    open.map(|facts| format!("{name:?} has no marker for {facts:?}"))
 }
 
 /// Checks that both clusters have the same batches, and no open transaction. The standby keeps the batches

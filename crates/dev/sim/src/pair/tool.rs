@@ -97,6 +97,8 @@ impl Pair<'_> {
             let source = &self.source().oracle;
             if let Some(Problem::Differs(end @ 1..)) = problem
                 && source.has_gap(source.id_of(topic, index), end - 1)
+                && let standby = &self.standby().oracle
+                && !standby.has_gap(standby.id_of(topic, index), end - 1)
             {
                 return wrong(SOURCE_HAS_HOLE, format!("{topic}-{index} before {end}"));
             }

@@ -7,7 +7,7 @@ use ottla_mirror_core::{
     Change, Cursor, GapSearch, Problem, Progress, SourceLog, Terms, stored::MirroredTopic,
 };
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_core::marker;
+use ottla_replica_core::{marker, recovery::Substitute};
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
 
 use super::{Broker, Port, RETRY_MS, unanswered};
@@ -35,6 +35,11 @@ fn encode(batch: &Batch) -> Bytes {
     let facts = &batch.facts;
     let builder = BatchBuilder::new(facts.base_offset).leader_epoch(batch.leader_epoch);
     if let Some(end) = batch.end() {
+        if facts.is_substitute() {
+            return Substitute { batch: *facts, end, is_guess: batch.is_guess() }
+                .stamped(batch.leader_epoch)
+                .to_bytes();
+        }
         return marker(builder, (facts.producer_id, facts.epoch), end, facts.max_timestamp.0);
     }
     let producer =
