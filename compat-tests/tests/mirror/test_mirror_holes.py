@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -10,6 +10,7 @@ import pytest
 from harness import settings, tiering
 from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, bounds, filled, log_of, producer_id, until_copied, write
 from harness.waiting import until
+from harness.wire.connection import Connection
 from harness.wire.relay import Relay
 
 pytestmark = [
@@ -119,6 +120,36 @@ def test_fills_the_hole_when_its_cluster_fails_back(pair, lost):
     back.run("--recover", "--truncate")
     back.run("--stop", "--drain")
     assert log_of(main, "orders") == log_of(standby, "orders")
+
+
+@pytest.mark.long
+def test_fills_the_hole_when_a_follower_misses_the_failback(new_broker, new_cluster, lost):
+    main = new_cluster("1+2", overrides={"offsets.topic.num.partitions": "1"}).start()
+    standby = new_broker().start()
+    leader, follower = main.brokers
+    tiering.try_create(leader, "orders", SMALL_SEGMENTS, [[leader.number]])
+    until("the leader", lambda: bounds(leader, "orders"))
+    mirror = Mirror(main, standby).create()
+    fill(leader, standby)
+    mirror.run("--stop")
+    lose_file(leader, lost)
+    with Connection(leader) as connection:
+        moved = {"PartitionIndex": 0, "Replicas": [leader.number, follower.number]}
+        request = {"AllowReplicationFactorChange": True, "Topics": [{"Name": "orders", "Partitions": [moved]}]}
+        connection.ask("AlterPartitionReassignments", 1, request)
+
+    def stored(broker) -> bytes | None:
+        with suppress(FileNotFoundError):
+            return b"".join(segment.read_bytes() for segment in broker.segments("orders"))
+
+    until("the follower's hole", lambda: stored(follower) == stored(leader))
+    assert follower.terminate() == 0
+    back = Mirror(standby, leader, "back").create(code=NEEDS_ATTENTION)
+    back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    back.run("--recover", "--truncate")
+    until_copied(standby, leader, "orders")
+    follower.start()
+    until("all records on the follower", lambda: stored(follower) == stored(standby))
 
 
 @pytest.mark.long

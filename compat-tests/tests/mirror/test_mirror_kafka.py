@@ -127,6 +127,8 @@ def test_starts_kafka_when_the_switch_has_reset_producers(pair, is_killed):
     for producer in [*early, producer_id(destination)]:
         assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0)[0] == 0
     assert [value for _, value in tiering.consume(destination, "orders")[10:]] == [b"old"] * 2 + [b"new"] * 3
+    # The topic still has the hidden key of its switch.
+    tiering.configure(destination, "orders", {"retention.ms": "-1"})
 
 
 def test_moves_a_cluster_when_the_source_has_zookeeper(old_kafka, new_broker):

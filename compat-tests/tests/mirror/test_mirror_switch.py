@@ -1,6 +1,7 @@
 """The planned switch, and the one for an emergency."""
 
 import math
+import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from types import SimpleNamespace
@@ -31,6 +32,7 @@ from harness.wire.groups import Client
 from harness.wire.relay import Relay
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
+MARKER_BYTES = 78
 
 
 def gauge(broker, name: str) -> float:
@@ -162,6 +164,29 @@ def test_drops_no_record_when_both_clusters_issued_an_id(pair, is_killed):
         for _ in ("write", "retry"):
             assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0) == (0, end)
     assert [value for _, value in tiering.consume(destination, "orders")] == [b"old"] * 4 + [b"new"] * 4
+
+
+@pytest.mark.parametrize("lost", [4, 3, pytest.param(1, marks=pytest.mark.long)])
+def test_writes_the_markers_again_when_the_log_loses_them(pair, lost):
+    source, destination = pair()
+    header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
+    tiering.History(source, filled(source, "orders", 0)).write(7_000)
+    assert write(source, "orders", b"old", **header) == (0, 5)
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    mirror.run("--stop")
+    mirror.run("--delete")
+    assert len(log_of(destination, "orders")) == len(copy) + 4
+    assert destination.terminate() == 0
+    [segment] = destination.segments("orders")
+    os.truncate(segment, segment.stat().st_size - lost * MARKER_BYTES)
+
+    # The second start must find the markers, and must keep the producer's batch.
+    for _ in ("write", "retry"):
+        tiering.until_served(destination.start(), "orders")
+        assert write(destination, "orders", **header) == (0, 10)
+        assert [value for _, value in tiering.consume(destination, "orders")] == [b"old", b"new"]
+        destination.kill()
 
 
 def test_drops_no_record_when_an_expired_producer_returns(pair):

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ottla_types::MirrorState;
+use ottla_types::{FinishedSwitch, MirrorState};
 
 use crate::settings::Overrides;
 
@@ -15,6 +15,8 @@ pub const PREFIX: &str = "ottla.mirror.";
 pub const NAME: &str = "ottla.mirror.name";
 /// The key of a topic that has its [`MirrorState`].
 pub const STATE: &str = "ottla.mirror.state";
+/// The key of a topic that has its [`FinishedSwitch`]. It stays when the mirror is deleted.
+pub const SWITCH: &str = "ottla.mirror.switch";
 
 /// True if only the commands of mirrors may change this key.
 pub fn is_key(name: &str) -> bool {
@@ -30,6 +32,11 @@ pub fn is_public_key(name: &str) -> bool {
 /// True if the stored values are those of a topic whose next offsets belong to a mirror's source.
 pub fn is_copy(values: &Overrides) -> bool {
     TopicMirror::of(values).is_some_and(|mirror| mirror.state.is_copy())
+}
+
+/// Returns the last switch from the stored values of a topic. `None` again once the topic is a copy.
+pub fn finished_switch(values: &Overrides) -> Option<FinishedSwitch> {
+    FinishedSwitch::parse(values.get(SWITCH)?)
 }
 
 /// The mirror of a topic.

@@ -8,7 +8,7 @@ use ottla_records::{Codec, TimestampType, validate::TargetCompression};
 use crate::{
     fields::{FromValue, fields},
     key::{Key, Scope},
-    mirror::TopicMirror,
+    mirror::{TopicMirror, finished_switch},
     remote,
     schema_validation::SchemaValidation,
     settings::{Layers, Overrides, default_of},
@@ -125,6 +125,8 @@ fields! {
         min_insync_replicas: usize = "min.insync.replicas";
         /// `None` unless a mirror copies the topic, or has copied it.
         mirror: Option<TopicMirror> = { TopicMirror::of(from.overrides) };
+        /// `None` unless a switch has made the topic writable.
+        mirror_switch: Option<ottla_types::FinishedSwitch> = { finished_switch(from.overrides) };
         preallocate: bool = "preallocate";
         /// -1 for no limit.
         retention_bytes: i64 = "retention.bytes";

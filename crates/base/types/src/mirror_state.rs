@@ -1,5 +1,7 @@
 //! The state of a topic that a mirror copies from another cluster (KIP-1279, docs/adr/0079).
 
+use crate::{LeaderEpoch, ProducerId};
+
 /// The state of a mirrored topic. A switch passes through the states in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MirrorState {
@@ -46,5 +48,33 @@ impl MirrorState {
     /// True if clients cannot change the records.
     pub fn is_read_only(self) -> bool {
         self < Self::Stopped
+    }
+}
+
+/// The last finished switch of a topic. With it, a leader can write the switch's markers again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FinishedSwitch {
+    /// Batches from this leader epoch on were written in this cluster.
+    pub own_epoch: LeaderEpoch,
+    /// Number of partitions at that time. Later ones have no copied batch, although their epochs are lower.
+    pub partitions: i32,
+    /// Both clusters may have issued the producer ids below this one.
+    pub old_ids: ProducerId,
+}
+
+impl FinishedSwitch {
+    /// Returns the stored form: the three numbers, with spaces.
+    pub fn text(self) -> String {
+        format!("{} {} {}", self.own_epoch, self.partitions, self.old_ids)
+    }
+
+    /// Reads the stored form. `None` if it is malformed.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split(' ');
+        Some(Self {
+            own_epoch: numbers.next()?.parse().ok()?,
+            partitions: numbers.next()?.parse().ok()?,
+            old_ids: numbers.next()?.parse().ok()?,
+        })
     }
 }

@@ -9,7 +9,7 @@ use ottla_codec::{
     persisted::metadata::{MetadataRecord, ProducerIdsRecord, RemoveAccessControlEntryRecord},
     text::wire,
 };
-use ottla_config::mirror::PREFIX;
+use ottla_config::mirror::{PREFIX, SWITCH};
 use ottla_metadata::{ConfigResource, Fact};
 use ottla_mirror_core::{
     Alteration, Change, Settings, Values,
@@ -161,7 +161,8 @@ impl DecisionBuilder<'_, '_> {
                 let topic = &topic.name;
                 return Err(refusal(format!("the topic {topic} is still a copy. Use --stop first")));
             }
-            self.remove_hidden(&ConfigResource::topic(topic.name.clone()), &|key| key.starts_with(PREFIX));
+            let is_removed = |key: &str| key.starts_with(PREFIX) && key != SWITCH;
+            self.remove_hidden(&ConfigResource::topic(topic.name.clone()), &is_removed);
         }
         let prefix = format!("{PREFIX}{name}.");
         self.remove_hidden(&ConfigResource::broker_default(), &|key| key.starts_with(&prefix));

@@ -107,6 +107,9 @@ impl Replica {
             env.note(Note::Led { tp: self.tp, epoch, high_watermark: self.seen_high_watermark });
         }
         self.publish(env, log, &effects);
+        if let Some(switch) = self.partition.unmarked_switch() {
+            self.end_copy(env, log, switch.old_ids);
+        }
     }
 
     /// Tells the oracles of the records that go, and lets the core change the log.

@@ -22,6 +22,7 @@ mod mirrored;
 mod queries;
 mod remote;
 mod restart;
+mod switch;
 
 /// Role of the replica, with the state that it needs.
 #[derive(Clone, Debug)]
@@ -315,6 +316,7 @@ impl Partition {
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
                 self.list_hole(leader_epoch, recovering, out);
+                self.plan_stop_markers();
                 self.drop_unused_epoch(out);
                 self.begin_epoch(out);
             }

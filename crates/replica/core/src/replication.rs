@@ -100,8 +100,8 @@ pub(crate) struct Leader {
     pub(crate) copies: bool,
     /// True if the log was truncated in this term. Only the leader of a copy does that.
     pub(crate) has_truncated: bool,
-    /// True if this term has written the last marker of a mirror's switch.
-    pub(crate) has_reset_producers: bool,
+    /// End of the copied batches, while their producers need the markers of a switch. Otherwise it is 0.
+    pub(crate) unmarked_end: Offset,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
     pending: Option<Box<IsrProposal>>,
     /// The log end from which [`LeaderTerm::awaits_sync`] holds. Later records are acknowledged as if the
@@ -144,7 +144,7 @@ impl Leader {
             term_start,
             copies: term.rules.mirror.is_some_and(MirrorState::is_copy),
             has_truncated: false,
-            has_reset_producers: false,
+            unmarked_end: 0,
             pending: None,
             awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
             scrub: if term.awaits_scrub { Scrub::Awaited } else { Scrub::Needless },

@@ -321,8 +321,9 @@ impl Hosting {
         HostedTopic { name: Arc::clone(&topic.name), id: topic.id, traffic, partitions }
     }
 
-    fn rules(&self, settings: &TopicConfig) -> Rules {
+    fn rules(&self, settings: &TopicConfig, partition: i32) -> Rules {
         Rules {
+            switch: settings.mirror_switch.filter(|switch| partition < switch.partitions),
             mirror: settings.mirror.as_ref().map(|mirror| mirror.state),
             min_insync_replicas: settings.min_insync_replicas,
             replica_lag_time_max_ms: self.parts.registry.config().replica_lag_time_max_ms,
@@ -356,7 +357,7 @@ impl Hosting {
         });
         if leads {
             let is_new = before.leader != assigned.leader;
-            let term = self.term(assigned, settings);
+            let term = self.term(replica, assigned, settings);
             if is_new && term.recovering && assigned.replicas.len() > 1 {
                 self.changes.unclean.push(replica.name.clone());
             }
@@ -394,7 +395,8 @@ impl Hosting {
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));
-                replica.on(Event::RulesChanged(self.rules(&settings)));
+                replica.on(Event::RulesChanged(self.rules(&settings, replica.name.partition)));
+                replica.place().dir.unstored.note(replica.restore_stop_markers());
                 replica.drop_remote_if_switched_off(was_tiered);
             }
         }

@@ -112,6 +112,12 @@ impl Replica {
             let added = self.place().dir.activity.run_long(|| kept.add(log, offset));
             added.inspect_err(|fault| self.fail(fault)).map_err(|_| CopyError::Disk)?;
             path = kept.path().to_owned();
+            owned.partition.list_cut(offset, effects);
+            if effects.store_holes {
+                self.perform(owned, effects);
+                let dir = &self.place().dir;
+                dir.check(dir.activity.run(|| dir.storage.sync_store())).ok_or(CopyError::Disk)?;
+            }
             effects.truncate_to = Some(offset);
             self.perform(owned, effects);
             if owned.partition.log_end() == offset { Ok(()) } else { Err(CopyError::Disk) }
@@ -143,11 +149,13 @@ impl Replica {
     ) -> Result<(), CopyError> {
         const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
         self.change_copy(&mut |owned, effects| {
-            let open: Vec<_> = owned.partition.producers().open_before(Offset::MAX).collect();
+            let mut open: Vec<_> = owned.partition.producers().open_before(Offset::MAX).collect();
             loop {
-                let partition = &owned.partition;
+                let partition = &mut owned.partition;
                 let producers = partition.stop_markers(old_ids, MAX_MARKERS).ok_or(CopyError::OutOfDate)?;
                 if producers.is_empty() {
+                    let start_of = |id| partition.producers().get(id)?.transaction_start();
+                    open.retain(|(_, producer)| start_of(*producer).is_none());
                     open.into_iter().for_each(|(first, producer)| aborted(first, producer));
                     return Ok(());
                 }
@@ -161,6 +169,20 @@ impl Replica {
                 self.write_copied(owned, &batches, &frame, effects)?;
             }
         })
+    }
+
+    /// Writes the markers of a finished switch again, if an election has lost them. If the result is false,
+    /// the caller must plan a [`retry`](crate::unstored::retry).
+    pub(crate) fn restore_stop_markers(self: &Arc<Self>) -> bool {
+        let Some(switch) = self.peek(|owned| owned.partition.unmarked_switch()) else { return true };
+        let mut aborted = |first, producer| {
+            tracing::warn!(
+                "{} has lost markers of its mirror's switch. So its leader has aborted the copied transaction \
+                 of producer {producer}, from offset {first} on",
+                self.name
+            );
+        };
+        self.end_copy(switch.old_ids, &mut aborted).is_ok()
     }
 
     /// Returns tickets that are ready when this leader has synced its log, and all in-sync replicas have it.

@@ -21,7 +21,7 @@ use ottla_mirror_core::{
     stored::{self, MirroredTopic},
     to_json,
 };
-use ottla_types::{ApiError, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
+use ottla_types::{ApiError, FinishedSwitch, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
 
 use super::{Outcome, outcome, refusal};
 use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, quoted};
@@ -200,8 +200,12 @@ impl DecisionBuilder<'_, '_> {
     }
 
     pub(super) fn finish_copies(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> Outcome {
+        let old_ids = stored::old_producer_ids(self.image()).unwrap_or(i64::MAX);
         for (name, own_epoch) in topics {
-            if self.find_stopping(mirror, name, *own_epoch).is_some() {
+            if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, *own_epoch) {
+                let switch =
+                    FinishedSwitch { own_epoch: *own_epoch, partitions: topic.partition_count(), old_ids };
+                self.set_topic_key(name, mirror::SWITCH, &switch.text());
                 self.set_topic_key(name, STATE, MirrorState::Stopped.name());
             }
         }

@@ -287,7 +287,7 @@ fn batch<C: Simulated>(env: &mut Env<'_>, tp: TopicPartitionId, records: &[C::Re
 }
 
 /// Returns the control batch that ends a transaction.
-pub(super) fn marker_batch(
+pub(crate) fn marker_batch(
     env: &mut Env<'_>,
     tp: TopicPartitionId,
     (producer_id, epoch): (i64, i16),

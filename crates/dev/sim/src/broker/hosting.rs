@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::mirror::TopicMirror;
+use ottla_config::mirror::{TopicMirror, finished_switch};
 use ottla_groups::{self as groups, Groups, MetadataChange};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, feature};
 use ottla_replica_core::{Brokers, EpochEnd, Event, LeaderTerm, Rules, hosting::Removal};
@@ -173,12 +173,17 @@ pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
     let set = own.or_else(|| default.get(MIN_ISR));
     let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
     let mirror = TopicMirror::of(image.topic_config(topic)).map(|mirror| mirror.state);
-    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror }
+    // The mirrored topics of a run never grow, so the switch covers all their partitions.
+    let switch = finished_switch(image.topic_config(topic));
+    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror, switch }
 }
 
 /// Returns the [`rules`] of a topic, with the lag that this run allows.
 pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> Rules {
     let mut rules = rules(image, topic);
+    if env.has(PlantedFault::SkipStopMarkers) || env.has(PlantedFault::KeepCopiedProducers) {
+        rules.switch = None;
+    }
     rules
         .mirror
         .take_if(|state| *state == MirrorState::Stopping && env.has(PlantedFault::WriteWhileStopping));

@@ -51,7 +51,7 @@ use crate::{
     replica::{Done, Replica, Ticket},
 };
 
-pub(crate) use coordinator::ShardId;
+pub(crate) use coordinator::{ShardId, marker_batch};
 pub(crate) use deletion::RETENTION_BYTES;
 pub(crate) use hosting::{CORDONED_DIRS, UNCLEAN_ELECTION, rules};
 pub(crate) use lifecycle::CLUSTER;

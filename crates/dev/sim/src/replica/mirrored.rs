@@ -1,14 +1,19 @@
 //! Changes that a mirror makes to the log of a leader. Simulates `mirrored.rs` of `ottla-replica-manager`.
 
 use ottla_replica_core::Effects;
-use ottla_types::{ErrorCode, Offset};
+use ottla_state_machine::Marker;
+use ottla_types::{ErrorCode, Offset, ProducerId};
 
-use super::{Replica, Ticket};
+use super::{Replica, Ticket, place};
 use crate::{
+    PlantedFault,
+    broker::marker_batch,
     env::{Env, Note},
     log::{Batch, Entry, Log},
     mirroring::MirrorEvent,
 };
+
+const ABORT: Marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
 
 impl Replica {
     pub(super) fn note_change(&self, env: &mut Env<'_>, event: MirrorEvent) {
@@ -34,7 +39,22 @@ impl Replica {
         }
     }
 
-    pub(crate) fn write_copied(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch) {
+    /// Writes all markers of a switch. `None` unless this replica leads, and its mirror stops or has stopped.
+    pub(crate) fn end_copy(&mut self, env: &mut Env<'_>, log: &mut Log, old_ids: ProducerId) -> Option<()> {
+        loop {
+            let producers = self.partition.stop_markers(old_ids, 2)?;
+            if producers.is_empty() || env.has(PlantedFault::SkipStopMarkers) {
+                return Some(());
+            }
+            for producer in producers {
+                let (_, mut batch) = marker_batch(env, self.tp, producer, ABORT);
+                place(&mut batch, log.end(), self.partition.leader_epoch());
+                self.write_copied(env, log, batch);
+            }
+        }
+    }
+
+    fn write_copied(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch) {
         let mut effects = Effects::default();
         self.partition.copied(
             (env.now, env.wall),
@@ -48,7 +68,9 @@ impl Replica {
     }
 
     pub(crate) fn truncate_copy(&mut self, env: &mut Env<'_>, log: &mut Log, offset: Offset) {
-        self.cut_copy(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
+        let mut effects = Effects { truncate_to: Some(offset), ..Effects::default() };
+        self.partition.list_cut(offset, &mut effects);
+        self.cut_copy(env, log, effects);
     }
 
     fn cut_copy(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {

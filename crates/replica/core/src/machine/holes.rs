@@ -1,6 +1,6 @@
 //! Gives a follower the same holes as its leader (docs/adr/0069).
 
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::{LeaderEpoch, MirrorState, Offset};
 
 use super::{Effects, Partition};
 use crate::{Holes, recovery::Loss};
@@ -29,11 +29,24 @@ impl Partition {
         }
     }
 
+    /// Lists the offset at which the leader of a copy is about to cut a log that had a hole.
+    ///
+    /// The source then fills the hole with batches of the old epochs. So only this list tells a follower that
+    /// has missed the cut.
+    pub fn list_cut(&mut self, offset: Offset, out: &mut Effects) {
+        if (0..self.leader_epoch()).contains(&self.holes.epoch()) {
+            self.holes.add(self.leader_epoch(), offset);
+            out.store_holes = true;
+            out.moved = true;
+        }
+    }
+
     /// Treats the first difference like a hole of this log. So the follower keeps the later segments aside,
     /// fetches them again, and reports the missing records to elections.
     ///
     /// An eligible replica keeps its log, because it can be elected at any time. Its list differs only if one
-    /// was lost, or if a Kafka broker has led.
+    /// was lost, or if a Kafka broker has led. A copy is the exception, because its leader
+    /// [cuts](Self::list_cut) committed records.
     pub(super) fn holes_differ(
         &mut self,
         leaders: Holes,
@@ -44,6 +57,8 @@ impl Partition {
         if self.leader().is_some() {
             return;
         }
+        let keeps_log =
+            is_eligible && !self.rules.mirror.is_some_and(|it| it.is_copy() || it == MirrorState::Stopping);
         let position = self.position();
         let first = self.holes.first_difference(&leaders, position.last_epoch);
         // The leader may have other records at offsets that this replica has deleted.
@@ -61,7 +76,7 @@ impl Partition {
         };
         if let Some(hole) = first.map(cut_for)
             && hole < position.log_end
-            && !is_eligible
+            && !keeps_log
         {
             let loss = Loss { synced: self.high_watermark.max(hole), hole: Some(hole) };
             self.loss = Loss::merge(self.loss(), Some(loss), self.log_end).map(Box::new);

@@ -1,6 +1,6 @@
 //! Inputs and outputs of a partition: events, effects and decisions.
 
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
+use ottla_types::{ErrorCode, FinishedSwitch, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
 use crate::{
     Brokers, EpochEnd, FollowerFetch, Holes, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal,
@@ -16,11 +16,13 @@ pub struct Rules {
     pub replica_lag_time_max_ms: i64,
     /// The state of a mirrored topic. [`MirrorState::is_copy`] changes only with the leader epoch.
     pub mirror: Option<MirrorState>,
+    /// The switch that has made this partition writable.
+    pub switch: Option<FinishedSwitch>,
 }
 
 impl Default for Rules {
     fn default() -> Self {
-        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000, mirror: None }
+        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000, mirror: None, switch: None }
     }
 }
 

@@ -2,13 +2,10 @@
 //!
 //! The batches keep the source's leader epochs. The leader's own epoch is higher, and is in no log.
 
-use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerEpoch, ProducerId};
+use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset};
 
 use super::{AppendRefusal, Effects, Partition, State};
-use crate::{
-    BatchInfo, EpochEnd, Holes, LeaderEpochs, Origin, TransactionEnd,
-    producers::{reset_limit, resetting},
-};
+use crate::{BatchInfo, EpochEnd, Holes, LeaderEpochs, Origin, TransactionEnd, producers::reset_limit};
 
 /// The log of a leader, for a comparison with the source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +20,7 @@ pub struct CopiedLog {
     pub holes: Holes,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
-    /// True if the leader has truncated its log, and may append only in a new epoch.
+    /// True if the leader has truncated its log or listed a hole, and may append only in a new epoch.
     pub needs_epoch: bool,
     /// True if the topic is [starting](MirrorState::Starting), and all markers are committed.
     pub is_sealed: bool,
@@ -58,6 +55,7 @@ impl Partition {
                 Err(AppendRefusal::Mirrored)
             }
             Some(MirrorState::Stopping) => Err(AppendRefusal::MirrorStopping),
+            _ if self.unmarked_switch().is_some() => Err(AppendRefusal::MirrorStopping),
             Some(MirrorState::Stopped) | None => Ok(()),
         }
     }
@@ -75,7 +73,10 @@ impl Partition {
             epochs: self.epochs.clone(),
             holes: self.holes.clone(),
             has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
-            needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
+            // An epoch identifies a list of holes, so a cut must not add to the list of this election.
+            needs_epoch: self
+                .leader()
+                .is_some_and(|it| it.has_truncated || self.holes.epoch() == it.leader_epoch),
             is_sealed: self.rules.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
         }
     }
@@ -101,40 +102,13 @@ impl Partition {
         out: &mut Effects,
     ) {
         debug_assert!(self.leads().is_some_and(|own| epoch <= own), "followers stop at a later epoch");
-        if let (State::Leader(leader), Some(_)) = (&mut self.state, end) {
-            leader.has_reset_producers |= reset_limit(batch.producer_id, batch.epoch).is_some();
+        if let (State::Leader(leader), Some(_)) = (&mut self.state, end)
+            && reset_limit(batch.producer_id, batch.epoch).is_some()
+        {
+            leader.unmarked_end = 0;
         }
         self.epochs.assign(epoch, batch.base_offset);
         self.appended(time, batch, Origin::Replication, end, out);
-    }
-
-    /// Returns the next abort markers that must precede the first write of a client, for at most `most`
-    /// producers. `None` unless this replica leads a partition whose mirror stops.
-    ///
-    /// The markers end all open transactions. They also reset each producer below `old_ids`, because this
-    /// cluster has issued that id, too. One last marker does that on all replicas, which may know producers
-    /// that this leader has expired. Kafka ignores it, so each known producer also gets markers with other
-    /// epochs, which remove its remembered batches.
-    pub fn stop_markers(&self, old_ids: ProducerId, most: usize) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
-        let leader = self.leader()?;
-        if self.check_writable() != Err(AppendRefusal::MirrorStopping) || self.hole().is_some() {
-            return None;
-        }
-        let markers = self.producers().iter().filter_map(|(id, known)| {
-            let epoch = match known.epoch() {
-                epoch if known.transaction_start().is_some() => epoch.max(0),
-                _ if !(0..old_ids).contains(&id) => return None,
-                0 if known.last_offset().is_some() => 1,
-                0 if known.coordinator_epoch() <= 0 => return None,
-                _ => 0,
-            };
-            Some((id, epoch))
-        });
-        let mut markers: Vec<_> = markers.take(most).collect();
-        if markers.is_empty() && old_ids > 0 && self.log_end > 0 && !leader.has_reset_producers {
-            markers.push(resetting(old_ids));
-        }
-        Some(markers)
     }
 
     /// Returns the log end at the last election. An earlier leader may have committed up to there.

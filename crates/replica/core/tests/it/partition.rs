@@ -14,7 +14,7 @@ use test_each_file::test_each_path;
 test_each_path! { in "crates/replica/core/tests/golden/partition" => run }
 
 fn run(path: &Path) {
-    let rules = Rules { min_insync_replicas: 1, replica_lag_time_max_ms: 1000, mirror: None };
+    let rules = Rules { min_insync_replicas: 1, replica_lag_time_max_ms: 1000, ..Rules::default() };
     let partition = Partition::new(1, rules, (0, 0), 0, LeaderEpochs::default(), ProducerTable::default());
     goldenscript::run(
         &mut Node { partition, now: Millis(0), asked: None, brokers: Brokers::default(), rules },

@@ -56,7 +56,7 @@ impl Hosting {
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
-            self.rules(settings),
+            self.rules(settings, number),
             (log.log_start(), log.log_end()),
             log.checkpointed_high_watermark().unwrap_or(log.log_start()),
             LeaderEpochs::new(log.epochs()),

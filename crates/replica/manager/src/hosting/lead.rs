@@ -10,8 +10,8 @@ use super::Hosting;
 use crate::{Held, Replica};
 
 impl Hosting {
-    pub(super) fn term(&self, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
-        LeaderTerm::of(assigned, self.brokers.clone(), self.rules(settings))
+    pub(super) fn term(&self, replica: &Replica, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
+        LeaderTerm::of(assigned, self.brokers.clone(), self.rules(settings, replica.name.partition))
     }
 
     pub(super) fn lead_or_hold(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
@@ -39,7 +39,7 @@ impl Hosting {
         if self.closed || !held.lasts() || assigned.leader_epoch != *leader_epoch || replica.is_stuck() {
             return;
         }
-        self.lead(replica, assigned, self.term(assigned, &replica.settings()));
+        self.lead(replica, assigned, self.term(replica, assigned, &replica.settings()));
         self.parts.registry.next_generation();
         self.report_changes();
     }
@@ -49,7 +49,8 @@ impl Hosting {
         if replica.on(Event::Lead(term)) {
             self.changes.proposing.push(replica.id());
         }
-        if !replica.confirm_store() && !replica.place().dir.is_offline() {
+        let is_stored = replica.confirm_store() && replica.restore_stop_markers();
+        if !is_stored && !replica.place().dir.is_offline() {
             self.changes.unstored.push(Arc::clone(replica));
         }
         if awaits_scrub {

@@ -181,7 +181,9 @@ fn put_topic(image: &mut Image, topic: &Description) {
         let prefix = format!("{}{name}.", mirror::PREFIX);
         image.configs.broker_default().keys().any(|key| key.starts_with(&prefix))
     });
-    for (key, value) in topic.own.iter().filter(|(key, _)| has_mirror || !mirror::is_key(key)) {
+    for (key, value) in
+        topic.own.iter().filter(|(key, _)| has_mirror || !mirror::is_key(key) || &key[..] == mirror::SWITCH)
+    {
         set_config(image, &topic.name, key, Some(value));
     }
 }

@@ -9,20 +9,17 @@ use ottla_mirror_core::{
     stored::{self, MirroredTopic},
     switch::{Compared, Ended},
 };
-use ottla_state_machine::Marker;
 use ottla_types::{MirrorState, TopicPartitionId};
 
 use super::{Broker, Port, RETRY_MS};
 use crate::{
     PlantedFault,
-    broker::{REQUEST_TIMEOUT_MS, coordinator::marker_batch},
+    broker::REQUEST_TIMEOUT_MS,
     env::Env,
     message::Message,
     mirroring::{MIRROR, OUTSIDE, Reply, Request, TOPICS, alteration},
-    replica::{SYNC_MS, Ticket, place},
+    replica::{SYNC_MS, Ticket},
 };
-
-const ABORT: Marker = Marker { commit: false, coordinator_epoch: 0, transaction_version: 0 };
 
 fn leaders(image: &Image) -> SourceLeaders {
     let of_topic = |(name, _)| Some(image.topic(name)?.iter().map(|(_, it)| it.leader).collect());
@@ -156,16 +153,6 @@ impl Broker {
         if copy.lacks_drained(tp.partition, log.end()) {
             return None;
         }
-        loop {
-            let producers = replica.partition.stop_markers(old_ids, 2)?;
-            if producers.is_empty() || env.has(PlantedFault::SkipStopMarkers) {
-                return Some(());
-            }
-            for producer in producers {
-                let (_, mut batch) = marker_batch(env, tp, producer, ABORT);
-                place(&mut batch, log.end(), replica.partition.leader_epoch());
-                replica.write_copied(env, log, batch);
-            }
-        }
+        replica.end_copy(env, log, old_ids)
     }
 }

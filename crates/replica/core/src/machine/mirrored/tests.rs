@@ -1,9 +1,14 @@
 //! The leader of a copy, from its election to the switch.
 
+use ottla_types::{FinishedSwitch, ProducerEpoch, ProducerId};
+
 use super::*;
-use crate::{Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View, recovery::Loss};
+use crate::{
+    Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View, producers::resetting, recovery::Loss,
+};
 
 const TIME: Millis = Millis(0);
+const SWITCH: FinishedSwitch = FinishedSwitch { own_epoch: 200, partitions: 1, old_ids: 50 };
 const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
 
 fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState) -> Effects {
@@ -18,7 +23,11 @@ fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState
         withdrawn: Vec::new(),
         recovering: false,
         brokers: Brokers::default(),
-        rules: Rules { mirror: Some(state), ..Rules::default() },
+        rules: Rules {
+            mirror: Some(state),
+            switch: (state == MirrorState::Stopped).then_some(SWITCH),
+            ..Rules::default()
+        },
     };
     let mut effects = Effects::default();
     partition.on(TIME, Event::Lead(term), &mut effects);
@@ -68,8 +77,8 @@ fn copies_only_in_a_new_epoch_when_it_has_truncated() {
     assert!(partition.accepts_copy(200, 4));
 }
 
-#[test]
-fn resets_only_ids_of_this_cluster_when_the_mirror_stops() {
+/// Returns the leader of a copy with five producers.
+fn with_producers() -> Partition {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Mirroring);
     for (producer, transactional) in
@@ -78,28 +87,102 @@ fn resets_only_ids_of_this_cluster_when_the_mirror_stops() {
         let copied = BatchInfo { transactional, ..batch(&partition, producer) };
         partition.copied((TIME, TIME), &copied, 3, None, &mut Effects::default());
     }
+    partition
+}
+
+/// Writes at most so many markers, and returns their producers.
+fn mark(partition: &mut Partition, most: usize) -> Vec<(ProducerId, ProducerEpoch)> {
+    let write = || {
+        let producer = partition.stop_markers(SWITCH.old_ids, 1).expect("it stops").pop()?;
+        let marker = BatchInfo { control: true, ..batch(partition, producer) };
+        partition.copied(
+            (TIME, TIME),
+            &marker,
+            partition.leader_epoch(),
+            Some(ABORT),
+            &mut Effects::default(),
+        );
+        Some(producer)
+    };
+    std::iter::from_fn(write).take(most).collect()
+}
+
+#[test]
+fn writes_the_rest_when_an_election_loses_markers() {
+    let mut stopping = with_producers();
+    lead(&mut stopping, 200, MirrorState::Stopping);
+    let all = mark(&mut stopping.clone(), usize::MAX);
+    for kept in 0..=all.len() {
+        for epoch in [200, 201] {
+            let mut partition = stopping.clone().after_restart(true, Some(Loss { synced: 99, hole: None }));
+            mark(&mut partition, kept);
+            lead(&mut partition, epoch, MirrorState::Stopped);
+            assert_eq!(partition.check_writable().is_ok(), kept == all.len());
+            assert_eq!(mark(&mut partition, usize::MAX), all[kept..]);
+            assert_eq!(partition.check_writable(), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn writes_no_marker_when_an_own_transaction_has_ended() {
+    let mut partition = with_producers();
+    lead(&mut partition, 200, MirrorState::Stopping);
+    mark(&mut partition, usize::MAX);
+    let marker = BatchInfo { control: true, ..batch(&partition, (1, 1)) };
+    partition.appended((TIME, TIME), &marker, Origin::Replication, Some(ABORT), &mut Effects::default());
+    lead(&mut partition, 201, MirrorState::Stopped);
+    assert_eq!(partition.unmarked_switch(), None);
+}
+
+#[test]
+fn cuts_a_late_follower_when_the_leader_fills_a_hole() {
+    let mut holes = Holes::default();
+    holes.add(7, 4);
+    let mut leader = log(&[(3, 0)]).with_holes(holes);
+    lead(&mut leader, 100, MirrorState::Mirroring);
+    let mut follower = leader.clone();
+    let effects = &mut Effects::default();
+    leader.list_cut(4, effects);
+    follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
+    follower.on(TIME, Event::HolesDiffer { holes: leader.holes, log_start: 0, is_eligible: true }, effects);
+    follower.on(TIME, Event::LeaderAnswered { log_start: 0 }, effects);
+    assert_eq!(effects.truncate_to, Some(4));
+}
+
+#[test]
+fn spares_own_producers_when_a_hole_has_the_markers() {
+    let mut partition = with_producers();
+    let effects = &mut Effects::default();
+    partition.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
+    let own = BatchInfo { transactional: true, ..batch(&partition, (4, 0)) };
+    partition.replicated(TIME, &own, 200, None, effects);
+    lead(&mut partition, 201, MirrorState::Stopped);
+    assert_eq!(mark(&mut partition, usize::MAX), [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2)]);
+    lead(&mut partition, 202, MirrorState::Stopped);
+    assert!(matches!(partition.admit(&own, Origin::Client, true), Ok(Admitted::Duplicate { .. })));
+}
+
+#[test]
+fn resets_only_ids_of_this_cluster_when_the_mirror_stops() {
+    let mut partition = with_producers();
     let admit = |it: &Partition, id| it.admit(&batch(it, (id, 0)), Origin::Client, true);
     assert_eq!((admit(&partition, 9), partition.stop_markers(50, 9)), (Err(AppendRefusal::Mirrored), None));
     lead(&mut partition, 200, MirrorState::Stopping);
     assert_eq!(admit(&partition, 9), Err(AppendRefusal::MirrorStopping));
-    let mut written = Vec::new();
-    while let Some(producer) = partition.stop_markers(50, 1).expect("it stops").pop() {
-        let marker = BatchInfo { control: true, ..batch(&partition, producer) };
-        partition.copied((TIME, TIME), &marker, 200, Some(ABORT), &mut Effects::default());
-        written.push(producer);
-    }
+    let written = mark(&mut partition, usize::MAX);
     assert_eq!(written, [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2), resetting(50)]);
     lead(&mut partition, 200, MirrorState::Stopped);
     let is_new = |id| matches!(admit(&partition, id).expect("accepted"), Admitted::Append { .. });
     assert_eq!([1, 2, 3, 50].map(is_new), [true, true, true, false]);
-    assert_eq!(partition.stop_markers(50, 9), None);
+    assert_eq!(partition.stop_markers(50, 9), Some(Vec::new()));
 }
 
 #[test]
 fn resets_a_producer_when_only_a_follower_knows_it() {
     let mut leader = log(&[(3, 0)]);
     lead(&mut leader, 200, MirrorState::Stopping);
-    assert_eq!(leader.stop_markers(0, 9), Some(Vec::new()));
+    assert_eq!(leader.clone().stop_markers(0, 9), Some(Vec::new()));
     let mut follower = log(&[(3, 0)]);
     let effects = &mut Effects::default();
     follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
