@@ -193,6 +193,8 @@ impl Oracle {
                     wrong("cuts-need-consent", format!("{tp:?}: node {node} removes {record:?}"))?;
                 }
                 history.release(removed);
+                // A copy can begin at the start of its source without a batch.
+                history.copies.gaps.extend(0..disks.log(node, tp).map_or(0, Log::start));
             }
         }
         Ok(())
