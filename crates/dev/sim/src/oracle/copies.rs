@@ -128,6 +128,11 @@ impl Oracle {
         self.partitions.get(&tp).is_some_and(|history| history.is_gap(offset))
     }
 
+    /// True if a leader has had a substitute for a marker at this offset.
+    pub(crate) fn is_substitute(&self, tp: TopicPartitionId, offset: Offset) -> bool {
+        self.partitions.get(&tp).is_some_and(|it| it.copies.substitutes.iter().any(|(_, at)| *at == offset))
+    }
+
     /// True if a substitute in a later hole has ended the transaction of this batch.
     pub(crate) fn has_substitute(&self, tp: TopicPartitionId, batch: &BatchInfo) -> bool {
         let later = (batch.producer_id, batch.last_offset)..(batch.producer_id, Offset::MAX);

@@ -163,6 +163,10 @@ impl Oracle {
             Note::Truncated { tp, epoch, removed } => {
                 let history = self.partitions.entry(*tp).or_default();
                 removed.iter().for_each(|(offset, _)| history.durability.gives_up(node, *offset));
+                // A follower drops the records that an election has lost only some time after it.
+                let lost =
+                    removed.iter().filter(|(at, it)| history.unclean.is_lost(*at, it.content, it.index));
+                history.durability.removals.extend(lost.map(|(at, _)| *at..at + 1));
                 let is_eligible =
                     self.image.partition_by_id(tp.topic, tp.partition).is_none_or(|it| it.is_eligible(node));
                 let mut needed = removed.clone();

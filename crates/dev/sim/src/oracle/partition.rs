@@ -418,7 +418,8 @@ impl Oracle {
         let log = disks.log(member, tp);
         let is_excused = |offset| self.damaged.contains(&member) && history.durability.is_hit(member, offset);
         let mut lacked = (from..to.min(history.end())).filter_map(|at| history.lacks(log, at, at + 1));
-        match lacked.find(|offset| !is_excused(*offset)) {
+        let is_source_gap = |offset| history.is_gap(offset) && history.copies.gaps.contains(&offset);
+        match lacked.find(|offset| !is_excused(*offset) && !is_source_gap(*offset)) {
             Some(offset) => {
                 let has = log.map(|log| log.start()..log.end());
                 let deleted = history.deleted;

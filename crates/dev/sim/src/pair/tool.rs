@@ -7,7 +7,7 @@ use ottla_mirror_core::{
     stored::MirroredTopic,
     to_json,
 };
-use ottla_types::NodeId;
+use ottla_types::{NodeId, Offset};
 
 use super::{Attempt, Pair, checks::Promise};
 use crate::{
@@ -20,9 +20,9 @@ use crate::{
 
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
-/// Ends a run whose source has a hole at the last common batch. The mirror must keep its copy and fail then,
+/// Ends a run in which a hole has changed the last common batch. The mirror keeps its copy and fails then,
 /// and the remedy is to delete the topic, which this operator cannot do.
-pub(super) const SOURCE_HAS_HOLE: &str = "source-has-hole";
+pub(super) const HOLE_AT_FORK: &str = "hole-at-fork";
 
 pub(super) fn names() -> Vec<String> {
     TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
@@ -88,19 +88,27 @@ impl Pair<'_> {
         Ok(waiting.map_or_else(|| check_copies(&status, &names()), |partition| Err(format!("{partition:?}"))))
     }
 
+    /// True if the standby has a batch at this offset, and a hole has left another one or none at the source.
+    fn differs_by_hole(&self, topic: &str, index: i32, offset: Offset) -> bool {
+        let [standby, source] = [self.standby, 1 - self.standby].map(|side| &self.worlds[side].oracle);
+        let tp = standby.id_of(topic, index);
+        if standby.has_gap(tp, offset) {
+            standby.is_substitute(tp, offset)
+        } else {
+            source.has_gap(source.id_of(topic, index), offset)
+        }
+    }
+
     /// Agrees to each truncation that a report asks for, like `--recover --truncate`.
     fn recover(&mut self, status: &Status) -> Result<(), Violation> {
         let mut ends = Vec::new();
         let mut consents = Vec::new();
         for (topic, _, index, partition) in status.partitions() {
             let problem = partition.and_then(|it| it.problem.as_ref());
-            let source = &self.source().oracle;
             if let Some(Problem::Differs(end @ 1..)) = problem
-                && source.has_gap(source.id_of(topic, index), end - 1)
-                && let standby = &self.standby().oracle
-                && !standby.has_gap(standby.id_of(topic, index), end - 1)
+                && self.differs_by_hole(topic, index, end - 1)
             {
-                return wrong(SOURCE_HAS_HOLE, format!("{topic}-{index} before {end}"));
+                return wrong(HOLE_AT_FORK, format!("{topic}-{index} before {end}"));
             }
             let consent = problem.and_then(Problem::consent_to_truncate);
             if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
