@@ -27,12 +27,14 @@ from harness.mirroring import (
     write,
 )
 from harness.waiting import until
+from harness.wire import markers, requests
 from harness.wire.connection import Connection
 from harness.wire.groups import Client
 from harness.wire.relay import Relay
 
 pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
 MARKER_BYTES = 78
+NOT_ENOUGH_REPLICAS = 19
 
 
 def gauge(broker, name: str) -> float:
@@ -105,6 +107,32 @@ def test_keeps_the_commit_when_start_finds_a_transaction(pair, is_cancelled):
     rdkafka.until_stable(destination.bootstrap, "orders", 1)
     assert tiering.consume(destination, "orders")[10:] == [(10, b"late")]
     assert write(destination, "orders") == (0, 12)
+
+
+def test_defers_a_needless_marker_when_the_topic_is_starting(pair):
+    """The coordinator must keep the marker, because the next leader may have a batch of its transaction."""
+    source, destination = pair()
+    filled(source, "orders")
+    mirror = Mirror(source, destination).create()
+    copy = until_copied(source, destination, "orders")
+    mirror.run("--stop")
+    history = tiering.History(destination, "orders")
+    history.write(7)
+
+    def abort(producer: int) -> int:
+        with Connection(destination) as connection:
+            [result] = connection.ask(*markers.marker("orders", producer, False))["Markers"]
+        return requests.only_partition(result, "orders")["ErrorCode"]
+
+    with ThreadPoolExecutor() as threads:
+        threads.submit(mirror.attempt, "--start", "--topics", "orders")
+        mirror.until_partition("orders", state="WAITING")
+        # Without its source, the topic cannot become a copy.
+        source.kill()
+        assert [abort(7), abort(8)] == [0, NOT_ENOUGH_REPLICAS]
+        source.start()
+        until("the end of the start", lambda: abort(8) == 0)
+    assert [batch.producer_id for batch in log_of(destination, "orders")[len(copy) :]] == [7, 7]
 
 
 def test_follows_the_same_source_when_a_switch_is_undone(pair):

@@ -115,9 +115,7 @@ impl Partition {
         all_acks: bool,
     ) -> Result<Admitted, AppendRefusal> {
         let leader = self.leader().ok_or(AppendRefusal::NotLeader)?;
-        if !(batch.control && self.awaits_markers()) {
-            self.check_writable()?;
-        }
+        self.check_mirror_admits(batch)?;
         let in_sync = leader.isr.len();
         let required = self.required(leader);
         if all_acks && in_sync < required {

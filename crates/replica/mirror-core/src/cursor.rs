@@ -272,7 +272,10 @@ impl Cursor {
         // Compaction removes records, or notes a deadline. A backup also removes the producer.
         let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
         let is_rewritten = is_compacted && shape(ours) != shape(theirs);
-        let is_same = place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
+        // A substitute stands for any batch. The search for gaps reports it if the source has the original.
+        let is_replaced =
+            is_substitute(ours) && ours.last_offset() == theirs.last_offset() && !self.gaps.is_empty();
+        let is_same = is_replaced || place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
         let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
         if !is_same && !is_removed {
             return Err(Problem::Differs(ours.next_offset()));

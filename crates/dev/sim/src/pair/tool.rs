@@ -20,7 +20,7 @@ use crate::{
 
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
-/// Ends a run in which a hole has changed the last common batch. The mirror keeps its copy and fails then,
+/// Ends a run whose source has lost the last common batch. The mirror keeps its copy and fails then,
 /// and the remedy is to delete the topic, which this operator cannot do.
 pub(super) const HOLE_AT_FORK: &str = "hole-at-fork";
 
@@ -88,15 +88,15 @@ impl Pair<'_> {
         Ok(waiting.map_or_else(|| check_copies(&status, &names()), |partition| Err(format!("{partition:?}"))))
     }
 
-    /// True if the standby has a batch at this offset, and a hole has left another one or none at the source.
+    /// True if the source has lost the standby's batch at this offset, or all of its batches.
     fn differs_by_hole(&self, topic: &str, index: i32, offset: Offset) -> bool {
         let [standby, source] = [self.standby, 1 - self.standby].map(|side| &self.worlds[side].oracle);
         let tp = standby.id_of(topic, index);
-        if standby.has_gap(tp, offset) {
-            standby.is_substitute(tp, offset)
-        } else {
-            source.has_gap(source.id_of(topic, index), offset)
-        }
+        let has_batch = !standby.has_gap(tp, offset) || standby.is_substitute(tp, offset);
+        let theirs = source.committed_batches(topic, index);
+        let is_common = |content| theirs.iter().any(|it| it.content == content);
+        let is_related = standby.committed_batches(topic, index).iter().any(|it| is_common(it.content));
+        if has_batch { source.has_gap(source.id_of(topic, index), offset) } else { !is_related }
     }
 
     /// Agrees to each truncation that a report asks for, like `--recover --truncate`.

@@ -210,6 +210,9 @@ pub enum AppendRefusal {
     /// A mirror copies the partition from another cluster.
     #[error("the partition is a read-only copy")]
     Mirrored,
+    /// The partition becomes a copy. The marker must be repeated until that has ended or is canceled.
+    #[error("the mirror of the partition is starting")]
+    MirrorStarting,
     /// The partition's mirror stops. The same batch will soon be accepted.
     #[error("the mirror of the partition is stopping")]
     MirrorStopping,
@@ -238,7 +241,9 @@ impl AppendRefusal {
         match self {
             Self::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::Mirrored => ErrorCode::POLICY_VIOLATION,
-            Self::NotEnoughReplicas { .. } | Self::MirrorStopping => ErrorCode::NOT_ENOUGH_REPLICAS,
+            Self::NotEnoughReplicas { .. } | Self::MirrorStarting | Self::MirrorStopping => {
+                ErrorCode::NOT_ENOUGH_REPLICAS
+            }
             Self::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
             Self::Producer(refusal) => refusal.code(),
         }

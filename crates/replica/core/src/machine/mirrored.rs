@@ -60,8 +60,18 @@ impl Partition {
         }
     }
 
+    /// Checks that the state of the mirror allows this batch.
+    pub(super) fn check_mirror_admits(&self, batch: &BatchInfo) -> Result<(), AppendRefusal> {
+        if !batch.control || self.rules.mirror != Some(MirrorState::Starting) {
+            return self.check_writable();
+        }
+        // A needless marker would be a record that the source lacks. But the coordinator must keep it,
+        // because the next leader may have an uncommitted batch of its transaction.
+        if self.awaits_markers() { Ok(()) } else { Err(AppendRefusal::MirrorStarting) }
+    }
+
     /// True if the partition becomes a copy, and still takes the markers of this cluster's transactions.
-    pub(super) fn awaits_markers(&self) -> bool {
+    fn awaits_markers(&self) -> bool {
         self.rules.mirror == Some(MirrorState::Starting) && self.producers().first_unstable().is_some()
     }
 

@@ -158,6 +158,8 @@ fn reports_a_hole_when_substitutes_have_filled_it() {
     own.holes.add(1, 2);
     assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 6, epoch: 0 }));
     assert_eq!(own.copy(&own.clone(), started), Ok(()));
+    own.batches.pop();
+    assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 4, epoch: 0 }));
 }
 
 #[test]

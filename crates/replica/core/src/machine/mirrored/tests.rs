@@ -203,7 +203,7 @@ fn takes_only_missing_markers_when_it_becomes_a_copy() {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Starting);
     assert!(partition.copied_log().is_sealed);
-    assert_eq!(partition.admit(&marker(&partition), origin, true), Err(AppendRefusal::Mirrored));
+    assert_eq!(partition.admit(&marker(&partition), origin, true), Err(AppendRefusal::MirrorStarting));
 
     let data = BatchInfo { transactional: true, ..batch(&partition, (1, 0)) };
     partition.appended((TIME, TIME), &data, Origin::Client, None, &mut Effects::default());
