@@ -365,7 +365,25 @@ impl<M: Machine> Core<M> {
         self.refuse_waiting(SubmitError::Stopped);
         self.abandon_changes();
         self.send_answers(out);
-        self.log.sync()
+        self.log.sync()?;
+        if let Err(error) = self.note_vote() {
+            tracing::warn!("Cannot write quorum-state: {error}");
+        }
+        Ok(())
+    }
+
+    /// Writes a vote of an unfinished election into `quorum-state`. Otherwise a Kafka controller that takes
+    /// over could vote again, and the epoch would get a second leader.
+    fn note_vote(&mut self) -> Result<(), RaftError> {
+        let stored = self.raw.store().hard_state();
+        let epoch = epoch_of(stored.term);
+        if let Some(candidate) = node_of(stored.vote)
+            && stored.vote != self.raft_id
+            && self.files.noted_epoch()? < Some(epoch)
+        {
+            self.files.note_vote(candidate, epoch)?;
+        }
+        Ok(())
     }
 
     /// Applies the records of a control batch to the speculative state, which includes uncommitted decisions.

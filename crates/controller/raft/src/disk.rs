@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_storage::{Family, Store};
-use ottla_types::{LeaderEpoch, NodeId};
+use ottla_types::{LeaderEpoch, NO_LEADER, NodeId};
 
 use crate::{MetadataLog, RaftError, SnapshotId, checkpoint, quorum_state};
 
@@ -71,6 +71,8 @@ pub trait Files: Send + 'static {
     fn path(&self, id: SnapshotId) -> PathBuf;
     /// Records the leader, for a Kafka controller that takes over the directory.
     fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
+    /// Records a vote instead, in an epoch whose leader is unknown.
+    fn note_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
     /// Returns the recorded leader epoch.
     fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError>;
 }
@@ -183,7 +185,11 @@ impl Files for DirFiles {
     }
 
     fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
-        quorum_state::write(&self.0, leader, epoch)
+        quorum_state::write(&self.0, leader, NO_LEADER, epoch)
+    }
+
+    fn note_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+        quorum_state::write(&self.0, NO_LEADER, candidate, epoch)
     }
 
     fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {

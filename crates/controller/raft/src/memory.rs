@@ -286,6 +286,10 @@ impl Files for MemoryDisk {
         Ok(())
     }
 
+    fn note_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+        self.note_leader(candidate, epoch)
+    }
+
     fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
         Ok(self.contents().noted)
     }

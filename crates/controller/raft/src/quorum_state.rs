@@ -14,7 +14,7 @@ use crate::RaftError;
 
 const NAME: &str = "quorum-state";
 
-/// Returns the epoch of the last known leader; `None` if the file is missing or has none.
+/// Returns the epoch of the last known leader or vote; `None` if the file is missing or has none.
 pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
     let path = dir.join(NAME);
     let text = match fs::read(&path) {
@@ -28,11 +28,12 @@ pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
 
 /// Writes the leader in version 0 of the format, the only one that Kafka 3.7 reads. Later versions read it
 /// with each `kraft.version`. Kafka compares the voters with its own only if the list is not empty.
-pub(crate) fn write(dir: &Path, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+/// Either `leader` or `vote` is -1.
+pub(crate) fn write(dir: &Path, leader: NodeId, vote: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
     let path = dir.join(NAME);
     let part = dir.join("quorum-state.tmp");
     let text = format!(
-        "{{\"leaderId\":{leader},\"leaderEpoch\":{epoch},\"votedId\":-1,\
+        "{{\"leaderId\":{leader},\"leaderEpoch\":{epoch},\"votedId\":{vote},\
          \"clusterId\":\"\",\"appliedOffset\":0,\"currentVoters\":[],\"data_version\":0}}"
     );
     let write = || {
@@ -53,14 +54,14 @@ mod tests {
     fn reads_written_epoch() {
         let dir = tempfile::tempdir().expect("a directory");
         assert_eq!(epoch(dir.path()).expect("no file"), None);
-        write(dir.path(), 3, 7).expect("written");
+        write(dir.path(), 3, -1, 7).expect("written");
         assert_eq!(epoch(dir.path()).expect("read"), Some(7));
     }
 
     #[test]
     fn writes_the_fields_that_kafka_3_7_needs() {
         let dir = tempfile::tempdir().expect("a directory");
-        write(dir.path(), 3, 7).expect("written");
+        write(dir.path(), 3, -1, 7).expect("written");
         let text = fs::read(dir.path().join(NAME)).expect("read");
         let fields = serde_json::json!({
             "clusterId": "", "leaderId": 3, "leaderEpoch": 7, "votedId": -1, "appliedOffset": 0,

@@ -285,6 +285,23 @@ fn rejoins_when_quorum_state_has_a_later_epoch() {
 }
 
 #[test]
+fn notes_its_vote_when_it_stops_during_an_election() {
+    let mut world = world(6, Quorum::Static, 3);
+    let old = world.elected();
+    world.kill(old, false);
+    let is_vote = |it: &&Message| it.msg_type == MessageType::MsgRequestVoteResponse as i32 && !it.reject;
+    world.until(10_000, |world| world.net.iter().any(|it| is_vote(&it)));
+    let vote = world.net.iter().find(is_vote).expect("a vote").clone();
+    let id = ottla_raft::node_of(vote.from).expect("a node");
+    world.with(id, |core, _| core.stop(&mut |_| {}).expect("memory"));
+    let noted = ottla_raft::Files::noted_epoch(&world.members[&id].disk).expect("memory");
+    assert_eq!(noted, i32::try_from(vote.term).ok());
+    world.kill(id, true);
+    world.start(id);
+    assert!(!world.rejoins(id));
+}
+
+#[test]
 fn founds_no_second_quorum_when_first_voter_lost_its_logs() {
     let mut world = World::empty(8);
     world.by_address = true;
