@@ -216,12 +216,26 @@ impl Checks {
     }
 }
 
-fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
+/// Returns the last batch of each open transaction.
+fn open_batches(oracle: &Oracle, name: Name) -> Vec<BatchInfo> {
     let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.facts.transactional);
     let last: BTreeMap<_, _> = batches.map(|it| (it.facts.producer_id, it.facts)).collect();
     let tp = oracle.id_of(name.0, name.1);
-    let open = last.values().find(|facts| !facts.control && !oracle.has_substitute(tp, facts));
-    open.map(|facts| format!("{name:?} has no marker for {facts:?}"))
+    last.into_values().filter(|facts| !facts.control && !oracle.has_substitute(tp, facts)).collect()
+}
+
+fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
+    open_batches(oracle, name).first().map(|facts| format!("{name:?} has no marker for {facts:?}"))
+}
+
+/// True if the source will send no marker for a copied transaction, because a hole has ended it there.
+pub(super) fn has_orphaned_transaction(source: &Oracle, copy: &Oracle) -> bool {
+    partitions().any(|name| {
+        let tp = source.id_of(name.0, name.1);
+        open_batches(copy, name)
+            .iter()
+            .any(|it| source.has_gap(tp, it.last_offset) || source.has_substitute(tp, it))
+    })
 }
 
 /// Checks that both clusters have the same batches, and no open transaction. The standby keeps the batches

@@ -4,7 +4,7 @@ use ottla_mirror_core::{Change, stored::Mirror};
 
 use super::{
     Pair,
-    tool::{HOLE_AT_FORK, names},
+    tool::{SOURCE_HAS_HOLE, names},
 };
 use crate::{
     client::{Client, Copier, Producer},
@@ -50,7 +50,7 @@ fn kill_applications(world: &mut World) {
 impl Pair<'_> {
     pub(super) fn operate(&mut self, switches: u64) -> Result<(), Violation> {
         match self.switch_back_and_forth(switches) {
-            Err(end) if end.check == HOLE_AT_FORK => Ok(()),
+            Err(end) if end.check == SOURCE_HAS_HOLE => Ok(()),
             outcome => outcome,
         }
     }

@@ -20,9 +20,9 @@ use crate::{
 
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
-/// Ends a run whose source has lost the last common batch. The mirror keeps its copy and fails then,
-/// and the remedy is to delete the topic, which this operator cannot do.
-pub(super) const HOLE_AT_FORK: &str = "hole-at-fork";
+/// Ends a run whose source has lost records that the mirror needs: the last common batch, or a part of an
+/// open transaction. The mirror must keep its copy and refuse to go on. This operator has no remedy for that.
+pub(super) const SOURCE_HAS_HOLE: &str = "source-has-hole";
 
 pub(super) fn names() -> Vec<String> {
     TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
@@ -108,7 +108,7 @@ impl Pair<'_> {
             if let Some(Problem::Differs(end @ 1..)) = problem
                 && self.differs_by_hole(topic, index, end - 1)
             {
-                return wrong(HOLE_AT_FORK, format!("{topic}-{index} before {end}"));
+                return wrong(SOURCE_HAS_HOLE, format!("{topic}-{index} before {end}"));
             }
             let consent = problem.and_then(Problem::consent_to_truncate);
             if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
@@ -150,6 +150,14 @@ impl Pair<'_> {
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
             let verdict = drain.judge(&round, began, Skew::TRUE.local(pair.now()));
             pair.recover(&round.logs)?;
+            if verdict.as_ref().is_err_and(|reason| reason.contains("a transaction is open"))
+                && super::checks::has_orphaned_transaction(
+                    &pair.worlds[1 - pair.standby].oracle,
+                    &pair.worlds[pair.standby].oracle,
+                )
+            {
+                wrong(SOURCE_HAS_HOLE, "the drain rightly waits for a marker".to_owned())?;
+            }
             logs = round.logs;
             // A late request of a canceled switch may have stopped a topic again.
             let copies = pair.copies();
