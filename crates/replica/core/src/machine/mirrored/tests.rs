@@ -136,6 +136,17 @@ fn writes_no_marker_when_an_own_transaction_has_ended() {
 }
 
 #[test]
+fn reports_no_history_when_it_is_a_copy() {
+    let reported = |state| {
+        let mut partition = log(&[(3, 0)]);
+        lead(&mut partition, 100, state);
+        partition.on(TIME, Event::Follow { leader: -1, leader_epoch: 101 }, &mut Effects::default());
+        partition.report(&vec![(3, 0), (9, 10)]).expect("it has no leader").history.len()
+    };
+    assert_eq!([MirrorState::Mirroring, MirrorState::Stopping].map(reported), [0, 2]);
+}
+
+#[test]
 fn cuts_a_late_follower_when_the_leader_fills_a_hole() {
     let mut holes = Holes::default();
     holes.add(7, 4);
