@@ -47,13 +47,15 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Notes a committed batch of `__consumer_offsets`.
-    pub(super) fn committed(&mut self, batch: &Batch) {
-        let Payload::Records(facts) = &*batch.payload else { return };
+    /// Notes a committed batch of `__consumer_offsets`. Returns the keys that it gives an offset.
+    pub(super) fn committed(&mut self, batch: &Batch) -> Vec<Key> {
+        let mut written = Vec::new();
+        let Payload::Records(facts) = &*batch.payload else { return written };
         for (key, value) in facts {
             self.commits += 1;
             let (key, offset) = match Record::decode(key, value.as_deref()) {
                 Ok(Some(Record::Offset { group, topic, partition, value })) => {
+                    written.push((group.clone(), topic.clone(), partition));
                     ((group, topic, partition), value.offset)
                 }
                 // The topic was deleted or the offset expired. Later requests get -1.
@@ -71,6 +73,7 @@ impl Groups {
             };
             self.offsets.entry(key).or_default().push((self.commits, offset));
         }
+        written
     }
 
     /// Notes an allowed loss in `__consumer_offsets`.

@@ -374,7 +374,7 @@ impl Oracle {
                 let offsets = self.transactions.written(tp, &batch)?;
                 self.groups.offsets_committed(offsets, is_broken);
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
-                self.groups.committed(&batch);
+                self.transactions.supersede(&self.groups.committed(&batch));
                 self.shares.group_changed(&batch);
             }
             if self.variant.share_groups {

@@ -175,6 +175,15 @@ impl Transactions {
         })
     }
 
+    /// Drops these offsets from open transactions, because a later record has replaced them.
+    ///
+    /// As in Kafka, the order of the records decides, and not that of the markers. Compaction does the same.
+    pub(super) fn supersede(&mut self, keys: &[Key]) {
+        for part in self.open.values_mut() {
+            part.positions.retain(|(key, _)| !keys.contains(key));
+        }
+    }
+
     /// Notes a committed batch that belongs to a transaction. Returns the offsets that a marker commits.
     pub(super) fn written(
         &mut self,
