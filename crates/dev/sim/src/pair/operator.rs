@@ -50,7 +50,7 @@ fn kill_applications(world: &mut World) {
 impl Pair<'_> {
     pub(super) fn operate(&mut self, switches: u64) -> Result<(), Violation> {
         match self.switch_back_and_forth(switches) {
-            Err(end) if end.check == SOURCE_HAS_HOLE => Ok(()),
+            Err(end) if end.check == SOURCE_HAS_HOLE => self.switch_in_emergency(),
             outcome => outcome,
         }
     }
@@ -121,10 +121,15 @@ impl Pair<'_> {
                 self.cut_link(DISASTER_US);
                 self.work(500_000)?;
             }
-            self.checks.begin_switch(self.worlds, self.standby, None);
-            while !self.stop(&|| Change::Stop(names()))? {}
+            self.switch_in_emergency()?;
         }
         start_copiers(self.standby());
+        Ok(())
+    }
+
+    fn switch_in_emergency(&mut self) -> Result<(), Violation> {
+        self.checks.begin_switch(self.worlds, self.standby, None);
+        while !self.stop(&|| Change::Stop(names()))? {}
         Ok(())
     }
 

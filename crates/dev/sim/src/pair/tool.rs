@@ -20,8 +20,8 @@ use crate::{
 
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
-/// Ends a run whose source has lost records that the mirror needs: the last common batch, or a part of an
-/// open transaction. The mirror must keep its copy and refuse to go on. This operator has no remedy for that.
+/// The source has lost records that the mirror needs: the last common batch, or a part of an open
+/// transaction. The mirror must keep its copy. The run then ends with the remedy, an emergency switch.
 pub(super) const SOURCE_HAS_HOLE: &str = "source-has-hole";
 
 pub(super) fn names() -> Vec<String> {
