@@ -60,6 +60,22 @@ def test_checks_epochs_when_commit_is_in_transaction(kind, broker, group, source
     until("the transaction's offset", lambda: group.offsets() == {kept: 12})
 
 
+def test_keeps_later_offset_when_transaction_commits(broker, group, source):
+    """The order of the records decides, and not that of the marker. A mirror's failback relies on that."""
+    producer = Client(broker, group.name)
+    own = {"TransactionalId": producer.name, "ProducerId": producer.id, "ProducerEpoch": producer.epoch}
+    own["GroupId"] = group.name
+    assert producer.connection.ask("AddOffsetsToTxn", 3, own)["ErrorCode"] == 0
+    offsets = [{"PartitionIndex": index, "CommittedOffset": 29} for index in (0, 1)]
+    body = own | {"Topics": [{"Name": source, "Partitions": offsets}]}
+    [result] = producer.connection.ask("TxnOffsetCommit", 2, body)["Topics"]
+    assert [partition["ErrorCode"] for partition in result["Partitions"]] == [0, 0]
+    assert group.commit((source, 0), offset=21) == 0
+    assert producer.end(commit=True) == 0
+    until("the transaction's marker", lambda: (source, 1) in group.offsets())
+    assert group.offsets() == {(source, 0): 21, (source, 1): 29}
+
+
 def test_refuses_commit_when_version_is_below_9(kind, group, source):
     assert kind(group, "a", [source]).join().commit((source, 0), version=8) == groups.UNSUPPORTED_VERSION
 
