@@ -145,7 +145,11 @@ async fn measures_unsent_response_when_exempt_request_follows() {
     world.service.go.add_permits(1);
     assert_eq!(receive(&mut client).await, b"w");
     assert_eq!(receive(&mut client).await, b"e");
-    assert!(world.service.writes.swap(0, Ordering::SeqCst) > 0);
+    assert!(world.service.writes.load(Ordering::SeqCst) > 0);
+    // A write can yield after its last byte. Only the next response shows that its measurement has ended.
+    send(&mut client, b"e").await;
+    assert_eq!(receive(&mut client).await, b"e");
+    world.service.writes.store(0, Ordering::SeqCst);
     send(&mut client, b"e").await;
     assert_eq!(receive(&mut client).await, b"e");
     assert_eq!(world.service.writes.load(Ordering::SeqCst), 0, "an exempt request alone is not measured");
