@@ -19,7 +19,7 @@ from harness.nodes.restarts import SESSIONS
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
-from harness.wire.raw import build_batch, stored_batches
+from harness.wire.raw import Batch, build_batch, stored_batches
 
 TOPIC, PARTITIONS = "orders", 6
 #: `fill` writes this number of batches to each partition, each with one value of this size in bytes.
@@ -47,12 +47,25 @@ def fill(cluster: Cluster, topic: str, batches: int = BATCHES) -> None:
 
 def check_records(cluster: Cluster, topic: str = TOPIC, batches: int = BATCHES) -> None:
     """Checks that the leader of each partition has the batches of `fill`."""
-    for (name, index), partition in balance.layout(cluster).items():
+
+    def served(index: int) -> list[Batch]:
+        # The balancer elects leaders after its moves, so each attempt asks for the leader again.
+        partition = balance.layout(cluster)[topic, index]
+        if partition.leader < 0:
+            return []
+        leader = cluster.nodes[partition.leader]
+        latest = balance.ask(leader, *requests.list_offsets(5, topic, -1, index))
+        try:
+            is_ready = requests.only_partition(latest, topic, index)["Offset"] > 0
+            return stored_batches(leader, topic, index) if is_ready else []
+        except AssertionError:
+            if balance.layout(cluster)[topic, index] == partition:
+                raise
+            return []
+
+    for name, index in balance.layout(cluster):
         if name == topic:
-            leader = cluster.nodes[partition.leader]
-            latest = lambda: balance.ask(leader, *requests.list_offsets(5, topic, -1, index))
-            until(f"the end of {topic}-{index}", lambda: requests.only_partition(latest(), topic, index)["Offset"] > 0)
-            stored = stored_batches(leader, topic, index)
+            stored = until(f"the batches of {topic}-{index}", lambda: served(index))
             assert [batch.base_offset for batch in stored if batch.crc_holds] == list(range(batches))
 
 
