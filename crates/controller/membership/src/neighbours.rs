@@ -98,7 +98,6 @@ impl Watcher {
             {
                 losses.gone(*id, known.epoch);
             }
-            losses.found(*id, known.epoch);
             false
         });
         for broker in image.alive_brokers().filter(|broker| broker.id != self.node_id) {
@@ -127,6 +126,20 @@ impl Watcher {
     }
 }
 
+/// Ends the reported loss of a broker when its task ends. The watcher cannot do that, because an aborted task
+/// runs until its next wait, and may report the loss again.
+struct LossGuard<'a> {
+    losses: &'a Losses,
+    id: NodeId,
+    epoch: i64,
+}
+
+impl Drop for LossGuard<'_> {
+    fn drop(&mut self) {
+        self.losses.found(self.id, self.epoch);
+    }
+}
+
 /// Keeps a connection to a broker and reports to `losses` when it is lost.
 async fn keep_connected(
     start: (NodeId, i64),
@@ -136,6 +149,7 @@ async fn keep_connected(
     losses: Arc<Losses>,
 ) {
     let (id, epoch) = start;
+    let _guard = LossGuard { losses: &losses, id, epoch };
     let mut short = 0;
     // True if the broker has closed a connection in order, and has not answered since.
     let mut has_closed = false;
@@ -341,6 +355,17 @@ mod tests {
         cell.publish(image(port, true));
         until("fenced", || !losses.is_missing(2, 20)).await;
         assert!(losses.has_just_gone(2, 20));
+    }
+
+    #[tokio::test]
+    async fn forgets_the_loss_when_its_task_ends() {
+        let process = Process::start().await;
+        let (_cell, losses, watching) = watch(process.port);
+        until("probed", || process.probes() > 0).await;
+        process.kill().await;
+        until("missing", || losses.is_missing(2, 20)).await;
+        drop(watching);
+        until("forgotten", || !losses.is_missing(2, 20)).await;
     }
 
     #[tokio::test]
