@@ -102,6 +102,7 @@ impl LogDir {
             names: AtomicU32::new(0),
             log_names: SharedSync::default(),
             stored_cuts: SharedSync::default(),
+            high_watermarks_file: shared::HighWatermarksFile::default(),
             witness: Witness::new(lock, start == Start::ForeignUnclean),
         };
         let dir = Self { shared: Arc::new(shared) };
@@ -234,6 +235,7 @@ impl LogDir {
             self.checkpoint().map(drop).or_else(Fault::unless_temporary)?;
         }
         self.write_cleaned_offsets()?;
+        self.shared.correct_loaded_high_watermarks()?;
         Ok(report)
     }
 

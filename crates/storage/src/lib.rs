@@ -31,6 +31,7 @@ mod format;
 mod free;
 mod head;
 mod headers;
+mod high_watermarks;
 mod history;
 mod index;
 mod insert;

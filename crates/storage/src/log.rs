@@ -167,7 +167,9 @@ impl Log {
 
     /// Sets the high watermark for `replication-offset-checkpoint`. Only stores a number in memory.
     pub fn set_high_watermark(&self, offset: Offset) {
-        self.reader.high_watermark.store(offset, Ordering::Relaxed);
+        if self.reader.high_watermark.swap(offset, Ordering::Relaxed) > offset {
+            self.reader.shared.high_watermarks_file.lowered(self.partition());
+        }
     }
 
     /// Returns the high watermark that the previous broker process wrote to `replication-offset-checkpoint`.

@@ -65,13 +65,16 @@ impl SharedDir {
             }
             logs.remove(partition);
         }
+        if reader.high_watermark.load(Ordering::Relaxed) > 0 {
+            self.high_watermarks_file.lowered(partition);
+        }
         self.commit_to_sync(self.deletions_for(partition))
     }
 
     /// Deletes the store's entries of an earlier log with the same name, before a new log gets records. Such
     /// entries exist if a crash interrupted the removal of the earlier log, for example after a move to
-    /// another dir. Also removes the earlier log from `cleaner-offset-checkpoint`: the new records are not
-    /// cleaned.
+    /// another dir. Also removes the earlier log from Kafka's text files: the new records are neither
+    /// cleaned nor committed.
     ///
     /// The deletion is synced, together with earlier unsynced deletions. Otherwise a power cut could restore
     /// entries that contradict the new log's records. One sync covers all names, so a new log usually costs
@@ -83,6 +86,7 @@ impl SharedDir {
             self.deletions_for(partition).commit_synced()?;
             *unsynced = false;
         }
+        self.correct_high_watermark(partition)?;
         self.write_cleaned_if(|file| file.names.contains(partition))
     }
 

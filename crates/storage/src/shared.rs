@@ -11,7 +11,7 @@ use std::{
 
 use ottla_metrics::Timings;
 use ottla_replica_core::recovery::Loss;
-use ottla_types::{Clock, Offset, TopicId, TopicPartition};
+use ottla_types::{Clock, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{
@@ -89,6 +89,7 @@ pub(crate) struct DirState<L> {
     pub(crate) log_names: SharedSync,
     /// Syncs the store for truncations. RocksDB would run their syncs one after the other.
     pub(crate) stored_cuts: SharedSync,
+    pub(crate) high_watermarks_file: HighWatermarksFile,
     /// Holds the lock on the dir.
     pub(crate) witness: Witness,
 }
@@ -109,6 +110,25 @@ pub(crate) struct CleanedFile {
     pub(crate) names: HashSet<TopicPartition>,
     /// True if the file is out of date.
     pub(crate) outdated: bool,
+}
+
+/// State of `replication-offset-checkpoint`.
+#[derive(Debug, Default)]
+pub(crate) struct HighWatermarksFile {
+    /// Lets the truncations of many logs share one write.
+    pub(crate) writes: SharedSync,
+    /// Partitions whose offsets in the file may be too high, each with its number of changes.
+    pub(crate) too_high: Mutex<HashMap<TopicPartition, u64>>,
+}
+
+impl HighWatermarksFile {
+    /// Notes that a high watermark has fallen, or that its log is gone.
+    pub(crate) fn lowered(&self, partition: &TopicPartition) {
+        if &*partition.topic != METADATA_TOPIC {
+            *self.too_high.lock().entry(partition.clone()).or_default() += 1;
+            self.writes.changed();
+        }
+    }
 }
 
 /// A log of the dir, open or closed.

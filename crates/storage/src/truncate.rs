@@ -47,6 +47,7 @@ impl Log {
             self.forget_epochs_from(offset);
             return Ok(());
         }
+        self.lower_high_watermark(offset)?;
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
         let syncing = self.reader.syncing.lock();
@@ -105,6 +106,7 @@ impl Log {
     pub(crate) fn start_over(&mut self, start: &LogStart) -> Result<(), Fault> {
         self.check_not_broken()?;
         let offset = start.offset;
+        self.lower_high_watermark(offset)?;
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
         let _sync = self.reader.syncing.lock();

@@ -315,8 +315,9 @@ impl Replica {
     pub(crate) fn store_high_watermark(&self) -> bool {
         let changed = self.high_watermark_changed.swap(false, Ordering::Relaxed);
         if changed {
-            let high_watermark = self.view().high_watermark;
-            self.with(|owned| owned.log.as_ref().map(|log| log.set_high_watermark(high_watermark)));
+            self.with(|owned| {
+                owned.log.as_ref().map(|log| log.set_high_watermark(owned.partition.high_watermark()))
+            });
         }
         changed
     }

@@ -178,7 +178,7 @@ impl Upkeep {
     /// has changed.
     pub(crate) fn checkpoint_high_watermarks(&self) {
         let dir = &self.dir;
-        let mut any = false;
+        let mut any = dir.storage.has_lowered_high_watermarks();
         self.parts.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
         if any && !dir.is_offline() {
             dir.fail_on_error(dir.storage.write_kafka_checkpoints());

@@ -2,17 +2,15 @@
 
 use std::sync::{Arc, Weak};
 
-use ottla_types::Offset;
-
 use super::LogDir;
-use crate::{checkpoint, fault::Fault, names, parallel::in_parallel, reader::LogReader, shared::Line};
+use crate::{checkpoint, fault::Fault, names, parallel::in_parallel, reader::LogReader};
 
 /// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the
 /// reserve.
 const STEP: usize = 1 << 20;
 
-/// Returns a log's offset for one of Kafka's checkpoint files. `None` leaves the log out.
-type Column = fn(&Line) -> Option<Offset>;
+/// Writes one of Kafka's checkpoint files.
+type WriteFile<'a> = dyn Fn() -> Result<(), Fault> + Sync + 'a;
 
 /// Amount of data that a checkpoint wrote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,15 +107,21 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk fails.
     pub fn write_kafka_checkpoints(&self) -> Result<(), Fault> {
-        let lines = self.shared.lines();
-        let files: Vec<(&str, Column)> = vec![
-            (names::RECOVERY_POINTS, |line| Some(line.recovery_point)),
-            (names::LOG_STARTS, |line| line.log_start),
-            (names::HIGH_WATERMARKS, |line| (line.high_watermark >= 0).then_some(line.high_watermark)),
-        ];
-        let write = |(name, column): (&str, Column)| self.shared.write_text(name, &lines, &column);
-        in_parallel(files, self.max_threads(), write).into_iter().collect::<Result<(), Fault>>()?;
+        let shared = &self.shared;
+        let lines = shared.lines();
+        let recovery_points =
+            || shared.write_text(names::RECOVERY_POINTS, &lines, &|it| Some(it.recovery_point));
+        let log_starts = || shared.write_text(names::LOG_STARTS, &lines, &|it| it.log_start);
+        let high_watermarks = || shared.write_high_watermarks();
+        let files: Vec<&WriteFile<'_>> = vec![&recovery_points, &log_starts, &high_watermarks];
+        in_parallel(files, self.max_threads(), |write| write()).into_iter().collect::<Result<(), Fault>>()?;
         self.write_cleaned_offsets()
+    }
+
+    /// True if a stored high watermark may be too high until [`LogDir::write_kafka_checkpoints`].
+    #[must_use]
+    pub fn has_lowered_high_watermarks(&self) -> bool {
+        !self.shared.high_watermarks_file.too_high.lock().is_empty()
     }
 
     /// Writes Kafka's `cleaner-offset-checkpoint`, the offset up to which each log is cleaned, if the file is

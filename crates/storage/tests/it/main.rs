@@ -7,6 +7,7 @@ mod damage;
 mod deletion;
 mod foreign_files;
 mod gaps;
+mod high_watermarks;
 mod holes;
 mod loss;
 mod markers;

@@ -35,6 +35,7 @@ impl Log {
         self.forget(end..Offset::MAX);
         self.files.iter_mut().for_each(|file| file.is_torn = false);
         self.end = end;
+        self.high_watermark = self.high_watermark.min(end);
         self.recovery_point = synced.clamp(self.start, end);
         let loss = if env.has(PlantedFault::HideLoss) { None } else { judgement.loss };
         self.loss = Loss::merge(self.loss, loss, end);
