@@ -217,6 +217,24 @@ def test_writes_the_markers_again_when_the_log_loses_them(pair, lost):
         destination.kill()
 
 
+@pytest.mark.long
+def test_writes_the_markers_again_when_the_copy_is_deleted(pair):
+    source, destination = pair()
+    header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
+    assert write(source, filled(source, "orders", 0), b"old", **header) == (0, 0)
+    Mirror(source, destination).create().run("--stop", "--drain")
+    assert bounds(destination, "orders") == (0, 4)
+    tiering.delete_records(destination, "orders", 1)
+    assert destination.terminate() == 0
+    [segment] = destination.segments("orders")
+    os.truncate(segment, segment.stat().st_size - 2 * MARKER_BYTES)
+
+    for _ in ("write", "retry"):
+        tiering.until_served(destination.start(), "orders")
+        assert write(destination, "orders", **header) == (0, 4)
+        destination.kill()
+
+
 def test_drops_no_record_when_an_expired_producer_returns(pair):
     """The switch no longer knows the copied producer. A start that reads the whole log finds it again."""
     expiry = {"producer.id.expiration.ms": "1", "producer.id.expiration.check.interval.ms": "100"}

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::WITHDRAWN};
+use ottla_mirror_core::stored::first_own_epoch;
 use ottla_replica_core::recovery::{LogReport, REPORTS_TAG, decode_reports};
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
 
@@ -210,8 +211,10 @@ impl DecisionBuilder<'_, '_> {
             None if recovery.cannot_report(node) => Presence::Silent,
             None => Presence::Absent,
         };
+        let configs = self.image().topic_by_id(id.topic).map(|topic| self.image().topic_config(&topic.name));
         Ballot {
             partition,
+            first_own_epoch: configs.map_or(0, |configs| first_own_epoch(configs, id.partition)),
             replicas: partition.replicas.iter().map(|node| (*node, presence(*node))).collect(),
         }
     }

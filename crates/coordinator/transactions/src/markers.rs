@@ -71,7 +71,8 @@ impl Missing {
             ),
             Self::Refused(broker, ErrorCode::NOT_ENOUGH_REPLICAS) => (
                 format!("its leader, broker {broker}, has too few in-sync replicas"),
-                "Start the brokers of its other replicas, or lower min.insync.replicas.".to_owned(),
+                "Start the brokers of its other replicas, or lower min.insync.replicas. If a mirror starts or \
+                 stops this topic, that is the cause instead: see kafka-cluster-mirrors --describe.".to_owned(),
             ),
             Self::Refused(broker, error) => (
                 format!("its leader, broker {broker}, returned {}", error.name()),

@@ -273,8 +273,8 @@ impl Cursor {
         let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
         let is_rewritten = is_compacted && shape(ours) != shape(theirs);
         // A substitute stands for any batch. The search for gaps reports it if the source has the original.
-        let is_replaced =
-            is_substitute(ours) && ours.last_offset() == theirs.last_offset() && !self.gaps.is_empty();
+        let is_known_gap = !self.gaps.is_empty() || self.terms.may_skip(ours.next_offset());
+        let is_replaced = is_substitute(ours) && ours.last_offset() == theirs.last_offset() && is_known_gap;
         let is_same = is_replaced || place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
         let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
         if !is_same && !is_removed {

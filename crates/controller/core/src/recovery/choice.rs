@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use ottla_metadata::Partition;
 use ottla_replica_core::recovery::{Epochs, LogReport};
-use ottla_types::{NodeId, Offset};
+use ottla_types::{LeaderEpoch, NodeId, Offset};
 
 /// Knowledge about one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +20,9 @@ pub(super) enum Presence<'a> {
 /// A partition without a leader, and its replicas in the order of preference.
 pub(super) struct Ballot<'a> {
     pub(super) partition: &'a Partition,
+    /// Histories from before this epoch do not count. The leaders of a mirror's copy store none, so an older
+    /// one would favor the records that they have cut.
+    pub(super) first_own_epoch: LeaderEpoch,
     pub(super) replicas: Vec<(NodeId, Presence<'a>)>,
 }
 
@@ -142,7 +145,7 @@ impl<'a> Ballot<'a> {
         let newest_record = self.reports().map(|(_, report)| report.last_epoch()).max()?;
         let stored =
             self.reports().map(|(_, report)| &report.history).max_by_key(|history| history.last())?;
-        if stored.last().is_some_and(|(epoch, _)| *epoch > newest_record) {
+        if stored.last().is_some_and(|(epoch, _)| *epoch > newest_record && *epoch >= self.first_own_epoch) {
             return Some(stored.clone());
         }
         // The last leader may have lost its stored history. A crash takes only the end of its log.
@@ -164,7 +167,7 @@ fn has_more_after_hole(log: &LogReport, best: &LogReport) -> bool {
 mod tests {
     use ottla_metadata::LeaderRecoveryState;
     use ottla_replica_core::recovery::Loss;
-    use ottla_types::{LeaderEpoch, NO_LEADER};
+    use ottla_types::NO_LEADER;
 
     use super::{
         Presence::{Absent, Reported, Silent},
@@ -177,9 +180,8 @@ mod tests {
         LogReport { leader_epoch: 9, start: 0, end, epochs, history, loss: None, unclean: true }
     }
 
-    /// Returns the automatic leader before and after the timeout, and the operator's. Broker 3 has led last.
-    fn leaders(elr: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 3] {
-        let partition = Partition {
+    fn leaderless(elr: &[NodeId]) -> Partition {
+        Partition {
             replicas: vec![1, 2, 3],
             directories: Vec::new(),
             isr: Vec::new(),
@@ -191,8 +193,14 @@ mod tests {
             leader_recovery_state: LeaderRecoveryState::Recovered,
             leader_epoch: 9,
             partition_epoch: 9,
-        };
-        let ballot = Ballot { partition: &partition, replicas: (1..).zip(replicas).collect() };
+        }
+    }
+
+    /// Returns the automatic leader before and after the timeout, and the operator's. Broker 3 has led last.
+    fn leaders(elr: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 3] {
+        let partition = leaderless(elr);
+        let ballot =
+            Ballot { partition: &partition, first_own_epoch: 0, replicas: (1..).zip(replicas).collect() };
         let is_common_crash = ballot.common_crash(3, &|_, _| true).is_some();
         let automatic = |timed_out| ballot.winner(timed_out, is_common_crash);
         [automatic(false), automatic(true), ballot.best()]
@@ -254,6 +262,17 @@ mod tests {
         assert_eq!(winner([&last(12), &further, &led_later]), Some(3), "the newest history counts");
         let wrote_later = log(&[(1, 0), (2, 10), (4, 30)], 31);
         assert_eq!(winner([&last(12), &wrote_later, &log(&[], 0)]), Some(2), "a newer record counts, too");
+    }
+
+    #[test]
+    fn ignores_a_history_when_a_mirror_has_copied_since() {
+        let uncut = LogReport { history: vec![(1, 0), (5, 30)], ..log(&[(1, 0)], 30) };
+        let copy = log(&[(1, 0), (2, 10)], 20);
+        let best = |first_own_epoch| {
+            let replicas = (1..).zip([&uncut, &copy, &copy].map(Reported)).collect();
+            Ballot { partition: &leaderless(&[]), first_own_epoch, replicas }.best()
+        };
+        assert_eq!([5, 6, LeaderEpoch::MAX].map(best), [Some(1), Some(3), Some(3)]);
     }
 
     #[test]

@@ -22,7 +22,10 @@ impl Partition {
     /// After an unclean election, its end counts as one: other replicas may have committed later records. The
     /// leader epochs show that only until these offsets are deleted.
     pub(super) fn list_hole(&mut self, epoch: LeaderEpoch, is_unclean: bool, out: &mut Effects) {
-        let lost_tail = (is_unclean && !self.remotes().is_empty()).then_some(self.log_end);
+        // The only replica needs the entry if a crash takes the markers of a switch that it writes again.
+        let may_lack_markers = self.loss.is_some() && self.rules.switch.is_some();
+        let lists_end = if self.remotes().is_empty() { may_lack_markers } else { is_unclean };
+        let lost_tail = lists_end.then_some(self.log_end);
         if let Some(hole) = self.hole().or(lost_tail) {
             self.holes.add(epoch, hole);
             out.store_holes = true;
@@ -60,7 +63,9 @@ impl Partition {
         let keeps_log =
             is_eligible && !self.rules.mirror.is_some_and(|it| it.is_copy() || it == MirrorState::Stopping);
         let position = self.position();
-        let first = self.holes.first_difference(&leaders, position.last_epoch);
+        // An eligible copy can have missed only a cut that is newer than its own list.
+        let settled = if is_eligible { self.holes.epoch() } else { Holes::NO_EPOCH };
+        let first = self.holes.first_difference(&leaders, position.last_epoch.max(settled));
         // The leader may have other records at offsets that this replica has deleted.
         let start = position.log_start.min(leader_start.max(0));
         let cut_for = |first: Offset| {

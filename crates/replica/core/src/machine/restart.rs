@@ -1,6 +1,6 @@
 //! A replica after a crash or with damaged files, until it has caught up with a leader (docs/adr/0024).
 
-use ottla_types::{LeaderEpoch, Millis, MirrorState, NO_LEADER, Offset};
+use ottla_types::{LeaderEpoch, Millis, NO_LEADER, Offset};
 
 use super::{Effects, Partition, Role};
 use crate::{
@@ -64,15 +64,12 @@ impl Partition {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
         let Position { log_start: start, log_end: end, .. } = self.position();
         let epochs = self.epochs_before(end, LogReport::MAX_EPOCHS);
-        // The leaders of a copy store no history. An older one would favor the records that they have cut.
-        let is_copy = self.rules.mirror.is_some_and(MirrorState::is_copy);
-        let history = if is_copy { Epochs::new() } else { history.clone() };
         Some(LogReport {
             leader_epoch,
             start,
             end,
             epochs,
-            history,
+            history: history.clone(),
             loss: self.loss(),
             unclean: self.unclean,
         })

@@ -32,20 +32,33 @@ impl Partition {
         if !has_stopped || self.leads_copy() || self.hole().is_some() {
             return None;
         }
-        let mut markers = Vec::new();
-        if end > 0 {
-            let copied = self.producers().iter().filter(|(_, known)| known_offset(known) < Some(end));
-            let marker = |(id, known)| Some((id, marker_epoch(&known, (0..old_ids).contains(&id))?));
-            markers.extend(copied.filter_map(marker).take(most));
-            // After a hole, this cluster's producers may have written. Their retries must stay duplicates.
-            if markers.is_empty() && old_ids > 0 && !self.has_producer_from(end) {
-                markers.push(resetting(old_ids));
-            }
-        }
+        let markers = if end > 0 { self.markers_before(end, old_ids, most) } else { Vec::new() };
         if markers.is_empty() {
             self.set_unmarked_end(0);
         }
         Some(markers)
+    }
+
+    fn markers_before(
+        &self,
+        end: Offset,
+        old_ids: ProducerId,
+        most: usize,
+    ) -> Vec<(ProducerId, ProducerEpoch)> {
+        let copied = self.producers().iter().filter(|(_, known)| known_offset(known) < Some(end));
+        let marker = |(id, known)| Some((id, marker_epoch(&known, (0..old_ids).contains(&id))?));
+        let markers: Vec<_> = copied.filter_map(marker).take(most).collect();
+        // After a hole, this cluster's producers may have written. Their retries must stay duplicates.
+        if old_ids <= 0 || self.has_producer_from(end) {
+            markers
+        } else if markers.is_empty() {
+            vec![resetting(old_ids)]
+        } else if self.producers().iter().any(|(id, _)| (0..old_ids).contains(&id)) {
+            markers
+        } else {
+            // Only a producer with an old id shows a later leader that the last marker is missing.
+            vec![(0, 0)]
+        }
     }
 
     /// Notes which producers need markers from a new leader. Call it before `begin_epoch`.
@@ -61,11 +74,18 @@ impl Partition {
         }
     }
 
-    /// Returns the offset after the last copied batch. `None` if the log begins with this cluster's batches.
+    /// Returns the offset after the last copied batch. If the copy is deleted, it returns the log start, but
+    /// only if the markers there may be lost. This cluster's producers before it then count as copied.
     fn end_of_copy(&self, switch: FinishedSwitch) -> Option<Offset> {
         let epochs = self.epochs.entries();
         let copied = epochs.partition_point(|(epoch, _)| *epoch < switch.own_epoch);
-        (copied > 0).then(|| epochs.get(copied).map_or(self.log_end, |(_, start)| *start))
+        if copied > 0 {
+            return Some(epochs.get(copied).map_or(self.log_end, |(_, start)| *start));
+        }
+        let last_epoch = epochs.last().map_or(switch.own_epoch, |(epoch, _)| *epoch);
+        let may_lack_tail = self.loss.is_some() || self.holes.epoch() >= last_epoch;
+        let may_lack_start = self.hole().is_some_and(|hole| hole <= self.log_start);
+        (may_lack_start || may_lack_tail && !self.has_producer_from(self.log_start)).then_some(self.log_start)
     }
 
     /// True if the log ends with the copy or within the markers, or if a copied producer has outlasted them.

@@ -160,6 +160,7 @@ fn reports_a_hole_when_substitutes_have_filled_it() {
     assert_eq!(own.copy(&own.clone(), started), Ok(()));
     own.batches.pop();
     assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 4, epoch: 0 }));
+    assert_eq!(own.copy(&whole, Terms { consent: Some(Consent::Skip(4)), ..started }), Ok(()));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The leader of a copy, from its election to the switch.
 
-use ottla_types::{FinishedSwitch, ProducerEpoch, ProducerId};
+use ottla_types::{FinishedSwitch, NodeId, ProducerEpoch, ProducerId};
 
 use super::*;
 use crate::{
@@ -12,11 +12,20 @@ const SWITCH: FinishedSwitch = FinishedSwitch { own_epoch: 200, partitions: 1, o
 const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
 
 fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState) -> Effects {
+    lead_with(partition, &[1, 2], leader_epoch, state)
+}
+
+fn lead_with(
+    partition: &mut Partition,
+    replicas: &[NodeId],
+    leader_epoch: LeaderEpoch,
+    state: MirrorState,
+) -> Effects {
     let term = LeaderTerm {
         leader_epoch,
         partition_epoch: 0,
-        replicas: vec![1, 2],
-        isr: vec![1, 2],
+        replicas: replicas.to_vec(),
+        isr: replicas.to_vec(),
         newcomers: Vec::new(),
         awaits_sync: false,
         awaits_scrub: false,
@@ -107,14 +116,13 @@ fn mark(partition: &mut Partition, most: usize) -> Vec<(ProducerId, ProducerEpoc
     std::iter::from_fn(write).take(most).collect()
 }
 
-#[test]
-fn writes_the_rest_when_an_election_loses_markers() {
-    let mut stopping = with_producers();
+/// Lets the leader of a copy switch, and lose each number of its markers.
+fn check_rest_is_written(mut stopping: Partition, lose: impl Fn(Partition) -> Partition) {
     lead(&mut stopping, 200, MirrorState::Stopping);
     let all = mark(&mut stopping.clone(), usize::MAX);
     for kept in 0..=all.len() {
         for epoch in [200, 201] {
-            let mut partition = stopping.clone().after_restart(true, Some(Loss { synced: 99, hole: None }));
+            let mut partition = lose(stopping.clone());
             mark(&mut partition, kept);
             lead(&mut partition, epoch, MirrorState::Stopped);
             assert_eq!(partition.check_writable().is_ok(), kept == all.len());
@@ -122,6 +130,56 @@ fn writes_the_rest_when_an_election_loses_markers() {
             assert_eq!(partition.check_writable(), Ok(()));
         }
     }
+}
+
+fn with_loss(partition: Partition) -> Partition {
+    partition.after_restart(false, Some(Loss { synced: 99, hole: None }))
+}
+
+fn without_copy(mut partition: Partition) -> Partition {
+    partition.on(TIME, Event::LogStartMoved { to: partition.log_end() }, &mut Effects::default());
+    partition
+}
+
+#[test]
+fn writes_the_rest_when_an_election_loses_markers() {
+    check_rest_is_written(with_producers(), with_loss);
+}
+
+#[test]
+fn writes_the_rest_when_a_crash_takes_unsynced_markers() {
+    let mut partition = with_producers();
+    lead(&mut partition, 200, MirrorState::Stopping);
+    let all = mark(&mut partition.clone(), usize::MAX);
+    let mut partition = with_loss(without_copy(partition));
+    assert!(lead_with(&mut partition, &[1], 201, MirrorState::Stopped).store_holes);
+    mark(&mut partition, all.len() - 1);
+    lead_with(&mut partition, &[1], 202, MirrorState::Stopped);
+    assert_eq!(mark(&mut partition, usize::MAX), [resetting(SWITCH.old_ids)]);
+}
+
+#[test]
+fn writes_the_rest_when_the_copied_records_are_deleted() {
+    check_rest_is_written(with_producers(), |partition| with_loss(without_copy(partition)));
+}
+
+#[test]
+fn writes_the_rest_when_the_leader_knows_no_old_id() {
+    let mut partition = log(&[(3, 0)]);
+    lead(&mut partition, 100, MirrorState::Mirroring);
+    let open = BatchInfo { transactional: true, ..batch(&partition, (51, 2)) };
+    partition.copied((TIME, TIME), &open, 3, None, &mut Effects::default());
+    check_rest_is_written(partition, with_loss);
+}
+
+#[test]
+fn writes_no_marker_when_retention_has_emptied_the_log() {
+    let mut partition = with_producers();
+    lead(&mut partition, 200, MirrorState::Stopping);
+    mark(&mut partition, usize::MAX);
+    let mut partition = without_copy(partition).after_restart(true, None);
+    lead(&mut partition, 201, MirrorState::Stopped);
+    assert_eq!(partition.unmarked_switch(), None);
 }
 
 #[test]
@@ -133,17 +191,6 @@ fn writes_no_marker_when_an_own_transaction_has_ended() {
     partition.appended((TIME, TIME), &marker, Origin::Replication, Some(ABORT), &mut Effects::default());
     lead(&mut partition, 201, MirrorState::Stopped);
     assert_eq!(partition.unmarked_switch(), None);
-}
-
-#[test]
-fn reports_no_history_when_it_is_a_copy() {
-    let reported = |state| {
-        let mut partition = log(&[(3, 0)]);
-        lead(&mut partition, 100, state);
-        partition.on(TIME, Event::Follow { leader: -1, leader_epoch: 101 }, &mut Effects::default());
-        partition.report(&vec![(3, 0), (9, 10)]).expect("it has no leader").history.len()
-    };
-    assert_eq!([MirrorState::Mirroring, MirrorState::Stopping].map(reported), [0, 2]);
 }
 
 #[test]
@@ -159,6 +206,22 @@ fn cuts_a_late_follower_when_the_leader_fills_a_hole() {
     follower.on(TIME, Event::HolesDiffer { holes: leader.holes, log_start: 0, is_eligible: true }, effects);
     follower.on(TIME, Event::LeaderAnswered { log_start: 0 }, effects);
     assert_eq!(effects.truncate_to, Some(4));
+}
+
+#[test]
+fn keeps_an_eligible_copy_when_the_leader_lost_its_holes() {
+    let mut holes = Holes::default();
+    holes.add(7, 4);
+    let mut follower = log(&[(3, 0)]).with_holes(holes);
+    lead(&mut follower, 100, MirrorState::Mirroring);
+    let effects = &mut Effects::default();
+    follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
+    follower.on(
+        TIME,
+        Event::HolesDiffer { holes: Holes::default(), log_start: 0, is_eligible: true },
+        effects,
+    );
+    assert_eq!(follower.loss(), None);
 }
 
 #[test]
