@@ -218,13 +218,14 @@ def test_writes_the_markers_again_when_the_log_loses_them(pair, lost):
 
 
 @pytest.mark.long
-def test_writes_the_markers_again_when_the_copy_is_deleted(pair):
+@pytest.mark.parametrize("deleted", [0, 1])
+def test_writes_the_markers_again_when_no_producer_was_left(pair, deleted):
     source, destination = pair()
     header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}
     assert write(source, filled(source, "orders", 0), b"old", **header) == (0, 0)
     Mirror(source, destination).create().run("--stop", "--drain")
     assert bounds(destination, "orders") == (0, 4)
-    tiering.delete_records(destination, "orders", 1)
+    tiering.delete_records(destination, "orders", deleted)
     assert destination.terminate() == 0
     [segment] = destination.segments("orders")
     os.truncate(segment, segment.stat().st_size - 2 * MARKER_BYTES)

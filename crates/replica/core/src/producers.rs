@@ -249,9 +249,9 @@ impl ProducerTable {
         appended: Millis,
     ) -> Option<AbortedTransaction> {
         if let Some(limit) = reset_limit(batch.producer_id, batch.epoch) {
+            // The reserved producer enters the table. Logs rely on an empty table being valid for earlier
+            // offsets too, so it would hide the loss of this marker.
             self.reset_below(limit);
-            // The reserved producer stays out of the table, unless a faulty source has written with its id.
-            self.get(batch.producer_id)?;
         }
         let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
         let first_offset = known.end_transaction(batch.epoch, end.coordinator_epoch, appended);
