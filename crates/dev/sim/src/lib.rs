@@ -274,6 +274,9 @@ const REPAIRS_US: u64 = HEALING_US + 3 * 30_000_000;
 
 /// Virtual time in microseconds after the last fault from which the operator applies remedies.
 const PATIENCE_US: u64 = 8_000_000;
+/// Virtual time in microseconds between two checks of the recovery. With a multiple of a client's interval,
+/// each check could find one of its writes on the way.
+const CHECK_INTERVAL_US: u64 = 211_000;
 
 fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
     population::populate(world);
@@ -299,11 +302,13 @@ fn recover(world: &mut World) -> Result<(), Violation> {
     let healed = world.now;
     let mut deadline = healed + HEALING_US;
     loop {
-        let until = world.now + 200_000;
+        let until = world.now + CHECK_INTERVAL_US;
         while world.now < until {
             world.step()?;
         }
         let Err(unfinished) = world.check_recovered() else { return Ok(()) };
+        // A write on its way can hide the lasting cause in the last attempt.
+        world.trace_line(0, &format!("not recovered: {unfinished:?}"));
         if world.now > healed + PATIENCE_US {
             remedies::apply(world);
         }
