@@ -128,7 +128,10 @@ def test_starts_when_a_wrong_image_is_corrected(release):
     release.install(image={"tag": "missing"})
     slowly("three pods", lambda: len(release.pods()) == 3)
     release.install()
-    release.kubectl("delete", "pods", "--selector", "ottla-node")
+    # kubectl 1.34 can wait forever for a new pod of the same name (issue 135562 of Kubernetes).
+    release.kubectl("delete", "pods", "--selector", "ottla-node", "--wait=false")
+    ending = ["get", "pods", "--output", "jsonpath={.items[*].metadata.deletionTimestamp}"]
+    slowly("the end of the old pods", lambda: not release.kubectl(*ending).strip())
     release.settle()
     assert release.registered() == [0, 1, 2]
 
