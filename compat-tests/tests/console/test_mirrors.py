@@ -24,6 +24,12 @@ def test_shows_the_cause_first_when_a_partition_has_failed(broker, tab, new_brok
     tab.open("/mirrors")
     failed, sound = tab.rows("Partitions")
     assert failed[:3] == ["old", "removed", "0"] and "the source has no such partition" in failed[-1]
-    assert (sound[:4], sound[-1]) == (["old", "orders", "0", "0"], "MIRRORING")
+    assert sound == ["old", "orders", "0", "0", "0 s", "MIRRORING"]
     assert tab.rows("Groups") == [["readers", "orders", "LOCAL"]]
     tab.inspect("mirrors")
+
+    source.kill()
+    mirror.until_partition("orders", state="WAITING", lag=None, lag_ms=None)
+    tab.open("/mirrors")
+    [away] = [row for row in tab.rows("Partitions") if row[1] == "orders"]
+    assert away[3:5] == ["\N{EN DASH}"] * 2, "the lag is unknown"

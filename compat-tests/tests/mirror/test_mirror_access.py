@@ -150,3 +150,19 @@ def test_creates_nothing_when_a_broker_is_unreachable(pair):
     mirror = Mirror(source, destination)
     assert address in mirror.configure("--create", code=ERROR)
     assert source.bootstrap not in mirror.run("--list")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_creates_nothing_when_one_address_of_three_fails(new_cluster, new_broker, number):
+    source = new_cluster("3")
+    address = f"127.0.0.1:{free_port()}"
+    source.nodes[number].overrides["advertised.listeners"] = f"PLAINTEXT://{address}"
+    source.nodes[number].configure()
+    source.start()
+    for node in source.brokers:
+        with Connection(node) as connection:
+            until("three brokers", lambda: len(connection.ask("Metadata", 4, {"Topics": []})["Brokers"]) == 3)
+    mirror = Mirror(source, new_broker().start())
+    assert address in mirror.configure("--create", code=ERROR)
+    assert source.bootstrap not in mirror.run("--list")

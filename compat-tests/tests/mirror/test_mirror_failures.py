@@ -44,6 +44,7 @@ def test_keeps_the_copy_when_the_source_recreates_the_topic(pair):
     assert "no such partition" in mirror.until_failed("orders")
     filled(source, "orders", 20)
     until("the new cause", lambda: "created another one" in mirror.until_failed("orders"))
+    assert "delete the topic here" in mirror.until_failed("orders")
     assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
     assert log_of(destination, "orders") == copy
 
@@ -60,7 +61,8 @@ def test_skips_only_with_consent_when_records_expire_ahead(pair):
     tiering.fill(source, "orders", 20)
     tiering.delete_records(source, "orders", 22)
     mirror.run("--resume")
-    assert "deleted the offsets 10 to 21" in mirror.until_failed("orders")
+    reason = mirror.until_failed("orders")
+    assert "deleted the offsets 10 to 21" in reason and "--recover --skip" in reason
     tiering.fill(source, "orders", 5, partition=1)
     until_copied(source, destination, "orders", 1)
     admin = rdkafka.admin(source.bootstrap)
@@ -90,7 +92,7 @@ def test_cuts_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path):
     assert source.start().terminate() == 0
     tiering.fill(source.start(), "orders", 10)
     reason = mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
-    assert "lacks the 5 records from offset 10 on" in reason
+    assert "lacks the 5 records from offset 10 on" in reason and "--recover --truncate" in reason
     assert log_of(destination, "orders") == copy
 
     mirror.run("--recover", "--truncate")
@@ -160,7 +162,8 @@ def test_fails_when_a_tombstone_is_compacted_during_a_pause(pair):
 
     until("the removal of the tombstone", is_gone)
     mirror.run("--resume")
-    assert "has compacted offset 1 " in mirror.until_failed("orders")
+    reason = mirror.until_failed("orders")
+    assert "has compacted offset 1 " in reason and "--recover --skip" in reason
     assert log_of(destination, "orders") == copy
 
     mirror.run("--recover", "--skip")
@@ -177,7 +180,8 @@ def test_stops_before_a_batch_when_it_arrives_damaged(relayed, new_broker):
     tiering.fill(source, "orders", 5)
     relay.change = lambda response: response.replace(b"sound value", b"wrong value")
     mirror = Mirror(source, destination).create(ONE_FETCHER)
-    assert "batch at offset 10 is damaged" in mirror.until_failed("orders")
+    reason = mirror.until_failed("orders")
+    assert "batch at offset 10 is damaged" in reason and "Let another replica lead" in reason
     tiering.fill(source, "orders", 5, partition=1)
     until_copied(source, destination, "orders", 1)
     tiering.check(destination, "orders", 0, 10)
