@@ -37,6 +37,9 @@ SOAK_SECONDS = float(os.environ.get("COMPAT_SOAK_SECONDS", "1200"))
 #: The number of switches in the long campaign of mirrors.
 MIRROR_SWITCHES = int(os.environ.get("COMPAT_MIRROR_SWITCHES", "100"))
 
+#: The seed of the tests that are marked `explore`. `scripts/test explore` chooses a fresh one for each job.
+SEED = int(os.environ.get("COMPAT_SEED", "1"))
+
 #: The timeout in seconds for events that must happen. It only ends a hanging test and is never measured. On a slow
 #: machine, tests take longer, but do not fail.
 PATIENCE = float(os.environ.get("COMPAT_PATIENCE", "100"))
