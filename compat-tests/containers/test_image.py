@@ -60,7 +60,7 @@ def test_acknowledges_a_record_after_the_start(container, figure):
 
 
 def test_serves_the_console_only_when_it_is_opened(container):
-    """The options are those of the README."""
+    """The options are those of docs/containers.md."""
     port = free_port()
     publish, page = ("-p", f"127.0.0.1:{port}:9405"), lambda: urlopen(f"http://localhost:{port}/topics").read().decode()
     closed = container(*publish).serving()

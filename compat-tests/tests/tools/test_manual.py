@@ -11,7 +11,7 @@ pytestmark = pytest.mark.only("ottla", reason="the manual is Ottla's")
 
 #: Names that a page does not tell the user to run, each with the reason.
 EXCEPTIONS = {
-    ("README.md", "kafka-server-start"): "the table of Kafka's commands, beside their replacements",
+    ("start.md", "kafka-server-start"): "the table of Kafka's commands, beside their replacements",
     ("README.md", "kafka-python"): "a client library that the tests use",
     ("containers.md", "kafka-server-start"): "a script of the image",
     ("containers.md", "kafka-ready"): "a command of the image's cub",
