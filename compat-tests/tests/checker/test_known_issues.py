@@ -1,0 +1,60 @@
+"""Tests that the known issues, the roadmap and the table of old rows agree with each other."""
+
+import re
+from collections import Counter
+
+from harness import settings
+
+PAGE = (settings.CHECKOUT / "docs/known-issues.md").read_text()
+ROADMAP = (settings.CHECKOUT / "docs/roadmap.md").read_text()
+OLD_TABLE = (settings.CHECKOUT / ".github/known-issues-0.3.0.md").read_text()
+
+#: The severities of the overview, in the order of its columns.
+SERIOUS = ["Data loss", "Security", "Outage"]
+
+#: The number of rows that the list had in version 0.3.0.
+OLD_ROWS = 247
+
+
+def bugs() -> list[tuple[int, str, str]]:
+    """Returns the id, the area and the text of each entry."""
+    entries = []
+    for section in PAGE.split("\n## ")[1:]:
+        head, *parts = section.split("\n### ")
+        for part in parts:
+            heading, _, text = part.partition("\n")
+            entries.append((int(heading.removeprefix("OT-")), head.splitlines()[0], text.strip()))
+    return entries
+
+
+def severity(text: str) -> str:
+    return text.partition(":")[0].removeprefix("**")
+
+
+def test_ids_are_unique_and_below_the_next_one():
+    ids = [number for number, _, _ in bugs()] + [int(number) for number in re.findall(r"\*\*OT-(\d+)\*\*", ROADMAP)]
+    assert [number for number, count in Counter(ids).items() if count > 1] == []
+    assert max(ids) < int(re.search(r"The next free id is OT-(\d+)", PAGE)[1])
+
+
+def test_each_bug_has_a_severity_and_a_workaround():
+    assert [number for number, _, text in bugs() if severity(text) not in [*SERIOUS, "Minor"]] == []
+    assert [number for number, _, text in bugs() if "\n*Workaround:* " not in text] == []
+
+
+def test_overview_lists_exactly_the_serious_bugs():
+    listed = []
+    for area, cells in re.findall(r"^\| \[(.*?)\]\S* \|(.*)\|$", PAGE.partition("\n## ")[0], re.M):
+        for column, cell in zip(SERIOUS, cells.split("|"), strict=True):
+            listed += [(int(number), area, column) for number in re.findall(r"\[OT-(\d+)\]\(#ot-\1\)", cell)]
+    serious = [(number, area, severity(text)) for number, area, text in bugs() if severity(text) in SERIOUS]
+    assert sorted(listed) == sorted(serious)
+
+
+def test_table_has_each_old_row_once():
+    assert [int(number) for number in re.findall(r"^\| OT-(\d+) \|", OLD_TABLE, re.M)] == list(range(1, OLD_ROWS + 1))
+
+
+def test_old_rows_keep_the_severity_of_the_table():
+    recorded = dict(re.findall(r"^\| OT-(\d+) \|.*\| bug, ([a-z ]+) \| \[Listed\]", OLD_TABLE, re.M))
+    assert recorded == {str(number): severity(text).lower() for number, _, text in bugs() if number <= OLD_ROWS}
