@@ -1,7 +1,9 @@
 """The packages install and start: on Debian, and without an operating system."""
 
+import hashlib
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -9,23 +11,28 @@ import pytest
 
 from harness import settings
 from harness.clients.rdkafka import create_topic, produce, read_all
-from harness.nodes.containers import docker
+from harness.nodes.containers import IMAGE, docker
 from harness.ports import free_port
 from harness.waiting import until
 
+#: The directory of `scripts/package/all`, in the release run.
+PACKAGES = os.environ.get("PACKAGES")
 SERVE = "timeout 5 {ottla} --auto-format {config} | tee /tmp/log; grep -q 'Kafka Server started' /tmp/log"
 
 
-def built(kind: str, architecture: str, pattern: str) -> Path:
-    """Returns the path of a package from the directory PACKAGES. Builds the package if that variable is not set."""
-    if ready := os.environ.get("PACKAGES"):
-        return next(Path(ready).glob(pattern))
-    script = settings.CHECKOUT / "scripts/package" / kind
-    # The runner always names a binary. The script would pack that one, which is neither static nor a release build.
+def built(script: str, *options: str) -> Path:
+    """Builds a package from the sources, and returns its path."""
+    # The runner always names a binary. The script would pack that one, which need not be a release build.
     environment = {name: value for name, value in os.environ.items() if name != "OTTLA_BIN"}
-    done = subprocess.run([str(script), "--arch", architecture], capture_output=True, text=True, env=environment)
+    command = [settings.CHECKOUT / "scripts/package" / script, *options]
+    done = subprocess.run(command, capture_output=True, text=True, env=environment)
     assert done.returncode == 0, done.stderr[-2000:]
     return Path(done.stdout.strip())
+
+
+def ready_or_built(script: str, pattern: str) -> Path:
+    """Returns the path of a package from the directory PACKAGES. Builds the package if that variable is not set."""
+    return next(Path(PACKAGES).glob(pattern)) if PACKAGES else built(script)
 
 
 def run(package: Path, image: str, commands: str) -> str:
@@ -35,7 +42,7 @@ def run(package: Path, image: str, commands: str) -> str:
 
 @pytest.mark.timeout(1800)
 def test_debian_package_installs_and_serves():
-    package = built("deb", "amd64", "*_amd64.deb")
+    package = ready_or_built("deb", "*.deb")
     serve = SERVE.format(ottla="/usr/bin/ottla", config="/etc/ottla/server.properties")
     log = run(
         package,
@@ -95,7 +102,7 @@ def machine():
 
 @pytest.mark.timeout(1800)
 def test_debian_package_runs_as_a_service(machine):
-    package = built("deb", "amd64", "*_amd64.deb")
+    package = ready_or_built("deb", "*.deb")
     install = "apt-get -qq install -y --no-install-recommends"
     tool = "kafka-topics --bootstrap-server localhost:9092"
     state = "systemctl show ottla -P Result; systemctl show ottla -P ActiveState"
@@ -129,10 +136,42 @@ def test_debian_package_runs_as_a_service(machine):
     machine(package, "apt-get -qq purge -y ottla; test ! -e /etc/ottla; test -e /var/lib/ottla/data/meta.properties")
 
 
+@pytest.mark.timeout(1800)
+def test_archive_serves_on_a_bare_debian():
+    package = ready_or_built("tarball", "*-linux-*.tar.gz")
+    serve = SERVE.format(ottla="bin/ottla", config="config/server.properties")
+    log = run(package, "debian:bookworm-slim", f"tar -xzf /package/{package.name}; cd ottla-*; {serve}")
+    assert "Kafka Server started" in log
+
+
+def test_binary_asks_for_no_newer_glibc_than_promised():
+    versions = subprocess.check_output(["readelf", "--version-info", settings.OTTLA_BIN], text=True)
+    assert max(int(minor) for minor in re.findall(r"GLIBC_2\.(\d+)", versions)) <= 34
+
+
+@pytest.mark.skipif(not PACKAGES, reason="not applicable: only the release run packs all files from one binary")
+def test_all_files_have_the_tested_binary_and_notices():
+    def output(command: str) -> bytes:
+        return subprocess.check_output(["bash", "-eo", "pipefail", "-c", command], cwd=PACKAGES)
+
+    archive = "tar -xzOf *-linux-*.tar.gz --wildcards"
+    package = "dpkg-deb --fsys-tarfile *.deb | tar -xO"
+    image = f"docker run --rm $(docker load --quiet --input *-image-*.tar.gz | grep -o '{IMAGE}$') cat"
+    tested = hashlib.sha256(settings.OTTLA_BIN.read_bytes()).hexdigest()
+    for command in (f"{archive} '*/bin/ottla'", f"{package} ./usr/bin/ottla", f"{image} /usr/local/bin/ottla"):
+        assert hashlib.sha256(output(command)).hexdigest() == tested, command
+    notices = "usr/share/doc/ottla/THIRD-PARTY-NOTICES.txt"
+    for command in (f"{archive} '*/THIRD-PARTY-NOTICES.txt'", f"{package} ./{notices}", f"{image} /{notices}"):
+        assert output(command) == output("cat *-notices-*.txt"), command
+    assert output("sha256sum --check SHA256SUMS-*").count(b": OK") == len(os.listdir(PACKAGES)) - 1 == 6
+    helm = f". {settings.CHECKOUT}/scripts/build-env; ready_tool helm; helm"
+    assert b"kind: StatefulSet" in output(f"{helm} template *.tgz")
+
+
 @pytest.fixture
 def archive():
-    """Makes an image that has only the archive. Returns its id, and the archive's directory in it."""
-    package = built("tarball", "amd64", "*-x86_64.tar.gz")
+    """Makes an image that has only the static archive. Returns its id, and the archive's directory in it."""
+    package = built("tarball", "--static")
     root = "/" + package.name.removesuffix(".tar.gz")
     start = json.dumps([f"{root}/bin/ottla", "--auto-format", f"{root}/config/server.properties"])
     image = docker("import", "--change", f"CMD {start}", str(package))
@@ -140,8 +179,9 @@ def archive():
     docker("rmi", image)
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(1800)
-def test_archive_serves_without_an_operating_system(archive, network, container, tmp_path):
+def test_static_archive_serves_without_an_operating_system(archive, network, container, tmp_path):
     image, root = archive
     # These services for host names are libraries, which the image does not have.
     names = tmp_path / "nsswitch.conf"

@@ -74,6 +74,7 @@ def test_serves_on_when_certificates_and_passwords_change(release, clients, tmp_
     assert release.crashes() == {}
 
 
+@pytest.mark.explore
 def test_rolls_when_controllers_are_separate(release, clients, tmp_path):
     ca = CA(tmp_path)
     own = issue(ca, release)
@@ -109,6 +110,7 @@ def test_rolls_when_controllers_are_separate(release, clients, tmp_path):
     assert release.crashes() == {}
 
 
+@pytest.mark.explore
 def test_advertises_its_name_when_behind_a_load_balancer(release):
     """No load balancer exists here, so the test uses the inner addresses of the Services."""
     external = {"type": "LoadBalancer", "host": "kafka-{id}.example.com"}
@@ -125,6 +127,7 @@ def test_advertises_its_name_when_behind_a_load_balancer(release):
         assert json.load(response) == []
 
 
+@pytest.mark.explore
 def test_leaves_pods_pending_when_machines_are_missing(release):
     release.install(placement={"separateMachines": True})
     placed = lambda: [pod["spec"].get("nodeName") for pod in release.get("pods").values()]

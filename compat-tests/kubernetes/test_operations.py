@@ -56,6 +56,7 @@ def test_load_fails_when_a_write_is_refused(release, clients):
             evict(release)
 
 
+@pytest.mark.explore
 def test_keeps_all_copies_when_scaled_up_and_down(release, clients):
     config = {"bootstrap.servers": release.bootstrap}
     replicas = lambda: clients.ask("describe", config, "events")["replicas"]
@@ -89,6 +90,7 @@ def test_keeps_all_copies_when_scaled_up_and_down(release, clients):
     assert release.crashes() == {}
 
 
+@pytest.mark.explore
 def test_keeps_a_broker_when_the_others_exceed_the_disk_limit(release):
     release.deploy(replicas=2, replicationFactor=1, controllers={"count": 1})
     release.admin("kafka-topics", "--create", "--topic", "events", "--partitions", "2")
@@ -99,6 +101,7 @@ def test_keeps_a_broker_when_the_others_exceed_the_disk_limit(release):
     assert release.registered() == [0]
 
 
+@pytest.mark.explore
 def test_keeps_its_identity_when_installed_again(release, clients):
     config = {"bootstrap.servers": release.bootstrap}
     release.deploy(replicas=1, replicationFactor=1, controllers={"count": 1})
@@ -123,6 +126,7 @@ def test_keeps_its_identity_when_installed_again(release, clients):
     assert state() == before
 
 
+@pytest.mark.explore
 def test_starts_when_a_wrong_image_is_corrected(release):
     """Kubernetes would replace only the highest pod, which gets no quorum alone."""
     release.install(image={"tag": "missing"})
@@ -136,6 +140,7 @@ def test_starts_when_a_wrong_image_is_corrected(release):
     assert release.registered() == [0, 1, 2]
 
 
+@pytest.mark.explore
 def test_restarts_old_pod_when_new_settings_are_refused(release):
     release.deploy(replicas=4)
     release.admin("kafka-topics", "--create", "--topic", "events", "--partitions", "4")
@@ -151,6 +156,7 @@ def test_restarts_old_pod_when_new_settings_are_refused(release):
     assert release.registered() == [0, 1, 2]
 
 
+@pytest.mark.explore
 def test_allows_only_a_repair_when_no_broker_answers(release):
     small = {"replicationFactor": 1, "controllers": {"count": 1}}
     release.install(replicas=2, config={"num.partitions": "many"}, **small)
