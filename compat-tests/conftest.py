@@ -1,10 +1,9 @@
-"""Fixtures for the broker under test, topics and JVMs. Also reports tests that do not apply to the target."""
+"""Fixtures for the broker under test, topics and JVMs."""
 
-import functools
 import itertools
 import os
+import random
 import shutil
-import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -27,7 +26,7 @@ from harness.wire.groups import Client
 from harness.wire.relay import Relay
 from harness.wire.share import ShareGroup
 
-pytest_plugins = ["harness.orphans", "harness.progress"]
+pytest_plugins = ["harness.orphans", "harness.selection", "harness.signals", "harness.weights"]
 
 _brokers: list[Broker] = []
 _names = itertools.count(1)
@@ -201,7 +200,7 @@ def bucket(tmp_path_factory):
     try:
         server = S3(tmp_path_factory.mktemp("s3"))
     except NoStore as reason:
-        pytest.skip(f"{NOT_APPLICABLE}{reason}")
+        pytest.skip(f"not applicable: {reason}")
     with server:
         yield server
 
@@ -250,48 +249,12 @@ def pytest_configure(config):
         os.environ["COMPAT_PORT_SHARE"] = str(config.workerinput["port_share"])
 
 
-# ---- selection and report
-
-NOT_APPLICABLE = "not applicable: "
+# ---- around each test
 
 
-def pytest_addoption(parser):
-    parser.addoption("--long", action="store_true", help="run only the tests that are marked `long`")
-
-
-def is_wanted(item, config) -> bool:
-    """True if the test belongs to this run. A long test also runs if its file or `-k` names it."""
-    long = item.get_closest_marker("long") is not None
-    if config.option.long:
-        return long
-    files = {(config.invocation_params.dir / argument.partition("::")[0]).resolve() for argument in config.args}
-    return not long or bool(config.option.keyword) or item.path in files
-
-
-@functools.cache
-def has_root() -> bool:
-    """True if this process may mount and change networks. Root in most containers may not."""
-    probe = ["unshare", "--mount", "--net", "true"]
-    return os.geteuid() == 0 and subprocess.run(probe, capture_output=True).returncode == 0
-
-
-def pytest_collection_modifyitems(config, items):
-    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item, config)])
-    items[:] = [item for item in items if is_wanted(item, config)]
-    # One process runs all heavy tests, and one runs each group. They begin, so that no process works alone at the end.
-    items.sort(key=lambda item: [item.get_closest_marker(name) is None for name in ("heavy", "early", "xdist_group")])
-    for item in items:
-        if item.get_closest_marker("heavy"):
-            assert not item.get_closest_marker("xdist_group"), f"{item.nodeid} is heavy: remove its xdist_group"
-            item.add_marker(pytest.mark.xdist_group("heavy"))
-        for mark in item.iter_markers("only"):
-            target, reason = mark.args[0], mark.kwargs["reason"]
-            if target != settings.TARGET:
-                item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}{target} only: {reason}"))
-        for mark in item.iter_markers("root"):
-            if not has_root():
-                (reason,) = [*mark.args, *mark.kwargs.values()]
-                item.add_marker(pytest.mark.skip(reason=f"{NOT_APPLICABLE}needs root: {reason}"))
+def pytest_runtest_setup(item):
+    """Gives each test the same random numbers in each run with the same seed."""
+    random.seed(f"{settings.SEED} {item.name}")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -301,28 +264,3 @@ def pytest_runtest_makereport(item, call):
         for broker in _brokers:
             report.sections.append((f"broker {broker.directory}", broker.complaints()))
     return report
-
-
-def pytest_sessionfinish(session, exitstatus):
-    """A skip without `only` or `root` is a failure, so that no test is skipped silently."""
-    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
-    if reporter is None:
-        return
-    silent = [r for r in reporter.stats.get("skipped", []) if NOT_APPLICABLE not in str(r.longrepr)]
-    if silent and session.exitstatus == 0:
-        session.exitstatus = 1
-
-
-def pytest_terminal_summary(terminalreporter):
-    stats = terminalreporter.stats
-    skipped = stats.get("skipped", [])
-    other = [r for r in skipped if NOT_APPLICABLE in str(r.longrepr)]
-    count = {word: len(stats.get(word, [])) for word in ("passed", "failed", "error")}
-    terminalreporter.section("compat-tests")
-    for report in skipped:
-        if report not in other:
-            terminalreporter.line(f"SKIPPED WITHOUT `only` OR `root`: {report.nodeid}")
-    terminalreporter.line(
-        f"compat-tests TARGET={settings.TARGET}: {count['passed']} passed, {count['failed'] + count['error']} failed, "
-        f"{len(other)} not applicable, {len(skipped) - len(other)} skipped"
-    )

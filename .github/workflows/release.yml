@@ -1,4 +1,4 @@
-# Makes the files for a tag, and attaches them to the draft of a release. A maintainer publishes the draft.
+# Makes and tests the files for a tag, and attaches them to the draft of a release. A maintainer publishes the draft.
 name: Release
 
 on:
@@ -16,19 +16,17 @@ jobs:
           - { architecture: amd64, runner: ubuntu-24.04 }
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     # The binaries must fit the C library of Debian 12. A container engine cannot keep its layers on an overlay.
     container:
       image: buildpack-deps:bookworm-scm
-      options: --init --privileged --volume /var/tmp
+      options: --init --privileged --volume /tmp --volume /var/tmp
     steps:
       - uses: actions/checkout@v5
         with:
-          # `scripts/test status` looks for the last commit that changed the code.
-          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: compat-tests/containers/engine scripts/release
+      - run: scripts/release
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.architecture }}

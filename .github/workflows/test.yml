@@ -31,3 +31,19 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: .ci/run
+
+  # A test counts only if it also passes on Kafka, so it runs there whenever it changes.
+  kafka:
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: buildpack-deps:bookworm-scm
+      options: --init --privileged --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: compat-tests/check-on-kafka "origin/$GITHUB_BASE_REF"

@@ -43,19 +43,15 @@ def root(tmp_path) -> Path:
     """Sources without git."""
     root = tmp_path / "sources"
     (root / "scripts").mkdir(parents=True)
-    (root / "docs").mkdir()
     shutil.copy(settings.CHECKOUT / "scripts/build", root / "scripts")
     (root / "scripts/build-env").write_text(BUILD_ENV)
     return root
 
 
-def test_commit_is_the_last_one_that_changed_the_sources(root):
+def test_commit_is_marked_when_the_sources_have_changed(root):
     git(root, "init")
     first = commit(root)
     assert (compiled(root), compiled(root, "--dev")) == (first, "")
-    (root / "docs/last-passed.txt").write_text("a pass")
-    assert compiled(root) == first
-    assert commit(root) != first and compiled(root) == first
     (root / "new.rs").touch()
     assert compiled(root) == f"{first}-modified"
     second = commit(root)

@@ -1,10 +1,9 @@
-"""Tests the refusals and the files of `scripts/release`, and the notices of third parties."""
+"""Tests the refusals of `scripts/release`, and the notices of third parties."""
 
 import os
 import re
 import shutil
 import subprocess
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -19,11 +18,14 @@ READY = {
     "Cargo.toml": '[workspace.package]\nversion = "1.2.3"\n',
     CHART: 'version: 1.2.3\nappVersion: "1.2.3"\n',
     "CHANGELOG.md": "# Changelog\n\n## Unreleased\n\n## [1.2.3] - 2026-01-01\n- New.\n\n## 1.2.2\n- Old.\n",
-    "docs/last-passed.txt": "",
 }
 COMMIT = "git add . && git -c user.name=a -c user.email=a@b commit -m change"
-#: Records a pass of each part at the present commit.
-PASS = 'printf "%s $(git rev-parse --short=12 HEAD) 2026-01-01\\n" $(scripts/test parts) > docs/last-passed.txt'
+#: Replaces the release run. It packs a file, and ends with the status in $TESTS.
+RUN = """#!/bin/bash
+. scripts/build-env
+install -D /dev/null "$CARGO_TARGET_DIR/package/$(architecture_option)/file"
+exit ${TESTS:-0}
+"""
 
 
 def shell(directory: Path, command: str, **variables: str) -> subprocess.CompletedProcess:
@@ -41,13 +43,13 @@ def write(root: Path, files: dict[str, str]) -> Path:
     return root
 
 
-def release(tmp_path: Path, before: str, after: str, options: str = "") -> subprocess.CompletedProcess:
-    """Runs a command before the long run passes, one after it, and then the script. Its first step fails."""
-    root = write(tmp_path / "checkout", READY)
-    for tool, status in (("docker", "${ENGINE:-0}"), ("helm", "1")):
-        (tmp_path / tool).write_text(f"#!/bin/sh\nexit {status}\n")
+def release(tmp_path: Path, before: str, after: str) -> subprocess.CompletedProcess:
+    """Runs a command before the last commit, one after it, and then the script."""
+    root = write(tmp_path / "checkout", READY | {"scripts/test": RUN})
+    for tool in ("cargo", "cargo-deny"):
+        (tmp_path / tool).write_text("#!/bin/sh\nexit ${ADVISORIES:-0}\n")
         (tmp_path / tool).chmod(0o755)
-    command = f"git init; {before}; {COMMIT}; {PASS}; {COMMIT}; {after}; scripts/release {options}"
+    command = f"git init -q; {before}; {COMMIT} -q; {after}; scripts/release"
     return shell(root, command, PATH=f"{tmp_path}:{os.environ['PATH']}", CARGO_TARGET_DIR=str(tmp_path / "target"))
 
 
@@ -59,11 +61,9 @@ def release(tmp_path: Path, before: str, after: str, options: str = "") -> subpr
         (f"sed -i '/^appVersion/d' {CHART}", ":", "appVersion is missing"),
         ("sed -i '/Unreleased/a - Newer.' CHANGELOG.md", ":", "first section is Unreleased"),
         (":", "git tag v1.2.4", "tag's version is 1.2.4"),
-        (":", f"sed -i '/^seeds/d' docs/last-passed.txt; {COMMIT}", "seeds +NOT RUN"),
-        (":", "export OTTLA_BIN=ottla", "OTTLA_BIN is set"),
-        (":", "export ENGINE=1", "No container engine"),
+        (":", "export ROCKSDB_COMPILE=1", "ROCKSDB_COMPILE is set"),
     ],
-    ids=["changes", "chart", "app", "changelog", "tag", "part", "binary", "engine"],
+    ids=["changes", "chart", "app", "changelog", "tag", "library"],
 )
 def test_refuses_release_with_its_reason(tmp_path, before, after, reason):
     done = release(tmp_path, before, after)
@@ -71,12 +71,18 @@ def test_refuses_release_with_its_reason(tmp_path, before, after, reason):
     assert not (tmp_path / "target").exists()
 
 
-@pytest.mark.parametrize(("after", "options"), [("git tag v1.2.3", ""), ("touch new", "--trial")])
-def test_begins_when_ready_or_a_trial_and_leaves_no_half(tmp_path, after, options):
-    done = release(tmp_path, ":", after, options)
-    assert done.returncode == 1 and 'The step "chart" has failed' in done.stderr, done.stderr
-    assert ("not clean" in done.stderr) == bool(options)
-    assert list((tmp_path / "target/dist").iterdir()) == []
+@pytest.mark.parametrize("check", ["ADVISORIES", "TESTS"])
+def test_offers_no_files_when_a_check_fails(tmp_path, check):
+    done = release(tmp_path, ":", f"export {check}=1")
+    assert (done.returncode, done.stdout) == (1, ""), done.stderr
+    assert not (tmp_path / "target/dist").exists()
+
+
+def test_offers_the_tested_files_when_the_run_passes(tmp_path):
+    done = release(tmp_path, ":", "git tag v1.2.3")
+    assert done.returncode == 0, done.stderr
+    out = Path(done.stdout.strip())
+    assert out.name.startswith("ottla-1.2.3-") and os.listdir(out) == ["file"]
 
 
 def test_rust_version_is_that_of_the_build():
@@ -128,27 +134,3 @@ def test_notices_fail_when_a_library_has_no_text(tmp_path):
     done = shell(write(tmp_path, files), "cargo generate-lockfile --offline --quiet; scripts/package/notices")
     assert (done.returncode, done.stdout) == (1, "")
     assert re.findall(r"(?m)^    (\w+) 1.0.0", done.stderr) == ["bare", "both"], done.stderr
-
-
-@pytest.mark.long
-@pytest.mark.timeout(900)
-@pytest.mark.skipif(
-    not (shutil.which("helm") or shutil.which("micromamba")), reason="not applicable: needs helm or micromamba"
-)
-def test_trial_makes_packages_with_notices_and_checksums(tmp_path):
-    variables = {"OTTLA_BIN": str(settings.OTTLA_BIN), "CARGO_TARGET_DIR": str(tmp_path)}
-    # Compression would take a minute.
-    variables["DPKG_DEB_COMPRESSOR_TYPE"] = "none"
-    done = shell(settings.CHECKOUT, "scripts/release --trial", DOCKER_HOST=f"unix://{tmp_path}/none", **variables)
-    assert done.returncode == 0, done.stderr
-    out = Path(done.stdout.strip())
-    assert out.name.endswith("-trial")
-    assert shell(out, "sha256sum --check SHA256SUMS-*").stdout.count(": OK") == len(list(out.iterdir())) - 1 == 4
-    notices = next(out.glob("*-notices-*")).read_bytes()
-    with tarfile.open(next(out.glob("*-linux-*"))) as archive:
-        assert archive.extractfile(f"{archive.getnames()[0]}/THIRD-PARTY-NOTICES.txt").read() == notices
-    package = shell(out, "dpkg-deb --fsys-tarfile *.deb | tar -xO ./usr/share/doc/ottla/THIRD-PARTY-NOTICES.txt")
-    missing = texts_by_library(notices.decode()).keys() - texts_by_library(package.stdout).keys()
-    assert [title.split(" (")[0] for title in missing] == ["The GNU C Library"]
-    chart = shell(out, f". {settings.CHECKOUT}/scripts/build-env; ready_tool helm; helm template *.tgz")
-    assert "kind: StatefulSet" in chart.stdout, chart.stderr

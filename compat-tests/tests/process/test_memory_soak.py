@@ -12,7 +12,7 @@ from harness.soak.pace import SLOWED, Soak
 from harness.soak.wire_loads import Crowd, Flood
 
 pytestmark = [
-    pytest.mark.long,
+    pytest.mark.explore,
     pytest.mark.only("ottla", reason="Kafka's heap alone is larger than the limits"),
     pytest.mark.root("mounts a file system and creates a cgroup"),
     pytest.mark.timeout(settings.SOAK_SECONDS + 4 * SLOWED),

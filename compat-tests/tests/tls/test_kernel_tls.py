@@ -1,6 +1,7 @@
 """Real clients read from a broker whose kernel encrypts the responses (kTLS). The broker runs in a virtual machine."""
 
 import os
+import platform
 import random
 import subprocess
 from types import SimpleNamespace
@@ -33,6 +34,7 @@ pytestmark = [
     # The first test includes the start of the machine, whose processor is emulated.
     pytest.mark.timeout(600),
     pytest.mark.only("ottla", reason="Kafka does not use kTLS"),
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="not applicable: amd64 only: the machine emulates it"),
     pytest.mark.skipif(not settings.KERNEL_PACKAGE.exists(), reason="not applicable: needs Debian's kernel for amd64"),
 ]
 

@@ -6,7 +6,7 @@ mod size;
 
 use ottla_sim::{Options, PlantedFault, Report, run};
 
-/// Number of seeds that always run. `scripts/test seeds` runs fresh ones.
+/// Number of seeds that always run. `scripts/test explore` runs fresh ones.
 const FEWEST_SEEDS: u64 = 40;
 /// Most seeds that run until each kind of event was frequent enough. The test fails if one is still rare.
 const MOST_SEEDS: u64 = 300;
