@@ -16,7 +16,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.checks.deliveries import History
 from harness.checks.queue import DEAD_LETTER_TOPIC, configure_group, dead_letters_to
 from harness.clients.rdkafka import QUICK, Deliveries, produce, producer, read_all
@@ -24,6 +23,7 @@ from harness.clients.worker import Worker
 from harness.nodes import view
 from harness.nodes.broker import short_sessions
 from harness.nodes.cluster import Cluster
+from harness.topics import make_topic
 from harness.waiting import until
 
 TOPIC, DEAD_LETTERS, GROUP = "jobs", "dlq.jobs", "workers"

@@ -15,12 +15,12 @@ from pathlib import Path
 from confluent_kafka import KafkaException, TopicPartition
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.clients.jvm import launch
 from harness.clients.rdkafka import consumer, produce, until_stable, values
 from harness.nodes import view
 from harness.nodes.broker import short_sessions
 from harness.nodes.cluster import Cluster
+from harness.topics import make_topic
 from harness.waiting import until
 
 #: The names in java/client/Copier.java.

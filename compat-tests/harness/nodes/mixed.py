@@ -1,12 +1,12 @@
 """Shared code for tests of mixed clusters: the kinds and versions, their common release, and the check of a load."""
 
 from harness import settings
-from harness.checks.chaos import collect, elect_preferred, forgive_kafkas_gaps, reassign, settled
 from harness.checks.history import anomalies
 from harness.clients.load import Load
 from harness.clients.rdkafka import admin
 from harness.nodes import view
 from harness.nodes.cluster import Cluster
+from harness.topics import collect, elect_preferred, forgive_kafkas_gaps, reassign, settled
 from harness.waiting import until
 
 #: (kind, version)

@@ -7,11 +7,11 @@ import pytest
 from harness import balancing
 from harness.balancing import AGREED, Command
 from harness.checks import balance
-from harness.checks.chaos import GROUP, TOPIC, collect, forgive_kafkas_gaps, make_topic, settled
 from harness.checks.history import anomalies
 from harness.clients.load import Load, Plan
 from harness.nodes import view
 from harness.nodes.restarts import start_again
+from harness.topics import GROUP, TOPIC, collect, forgive_kafkas_gaps, make_topic, settled
 from harness.waiting import until
 
 pytestmark = [pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"), pytest.mark.timeout(600)]

@@ -7,10 +7,10 @@ import pytest
 from harness import balancing
 from harness.balancing import AGREED, CRAWL, TOPIC, Command, run
 from harness.checks import balance
-from harness.checks.chaos import reassign
 from harness.nodes import view
 from harness.nodes.placement import make_topic_at, until_led
 from harness.nodes.restarts import start_again
+from harness.topics import reassign
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own")

@@ -6,12 +6,12 @@ import pytest
 
 from harness import balancing
 from harness.checks import balance
-from harness.checks.chaos import collect, make_topic, settled
 from harness.checks.history import anomalies
 from harness.clients.load import Load, Plan
 from harness.nodes import log_dirs, view
 from harness.nodes.cluster import BROKER
 from harness.recipes import recipe, restart, run, running, shell
+from harness.topics import collect, make_topic, settled
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="the recipes use Ottla's own commands")

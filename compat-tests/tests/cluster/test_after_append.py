@@ -14,8 +14,8 @@ Ottla returns 0, because enough replicas had committed the batch.
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.nodes.view import TOPIC_CONFIGS, config_by, configure, partitions_by, unregister, until_whole
+from harness.topics import make_topic
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, fetch_v4, produce_v8, stored_batches

@@ -4,8 +4,8 @@ import os
 import signal
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.nodes.view import partitions, until_whole
+from harness.topics import make_topic
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8

@@ -11,7 +11,6 @@ import shutil
 import pytest
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.checks.transcript import (
     CLUSTER,
     ELECT,
@@ -28,6 +27,7 @@ from harness.clients.rdkafka import produce
 from harness.nodes import view
 from harness.nodes.placement import make_topic_at, replicas_are
 from harness.nodes.view import configure
+from harness.topics import make_topic
 from harness.waiting import until
 
 # The tests share one JVM, whose first run of each tool is slow.

@@ -5,9 +5,9 @@ import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import consumer, producer, repeated, until_stable, values
 from harness.nodes import view
+from harness.topics import make_topic
 
 TOPIC, PARTITIONS, GROUP = "transfers", 3, "transfers"
 

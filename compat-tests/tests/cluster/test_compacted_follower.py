@@ -1,9 +1,9 @@
 """A follower copies a compacted log with its gaps, and serves it as the leader."""
 
-from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import read_all
 from harness.nodes.compaction import BUSY, COMPACTED, compacted, facts, last_per_key, produce, record
 from harness.nodes.view import partitions, until_whole
+from harness.topics import make_topic
 from harness.waiting import until
 
 TOPIC = "compacted"

@@ -3,12 +3,12 @@
 import pytest
 
 from harness.checks import metrics
-from harness.checks.chaos import collect, reassign, settled
 from harness.clients.rdkafka import admin, serves
 from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named
 from harness.nodes.placement import make_topic_at
 from harness.nodes.view import until_whole
 from harness.ports import free_port
+from harness.topics import collect, reassign, settled
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8

@@ -2,10 +2,10 @@
 
 import pytest
 
-from harness.checks.chaos import make_topic
 from harness.checks.group import PARTITIONS, Group
 from harness.clients.member import CLIENTS
 from harness.nodes import view
+from harness.topics import make_topic
 from harness.waiting import until
 
 

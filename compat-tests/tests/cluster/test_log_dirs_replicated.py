@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from harness.checks import replicas
-from harness.checks.chaos import GROUP, TOPIC, reassign
 from harness.checks.history import anomalies
 from harness.checks.transcript import LOG_DIRS, REASSIGN, metadata_records
 from harness.clients.load import Load, Plan
@@ -15,6 +14,7 @@ from harness.clients.rdkafka import produce
 from harness.nodes import view
 from harness.nodes.log_dirs import second_dir, start_with_two_dirs
 from harness.nodes.placement import make_topic_at
+from harness.topics import GROUP, TOPIC, reassign
 from harness.waiting import until
 
 #: The topic has several segments before the load begins, so that a move copies more than the active one.

@@ -7,7 +7,6 @@ import time
 import pytest
 
 from harness import settings
-from harness.checks.chaos import GROUP, elect_preferred
 from harness.clients.load import Load, Plan
 from harness.clients.rdkafka import admin
 from harness.nodes import view
@@ -25,6 +24,7 @@ from harness.nodes.mixed import (
     start_joined,
     version,
 )
+from harness.topics import GROUP, elect_preferred
 from harness.waiting import until
 
 #: (the quorum's kind, the joining broker's kind, the newest release that both support, the protocol of all listeners)

@@ -4,10 +4,10 @@ import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import commit, consumer, produce
 from harness.nodes import view
 from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, PAIRS, RELEASE, TOPIC, named, rearrange, start_joined, version
+from harness.topics import make_topic
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.groups import Client, Group, partitions

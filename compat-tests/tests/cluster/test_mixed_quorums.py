@@ -8,11 +8,11 @@ import pytest
 from confluent_kafka.admin import NewPartitions, NewTopic
 
 from harness import settings
-from harness.checks.chaos import GROUP, elect_preferred, make_topic
 from harness.clients.load import Load, Plan
 from harness.clients.rdkafka import admin, produce, read_all
 from harness.nodes import view
 from harness.nodes.mixed import KAFKA_NEW, KAFKA_OLD, OTTLA, PAIRS, RELEASE, TOPIC, judge, named, there, version
+from harness.topics import GROUP, elect_preferred, make_topic
 from harness.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.heavy]

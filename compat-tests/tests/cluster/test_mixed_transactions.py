@@ -3,8 +3,8 @@ Each kind coordinates transactions that write to partitions of the other."""
 
 import pytest
 
-from harness.checks.chaos import make_topic
 from harness.nodes.mixed import PAIRS, RELEASE, named, rearrange, start_joined, version
+from harness.topics import make_topic
 
 pytestmark = [pytest.mark.long, pytest.mark.heavy]
 

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from harness.checks import replicas
-from harness.checks.chaos import make_topic
 from harness.checks.transcript import QUORUM
 from harness.nodes import view
 from harness.nodes.cluster import Node
+from harness.topics import make_topic
 from harness.waiting import until
 
 CONTROLLERS, BROKERS = {1, 2, 3}, {4, 5}

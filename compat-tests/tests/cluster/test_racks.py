@@ -4,9 +4,9 @@ import json
 
 from confluent_kafka import TopicPartition
 
-from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import consumer, produce, read
 from harness.nodes.view import partitions
+from harness.topics import make_topic
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection

@@ -4,8 +4,8 @@ import os
 import signal
 
 from harness import settings
-from harness.checks.chaos import elect_preferred, make_topic
 from harness.nodes.view import TOPIC_CONFIGS, configure, partitions
+from harness.topics import elect_preferred, make_topic
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch

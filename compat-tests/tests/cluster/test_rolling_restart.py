@@ -4,9 +4,9 @@ never go back. The times without writes are printed, but not checked."""
 
 import pytest
 
-from harness.checks.chaos import collect, make_topic, settled
 from harness.clients.steady import GROUPS, Steady
 from harness.nodes import view
+from harness.topics import collect, make_topic, settled
 from harness.waiting import until
 
 pytestmark = pytest.mark.heavy

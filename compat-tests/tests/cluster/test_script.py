@@ -10,10 +10,10 @@ import pytest
 
 from harness import settings
 from harness.checks import metrics
-from harness.checks.chaos import make_topic
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes.cluster import Cluster
 from harness.ports import free_base
+from harness.topics import make_topic
 from harness.waiting import until
 
 SCRIPT = settings.CHECKOUT / "scripts/cluster"

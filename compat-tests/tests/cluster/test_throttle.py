@@ -2,10 +2,10 @@
 
 import pytest
 
-from harness.checks.chaos import collect, reassign, settled
 from harness.clients.rdkafka import produce
 from harness.nodes.placement import make_topic_at
 from harness.nodes.view import BROKER_CONFIGS, TOPIC_CONFIGS, config_by, configure, partitions_by, until_whole
+from harness.topics import collect, reassign, settled
 from harness.waiting import until
 
 RECORDS, SIZE = 500, 8_000

@@ -3,8 +3,8 @@
 import re
 
 from harness import settings
-from harness.checks.chaos import make_topic
 from harness.nodes.view import partitions_by, unregister
+from harness.topics import make_topic
 from harness.waiting import until
 from harness.wire.connection import Connection
 

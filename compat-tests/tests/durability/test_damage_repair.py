@@ -5,12 +5,12 @@ from itertools import product
 
 import pytest
 
-from harness.checks.chaos import reassign
 from harness.checks.replicas import partition_bytes
 from harness.disks import logs, rot
 from harness.disks.client import GROUP
 from harness.disks.originals import COMPACTED, PLAIN, Originals
 from harness.nodes import acls, sasl
+from harness.topics import reassign
 from harness.wire import requests
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair damaged segments")

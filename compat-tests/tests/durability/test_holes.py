@@ -2,11 +2,11 @@
 
 import pytest
 
-from harness.checks.chaos import reassign
 from harness.clients import rdkafka
 from harness.disks import checks, logs, rot
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
+from harness.topics import reassign
 
 pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")]
 

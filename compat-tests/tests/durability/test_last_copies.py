@@ -5,10 +5,10 @@ from threading import Event
 
 import pytest
 
-from harness.checks.chaos import reassign
 from harness.disks import logs
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import log_dirs, view
+from harness.topics import reassign
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka neither waits for syncs nor notices lost files")
 LONG = pytest.mark.long

@@ -5,13 +5,13 @@ import signal
 
 import pytest
 
-from harness.checks.chaos import reassign
 from harness.checks.commands import MAIN
 from harness.clients import rdkafka
 from harness.disks import checks, rot
 from harness.disks.client import Client
 from harness.nodes.compaction import cleaned_to
 from harness.settings import PATIENCE
+from harness.topics import reassign
 from harness.wire import markers
 from harness.wire.raw import build_batch
 

@@ -5,10 +5,10 @@ import shutil
 import pytest
 
 from harness import tiering
-from harness.checks.chaos import reassign
 from harness.disks import logs
 from harness.disks.numbers import TOPIC, Numbers
 from harness.tiering import METADATA_TOPIC
+from harness.topics import reassign
 
 pytestmark = [
     pytest.mark.only("ottla", reason="Kafka acknowledges records without a sync"),

@@ -6,13 +6,13 @@ from contextlib import ExitStack, closing
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
-from harness.checks import chaos
 from harness.checks.deliveries import ACCEPT
 from harness.clients import writes
 from harness.disks.client import TRANSACTION, Client, error_in, produce_body
 from harness.disks.queue import Consumers
 from harness.nodes import view
 from harness.nodes.cluster import Node
+from harness.topics import elect_preferred, reassign
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
@@ -65,8 +65,8 @@ def test_clients_go_on_when_they_reached_the_wrong_broker(new_cluster):
         # A follower serves fetches. But after an election, the consumer first asks for the end of its epoch.
         reader = consumer(TopicPartition("moved", 0, 0))
         assert next_offset(reader) == 0
-        chaos.reassign(cluster, "moved", {0: [3, 2]})
-        chaos.elect_preferred(cluster)
+        reassign(cluster, "moved", {0: [3, 2]})
+        elect_preferred(cluster)
         until("the next leader", lambda: view.partitions_by(wrong, "moved")[0].leader == 3)
         producer = Producer(config | {"enable.idempotence": True})
         producer.produce("moved", b"second", partition=0)
