@@ -18,33 +18,40 @@ def admin(bootstrap: str, login: dict[str, str] | None = None) -> AdminClient:
     return AdminClient({"bootstrap.servers": bootstrap, **QUICK, **(login or {})})
 
 
+def with_leaders(client: AdminClient) -> AdminClient:
+    """Loads the leaders of all partitions into the client's cache, and returns the client.
+
+    Call this before `list_offsets` and `delete_records`. If a leader is not cached, librdkafka hands the lookup to its
+    main thread while the caller still uses it, and crashes if a Metadata response completes the lookup meanwhile."""
+    client.list_topics(timeout=settings.PATIENCE)
+    return client
+
+
 def create_topic(bootstrap: str, name: str, partitions: int = 1, config: dict[str, str] | None = None) -> str:
     """Creates a topic and returns its name when every partition has a leader."""
     client = admin(bootstrap)
     new = NewTopic(name, num_partitions=partitions, replication_factor=1, config=config or {})
     client.create_topics([new], request_timeout=settings.PATIENCE)[name].result(settings.PATIENCE)
-    until(f"leaders of {name}", lambda: has_leaders(client, name, partitions))
     until(f"the partitions of {name}", lambda: serves(client, name, partitions))
     return name
 
 
 def serves(client: AdminClient, name: str, partitions: int) -> bool:
     """True if every partition responds. Metadata may name a leader a moment before that broker knows it."""
+    # This also refreshes the client's cache, which `list_offsets` needs (see `with_leaders`).
+    if not led_partitions(client, name).issuperset(range(partitions)):
+        return False
     asked = {TopicPartition(name, p): OffsetSpec.latest() for p in range(partitions)}
     try:
         return all(f.result(settings.PATIENCE) is not None for f in client.list_offsets(asked).values())
     except KafkaException:
-        # A broker that is behind may have called the topic unknown, and librdkafka keeps that answer in its cache.
-        client.list_topics(timeout=settings.PATIENCE)
         return False
 
 
-def has_leaders(client: AdminClient, name: str, partitions: int) -> bool:
-    """True if the topic has that many partitions, each with a leader."""
+def led_partitions(client: AdminClient, name: str) -> set[int]:
+    """Returns the partitions of a topic that have a leader."""
     seen = client.list_topics(timeout=settings.PATIENCE).topics.get(name)
-    return (
-        seen is not None and len(seen.partitions) == partitions and all(p.leader >= 0 for p in seen.partitions.values())
-    )
+    return {index for index, partition in seen.partitions.items() if partition.leader >= 0} if seen else set()
 
 
 def producer(bootstrap: str, **config) -> Producer:
@@ -185,7 +192,8 @@ def read(client: Consumer, enough, patience: float = settings.PATIENCE) -> list[
 
 def until_stable(bootstrap: str, topic: str, partitions: int) -> None:
     """Waits until no transaction is open. A commit returns before all partitions have its marker."""
-    client, asked = admin(bootstrap), {TopicPartition(topic, p): OffsetSpec.latest() for p in range(partitions)}
+    client = with_leaders(admin(bootstrap))
+    asked = {TopicPartition(topic, p): OffsetSpec.latest() for p in range(partitions)}
 
     def ends(isolation: IsolationLevel) -> list[int]:
         return [

@@ -4,9 +4,9 @@ start."""
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
-from harness.checks.chaos import make_topic
-from harness.clients.rdkafka import admin, consumer, produce, read_all
+from harness.clients.rdkafka import admin, consumer, produce, read_all, with_leaders
 from harness.nodes.view import askable, partitions, partitions_by
+from harness.topics import make_topic
 from harness.waiting import until
 
 TOPIC = "deleted-records"
@@ -19,7 +19,7 @@ def test_waits_for_a_follower_that_is_behind(new_cluster):
     produce(cluster.bootstrap, TOPIC, [{"value": str(number)} for number in range(10)])
     first = partitions(cluster, TOPIC)[0]
     leader, behind = first.leader, next(node for node in first.replicas if node != first.leader)
-    client = admin(cluster.nodes[leader].bootstrap)
+    client = with_leaders(admin(cluster.nodes[leader].bootstrap))
 
     def delete(before: int, seconds: float = 60) -> int:
         place = TopicPartition(TOPIC, 0, before)

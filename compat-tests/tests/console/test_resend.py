@@ -11,7 +11,7 @@ from confluent_kafka import TopicPartition
 from harness import settings
 from harness.checks.console import create, offsets, write
 from harness.clients.browser import request
-from harness.clients.rdkafka import producer, read_all, values
+from harness.clients.rdkafka import producer, read_all, values, with_leaders
 from harness.clients.worker import Worker
 from harness.costs import state
 from harness.nodes import acls
@@ -98,7 +98,7 @@ def test_sends_only_the_rest_when_a_selection_came_first(new_queue):
 def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue):
     queue, victim = new_queue(**{"max.message.bytes": "300"}), create(broker, "victim")
     write(broker, queue.name, [{"value": "purged"}, {"value": "kept"}])
-    [purged] = admin.delete_records([TopicPartition(queue.name, 0, 1)]).values()
+    [purged] = with_leaders(admin).delete_records([TopicPartition(queue.name, 0, 1)]).values()
     purged.result()
     forged = [queue.letter("x", topic=victim), queue.letter("x", topic=queue.letters), queue.letter("x", partition=1)]
     uncopied = [queue.letter(None, offset=offset) for offset in (0, 1, 99)]

@@ -16,7 +16,7 @@ from confluent_kafka.admin import (
 )
 
 from harness import settings
-from harness.clients.rdkafka import admin, has_leaders, produce, read_all
+from harness.clients.rdkafka import admin, led_partitions, produce, read_all, with_leaders
 from harness.waiting import until
 
 
@@ -122,14 +122,14 @@ def test_creates_valid_topics_next_to_an_invalid_one(client, unique):
 def test_defaults_of_the_broker(client, unique):
     name = unique("defaults")
     done(client.create_topics([NewTopic(name, -1, -1)]))
-    until("leaders", lambda: has_leaders(client, name, 1))
+    until("leaders", lambda: led_partitions(client, name) == {0})
 
 
 def test_grow(broker, client, topic):
     name = topic(partitions=2)
     produce(broker.bootstrap, name, [{"value": "0", "partition": 0}, {"value": "1", "partition": 1}])
     done(client.create_partitions([NewPartitions(name, 5)]))
-    until("five leaders", lambda: has_leaders(client, name, 5))
+    until("five leaders", lambda: led_partitions(client, name) == set(range(5)))
     produce(broker.bootstrap, name, [{"value": "4", "partition": 4}])
     assert sorted(m.value() for m in read_all(broker.bootstrap, name)) == [b"0", b"1", b"4"]
 
@@ -272,7 +272,7 @@ def test_list_offsets(broker, client, topic):
     place = TopicPartition(name, 0)
 
     def offset(spec):
-        [seen] = done(client.list_offsets({place: spec})).values()
+        [seen] = done(with_leaders(client).list_offsets({place: spec})).values()
         return seen.offset, seen.timestamp
 
     assert offset(OffsetSpec.earliest())[0] == 0

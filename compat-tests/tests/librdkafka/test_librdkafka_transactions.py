@@ -17,6 +17,7 @@ from harness.clients.rdkafka import (
     repeated,
     until_stable,
     values,
+    with_leaders,
 )
 from harness.nodes.view import transactions
 from harness.waiting import until
@@ -52,7 +53,7 @@ def committed(bootstrap: str, topic: str) -> list[str]:
 
 def ends(bootstrap: str, topic: str) -> tuple[int, ...]:
     """Returns the end offsets of partition 0 for consumers with read_committed and with read_uncommitted."""
-    asker, place = admin(bootstrap), TopicPartition(topic, 0)
+    asker, place = with_leaders(admin(bootstrap)), TopicPartition(topic, 0)
     levels = IsolationLevel.READ_COMMITTED, IsolationLevel.READ_UNCOMMITTED
     asked = [asker.list_offsets({place: OffsetSpec.latest()}, isolation_level=level)[place] for level in levels]
     return tuple(answer.result(settings.PATIENCE).offset for answer in asked)
@@ -238,7 +239,7 @@ def test_start_forgets_transaction_of_an_empty_log(new_broker, others, stable):
     for value in "abc":
         send(client, name, value)
     produce(broker.bootstrap, name, [{"value": "other"}] * others)
-    asker, place = admin(broker.bootstrap), TopicPartition(name, 0, 3)
+    asker, place = with_leaders(admin(broker.bootstrap)), TopicPartition(name, 0, 3)
     assert asker.delete_records([place])[place].result(settings.PATIENCE).low_watermark == 3
     broker.terminate()
     broker.start()

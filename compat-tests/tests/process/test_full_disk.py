@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness.clients.rdkafka import Deliveries, admin, create_topic, producer, read_all
+from harness.clients.rdkafka import Deliveries, admin, create_topic, producer, read_all, with_leaders
 from harness.nodes.retention import BUSY, configure, range_of, start
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -68,7 +68,7 @@ def test_deleted_records_make_room(broker):
 
     patient, late = producer(broker.bootstrap), Deliveries()
     patient.produce(small, b"late", on_delivery=late)
-    client = admin(broker.bootstrap)
+    client = with_leaders(admin(broker.bootstrap))
     wanted = TopicPartition(big, 0, acknowledged[-10])
     assert client.delete_records([wanted])[wanted].result(60).low_watermark == acknowledged[-10]
     until("writes to be accepted", lambda: accepts(broker, small))
@@ -145,7 +145,7 @@ def test_starts_and_deletes_when_inodes_are_used_up(broker):
     asker = Connection(broker)
     log_range = lambda: (offset(asker, name, EARLIEST), offset(asker, name, LATEST))
     assert log_range() == (0, acknowledged[-1] + 1)
-    client, wanted = admin(broker.bootstrap), TopicPartition(name, 0, acknowledged[-1])
+    client, wanted = with_leaders(admin(broker.bootstrap)), TopicPartition(name, 0, acknowledged[-1])
     assert client.delete_records([wanted])[wanted].result(60).low_watermark == acknowledged[-1]
     until("the segments to go", lambda: int(broker.segments(name)[0].stem) == acknowledged[-1])
     assert log_range() == (acknowledged[-1], acknowledged[-1] + 1)

@@ -3,7 +3,7 @@
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness.clients.rdkafka import admin, create_topic, read_all
+from harness.clients.rdkafka import admin, create_topic, read_all, with_leaders
 from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
 from harness.waiting import until
 
@@ -26,7 +26,7 @@ def test_other_broker_knows_log_starts(new_broker, first, second):
     append(before, cut, 6)
     configure(before, aged, retention_bytes="500")
     configure(before, emptied, retention_ms="1")
-    client, place = admin(before.bootstrap), TopicPartition(cut, 0, 9)
+    client, place = with_leaders(admin(before.bootstrap)), TopicPartition(cut, 0, 9)
     client.delete_records([place])[place].result(60)
     expected = {aged: (3, 6), cut: (9, 12), emptied: (6, 6)}
     until("retention", lambda: {name: range_of(before, name) for name in expected} == expected)
