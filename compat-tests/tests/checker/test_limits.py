@@ -12,11 +12,10 @@ import pytest
 
 from harness import settings
 from harness.disks.disk import opened, persist
+from harness.disks.page_cache import still_cached
 from harness.waiting import until
 
 MIB = 1 << 20
-#: The flag of mmap(2) on x86 and ARM. Python has no name for it.
-MAP_LOCKED = 0x2000
 #: A test that has a disk and a limit, and waits for a write. It prints the device's process and the cgroup.
 DOOMED = """
 import pathlib, sys
@@ -49,8 +48,7 @@ def test_counts_only_what_reaches_the_device(new_broker, slow_disk, file_system)
     file = disk.place / "a.log"
     content = os.urandom(4 * MIB)
     file.write_bytes(content)
-    # A kernel with proactive reclaim may evict clean pages at any time, unless they are locked.
-    with opened(file) as descriptor, mmap.mmap(descriptor, 0, mmap.MAP_SHARED | MAP_LOCKED, mmap.PROT_READ):
+    with still_cached([file]):
         persist(file)
         work = disk.take()
         assert 4 * MIB <= work.written_bytes < 5 * MIB and work.writes >= 16 and work.flushes >= 1

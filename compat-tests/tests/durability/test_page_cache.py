@@ -2,7 +2,7 @@
 
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.checks import metrics
+from harness.disks.page_cache import still_cached
 from harness.disks.rot import NO_SCRUB
 from harness.disks.slow import CLOUD, SlowDisk
 from harness.nodes.broker import Broker
@@ -20,14 +21,15 @@ from harness.wire.connection import Connection
 
 MIB = 1 << 20
 TOPIC = "orders"
+SEGMENTS = f"{TOPIC}-*/*.log"
 RESTED = "ottla_log_dir_background_rest_seconds_total"
 PASSES = "ottla_log_dir_scrub_passes_total"
 #: Segments roll soon, and only a change of `cleanup.policy` is missing for their compaction.
 SMALL_SEGMENTS = {"segment.bytes": str(2 * MIB), "min.cleanable.dirty.ratio": "0.01"}
 #: A disk on which each megabyte delays a sync by much more than a busy machine does.
 NARROW = {"ms": 2, "mb_per_s": 10}
-#: The most runs of a scenario that needs the kernel to keep cached pages.
-ATTEMPTS = 5
+#: The bytes that a file system may read for its own blocks, which the kernel can evict at any time.
+OWN_BLOCKS = MIB
 
 pytestmark = pytest.mark.root("mounts file systems on loop devices")
 
@@ -128,52 +130,34 @@ def producing(broker: Broker) -> Iterator[None]:
         producer.result()
 
 
-def assert_stays_cached(scenario: Callable[[], int], allowed: int = 0) -> None:
-    """Runs a scenario, which returns the bytes that it read from the disk, until one run reads at most `allowed`.
-
-    A kernel with proactive reclaim (DAMON, `memory.reclaim`) evicts some fresh pages although memory is free. That
-    spoils single runs. A broker that drops its pages spoils all runs."""
-    seen = []
-    for _ in range(ATTEMPTS):
-        seen.append(scenario())
-        if seen[-1] <= allowed:
-            return
-    pytest.fail(f"each run read over {allowed} bytes from the disk: {seen}")
-
-
 @pytest.mark.parametrize("size", [500_000, 64_000])
 def test_reads_nothing_from_disk_when_a_consumer_is_late(new_node, size):
-    def scenario() -> int:
-        broker, disk = new_node()
-        broker.start()
-        written = fill(broker, 4, 3 * MIB // size, size)
-        disk.sync()
+    broker, disk = new_node()
+    broker.start()
+    written = fill(broker, 4, 3 * MIB // size, size)
+    disk.sync()
+    with still_cached(disk.place.glob(SEGMENTS)):
         disk.take()
         assert read_all(broker, range(4)) == written
-        return disk.take().read_bytes
-
-    assert_stays_cached(scenario)
+        assert disk.take().read_bytes < OWN_BLOCKS
 
 
 @pytest.mark.only("ottla", reason="Kafka leaves the write-back to the kernel")
 @pytest.mark.parametrize("partitions", [1, 16])
 def test_writes_soon_when_no_client_asks_for_a_sync(new_node, partitions):
-    def scenario() -> int:
-        broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})
-        broker.start()
-        disk.sync()
-        disk.take()
-        written = fill(broker, partitions, 32 // partitions, 500_000)
-        seen = []
-        # The kernel would begin after 30 seconds.
-        until("the write-back", lambda: seen.append(disk.take().written_bytes) or sum(seen) > written - 8 * MIB, 20)
-        # Further writes could make the file system read its own blocks.
-        disk.sync()
+    broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})
+    broker.start()
+    disk.sync()
+    disk.take()
+    written = fill(broker, partitions, 32 // partitions, 500_000)
+    seen = []
+    # The kernel would begin after 30 seconds.
+    until("the write-back", lambda: seen.append(disk.take().written_bytes) or sum(seen) > written - 8 * MIB, 20)
+    disk.sync()
+    with still_cached(disk.place.glob(SEGMENTS)):
         disk.take()
         assert read_all(broker, range(partitions)) == written
-        return disk.take().read_bytes
-
-    assert_stays_cached(scenario)
+        assert disk.take().read_bytes < OWN_BLOCKS
 
 
 @pytest.mark.only("ottla", reason="Kafka verifies no records when it sends them")
@@ -192,23 +176,21 @@ def test_verifies_nothing_when_records_are_fresh(new_node):
 
 @pytest.mark.only("ottla", reason="Kafka has no scrub, and logs its compactions in other words")
 def test_keeps_recent_pages_when_scrub_and_cleaner_read(new_node):
-    def scenario() -> int:
-        scrub = {"ottla.log.scrub.bytes.per.second": str(100 * MIB), "ottla.log.scrub.interval.ms": "200"}
-        broker, disk = new_node(scrub | {"log.initial.task.delay.ms": "100"})
-        broker.start()
-        fill(broker, 1, 16, 500_000, SMALL_SEGMENTS)
-        passes = metric(broker, PASSES)
-        until("a whole pass", lambda: metric(broker, PASSES) >= passes + 2)
-        # After the restart, the cleaner is the only reader.
-        broker.terminate()
-        broker.properties |= NO_SCRUB
-        broker.write_config()
-        broker.start()
+    scrub = {"ottla.log.scrub.bytes.per.second": str(100 * MIB), "ottla.log.scrub.interval.ms": "200"}
+    broker, disk = new_node(scrub | {"log.initial.task.delay.ms": "100"})
+    broker.start()
+    fill(broker, 1, 16, 500_000, SMALL_SEGMENTS)
+    passes = metric(broker, PASSES)
+    until("a whole pass", lambda: metric(broker, PASSES) >= passes + 2)
+    # After the restart, the cleaner is the only reader.
+    broker.terminate()
+    broker.properties |= NO_SCRUB
+    broker.write_config()
+    broker.start()
+    with still_cached(disk.place.glob(SEGMENTS)):
         disk.take()
         compact(broker)
-        return disk.take().read_bytes
-
-    assert_stays_cached(scenario, allowed=MIB - 1)
+        assert disk.take().read_bytes < OWN_BLOCKS
 
 
 @pytest.mark.only("ottla", reason="Kafka has no memory budget")
