@@ -13,12 +13,15 @@ import itertools
 import os
 import re
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from harness import settings
 from harness.clients import rdkafka
 from harness.nodes import view
 from harness.nodes.retention import BUSY
+from harness.paths import exchange
 from harness.waiting import until
 from harness.wire import markers, requests
 from harness.wire.connection import Connection
@@ -317,6 +320,20 @@ class History:
 
 
 # ---- the store
+
+
+@contextmanager
+def outage(store: Path) -> Iterator[None]:
+    """Lets the root of a directory store be missing until the block ends.
+
+    A dangling link takes its place. After a plain rename, a write that has already checked the root would create the
+    directory again and end the outage, which is a known issue."""
+    away = store.with_name("away")
+    away.symlink_to("missing")
+    exchange(store, away)
+    yield
+    exchange(store, away)
+    away.unlink()
 
 
 def objects(store: Path, topic: str) -> list[Path]:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from harness.paths import exchange
 from harness.waiting import until
 from harness.wire.connection import Connection
 
@@ -22,9 +23,10 @@ def start_with_two_dirs(cluster) -> None:
 
 def take_away(log_dir: Path) -> Path:
     """Lets a log dir fail at its next use. Returns the new place of its files."""
-    gone = log_dir.rename(log_dir.with_name("gone"))
-    # This prevents the broker from creating the dir again.
-    log_dir.write_text("no directory")
+    gone = log_dir.with_name("gone")
+    # A file in its place prevents the broker from creating the dir again.
+    gone.write_text("no directory")
+    exchange(log_dir, gone)
     return gone
 
 

@@ -155,10 +155,9 @@ def test_remembers_deletion_when_store_was_down(node, store):
     node.properties |= {GRACE: "0", "metadata.log.max.record.bytes.between.snapshots": "1"}
     node.write_config()
     topic = tiering.offloaded(node.start(), "orders")
-    away = store.rename(store.with_name("away"))
-    delete(node, topic)
-    node.terminate()
-    away.rename(store)
+    with tiering.outage(store):
+        delete(node, topic)
+        node.terminate()
     node.start()
     tiering.until_segments(store, topic, [])
 

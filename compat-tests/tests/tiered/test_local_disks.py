@@ -35,15 +35,12 @@ def small(new_broker, store):
 def test_frees_full_disk_when_store_is_back(small, store):
     tiering.offloaded(small, "first")
     tiering.create(small, "orders", {"internal.segment.bytes": None, "segment.bytes": str(1 << 20)})
-    away = store.rename(store.with_name("away"))
-    store.touch()
-    batch, written = build_batch([bytes(500_000)]), 0
-    accepts = lambda: tiering.append(small, "orders", batch)["ErrorCode"] == 0
-    while accepts():
-        written += 1
-    until("a line about the full disk", lambda: IS_FULL in small.log)
-    store.unlink()
-    away.rename(store)
+    with tiering.outage(store):
+        batch, written = build_batch([bytes(500_000)]), 0
+        accepts = lambda: tiering.append(small, "orders", batch)["ErrorCode"] == 0
+        while accepts():
+            written += 1
+        until("a line about the full disk", lambda: IS_FULL in small.log)
     until("room on the disk", accepts)
     assert len(tiering.fetch_batches(small, "orders", 0, written + 1)) == written + 1
 

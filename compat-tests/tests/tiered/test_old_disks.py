@@ -73,9 +73,8 @@ def test_waits_when_disk_is_old_and_store_is_down(node, store):
     tiering.fill(node, "orders", 30)
     tiering.until_remote(node, "orders", 60)
     put_old_disk_back(node)
-    away = store.rename(store.with_name("away"))
-    check_waits(node.start(), "orders")
-    away.rename(store)
+    with tiering.outage(store):
+        check_waits(node.start(), "orders")
     assert tiering.fill(node, "orders", 5) == 65
     tiering.check(node, "orders", 0, 65)
 

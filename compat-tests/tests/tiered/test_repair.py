@@ -1,6 +1,5 @@
 """Leaders that are behind the bucket, and catalogs that differ from it."""
 
-import contextlib
 import shutil
 
 import pytest
@@ -54,13 +53,6 @@ def check_continues(leader, topic: str, start: int, end: int) -> None:
 def object_of(store, topic: str, base: int, suffix: str):
     [found] = (file for file in tiering.objects(store, topic) if (int(file.name[:20]), file.suffix) == (base, suffix))
     return found
-
-
-@contextlib.contextmanager
-def outage(store):
-    away = store.rename(store.with_name("away"))
-    yield
-    away.rename(store)
 
 
 # ---- leaders that are behind
@@ -195,7 +187,7 @@ def test_serves_nothing_when_log_is_lost_and_store_is_down(start, store):
     broker = start()
     topic = tiering.offloaded(broker, "orders")
     lose(broker, topic)
-    with outage(store):
+    with tiering.outage(store):
         broker.start()
         until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client"))
         until_metric(broker, "held_partitions", 1)
@@ -227,7 +219,7 @@ def test_leads_without_store_when_topic_is_new_or_allows_it(start, store):
     tiering.offloaded(broker, "orders")
     tiering.create(broker, "empty")
     broker.terminate()
-    with outage(store):
+    with tiering.outage(store):
         tiering.create(broker.start(), "new")
         until("the remedy", lambda: rot.lines(broker, "WARN", "serves no client", "unclean.leader.election.enable"))
         for topic in ("orders", "empty"):

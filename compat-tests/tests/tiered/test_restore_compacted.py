@@ -145,16 +145,15 @@ def test_keeps_key_deleted_when_backup_missed_the_tombstone(node, store):
     topic = rdkafka.create_topic(node.bootstrap, "state", config=compaction.COMPACTED | {"delete.retention.ms": "0"})
     compaction.produce(node.bootstrap, topic, [{"key": "gone", "value": "old"}])
     until_compacted_backed_up(node)
-    away = store.rename(store.with_name("away"))
-    compaction.produce(node.bootstrap, topic, [{"key": "gone", "value": None}])
+    with tiering.outage(store):
+        compaction.produce(node.bootstrap, topic, [{"key": "gone", "value": None}])
 
-    def is_forgotten() -> bool:
-        compaction.produce(node.bootstrap, topic, map(compaction.record, range(200)))
-        return b"gone" not in [record[2] for record in compaction.compacted(node, topic)]
+        def is_forgotten() -> bool:
+            compaction.produce(node.bootstrap, topic, map(compaction.record, range(200)))
+            return b"gone" not in [record[2] for record in compaction.compacted(node, topic)]
 
-    until("the removal of the tombstone", is_forgotten)
-    expected = table(node, topic)
-    away.rename(store)
+        until("the removal of the tombstone", is_forgotten)
+        expected = table(node, topic)
     # The second restore reads the copy that the restored cluster has written.
     for _ in range(2):
         lose(node)
@@ -179,10 +178,9 @@ def test_keeps_the_copy_when_a_leader_has_lost_old_files(node, store):
     topic = rdkafka.create_topic(node.bootstrap, "state", config=config)
     for _ in range(3):
         add(node, topic, 1, size=1000)
-    away = store.rename(store.with_name("away"))
-    tiering.fill(node, topic, 1, key=b"key", size=1000)
-    node.terminate()
-    away.rename(store)
+    with tiering.outage(store):
+        tiering.fill(node, topic, 1, key=b"key", size=1000)
+        node.terminate()
     node.segments(topic)[1].unlink()
     tiering.until_served(node.start(), topic)
     until("a fourth copy", lambda: add(node, topic, 1, size=100) or 3 in series(store), 300)
