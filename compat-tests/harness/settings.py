@@ -34,9 +34,6 @@ PORTS = tuple(int(p) for p in os.environ.get("COMPAT_PORTS", "24000-31999").spli
 #: The time in seconds over which the soak within a memory limit spreads its loads.
 SOAK_SECONDS = float(os.environ.get("COMPAT_SOAK_SECONDS", "1200"))
 
-#: The number of switches in the long campaign of mirrors.
-MIRROR_SWITCHES = int(os.environ.get("COMPAT_MIRROR_SWITCHES", "100"))
-
 #: The seed of the tests that are marked `explore`. `scripts/test explore` chooses a fresh one for each job.
 SEED = int(os.environ.get("COMPAT_SEED", "1"))
 

@@ -1,4 +1,4 @@
-"""Rows with the time without writes, for each fault of `scripts/chaos network`.
+"""Rows with the time without writes, for each fault of `scripts/chaos --failures network`.
 
 A fault is mostly waiting. So several clusters run side by side, each in a process with its own network.
 """
@@ -11,18 +11,21 @@ import time
 import traceback
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 
 from bench.run import Run, say
 from bench.tickers import Acks, Tickers
+from harness.campaign import health
+from harness.campaign.failure import Failure, Scene
+from harness.campaign.failures import FAMILIES
 from harness.clients import writes
-from harness.network_campaign import health
-from harness.network_campaign.faults import FAULTS, Fault, Scene
 from harness.nodes import view
 from harness.nodes.cluster import Cluster
 from harness.waiting import until
 
-#: The row `none` shows the gaps that the machine causes by itself.
-KINDS = FAULTS | {"none": Fault(lambda scene: None)}
+KINDS = {failure.name: failure for failure in FAMILIES["network"]}
+# This row shows the gaps that the machine causes by itself.
+KINDS["none"] = replace(KINDS["isolate"], name="none", inject=lambda scene: None)
 #: Each node leads one partition.
 _REPLICAS = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
 #: The fewest seconds that a fault is watched. Some faults do harm only after a broker's session has expired.
@@ -99,11 +102,11 @@ def _flows(acks: dict[str, Acks]) -> bool:
     return all(one.longest_gap(now - _CALM, now) < _CALM / 2 for one in acks.values())
 
 
-def _watch(cluster: Cluster, fault: Fault, acks: dict[str, Acks], limit: int) -> Outages:
+def _watch(cluster: Cluster, fault: Failure, acks: dict[str, Acks], limit: int) -> Outages:
     """Hits the active controller, and waits until writes flow or `limit` seconds are over."""
     victim = until("an active controller", lambda: view.active_controller(cluster))
     began = time.monotonic()
-    fault.begin(Scene(cluster, _Middle(), cluster.nodes[victim], cluster.nodes[victim % len(cluster.nodes) + 1]))
+    fault.inject(Scene(cluster, _Middle(), cluster.nodes[victim], cluster.nodes[victim % len(cluster.nodes) + 1]))
     # The beginning of a fault can take a while, as with a clean stop.
     earliest = time.monotonic() + _SHORTEST
     if not fault.single:

@@ -1,1 +1,1 @@
-"""Checks of results: histories, replicas, metrics, transcripts, and campaigns of faults."""
+"""Checks of results: histories, replicas, metrics and transcripts."""

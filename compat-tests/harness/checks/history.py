@@ -1,15 +1,19 @@
 """Finds anomalies in the history of a cluster under load. This module uses no files, sockets or clock.
 
-A history has the responses to producers, the records that readers and groups saw, and the final content of each
-replica. `anomalies` reports everything that breaks the guarantees of acks=all with idempotence:
+A history has what the clients did and were told: the responses to producers, and the records and offsets that readers
+and groups saw. Observations complete it afterwards: the files of the replicas, the partitions as a consumer reads them,
+and the segments in the bucket. `anomalies` reports everything that breaks the guarantees of acks=all with idempotence:
 
-* lost: an acknowledged record is missing in an in-sync replica
+* lost: an acknowledged record is missing in an in-sync replica or for a consumer, or an archived batch is not served
 * misplaced: another record has the offset of an acknowledged one
 * duplicated: one record has two offsets
 * reordered: a producer's records in a partition are not in the order in which it sent them
 * diverging: two replicas have different bytes at one offset, or different lengths
 * damaged: a batch has a wrong checksum, or its offsets are out of order
 * unread, skipped, phantom: a reader did not reach the end, missed a record, or got a record that is not in the log
+* hidden, aborted: a consumer skips a record of a committed transaction, or gets one of an aborted transaction
+* offset: a coordinator returns another offset than the one that it acknowledged last
+* replaced: the bucket has had two different batches at one offset
 * back: a reader, a group's committed offset or the end of a log moved backwards
 * failed: a producer got an error for a record, although it may retry for minutes
 * stuck: a partition accepts no writes, a replica stays out of sync, or a record got no response
@@ -27,7 +31,12 @@ that a Kafka broker reported and that is `explained`, and no others. `_sent_agai
 
 from bisect import bisect_right
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+
+#: A topic and the index of one of its partitions. A history of a single topic needs only the index.
+Partition = tuple[str, int] | int
+#: A producer and the number of one of its records. The record's value consists of these two.
+RecordId = tuple[int, int]
 
 
 @dataclass(frozen=True)
@@ -35,23 +44,32 @@ class Anomaly:
     """A broken guarantee."""
 
     kind: str
-    partition: int | None
+    partition: Partition | None
     detail: str
 
     def __str__(self) -> str:
-        return f"{self.kind}{'' if self.partition is None else f' in partition {self.partition}'}: {self.detail}"
+        name = "{}-{}".format(*self.partition) if isinstance(self.partition, tuple) else self.partition
+        return f"{self.kind}{'' if name is None else f' in partition {name}'}: {self.detail}"
 
 
-@dataclass(frozen=True)
+@dataclass
 class Acked:
     """An acknowledged record. The offset is -1 if the response did not have it. Times are in seconds."""
 
     producer: int
-    partition: int
+    partition: Partition
     number: int
     offset: int
     sent: float = 0.0
     at: float = 0.0
+    #: The outcome of its transaction: True for a commit. None without a transaction, or before the outcome is known.
+    committed: bool | None = None
+    #: False if a failure was permitted to lose the record.
+    promised: bool = True
+
+    @property
+    def id(self) -> RecordId:
+        return self.producer, self.number
 
 
 @dataclass(frozen=True)
@@ -112,6 +130,18 @@ class Stored:
     origin: Origin | None = None
 
 
+@dataclass(frozen=True)
+class Served:
+    """A partition as a consumer reads it, from its log start to its high watermark."""
+
+    start: int
+    batches: list[Stored]
+    #: The key of the record at each offset.
+    keys: dict[int, bytes | None] = field(default_factory=dict)
+    #: The offsets that `read_committed` skips. None for `read_uncommitted`.
+    aborted: set[int] | None = None
+
+
 @dataclass
 class History:
     """All events of a run, each list in the order of observation."""
@@ -135,6 +165,40 @@ class History:
     forgiven: list[Gap] = field(default_factory=list)
     #: Conditions that never became true.
     stuck: list[tuple[int | None, str]] = field(default_factory=list)
+    #: The key of each record that was sent, acknowledged or not. Consumers of these partitions may get no other record.
+    sent: dict[Partition, dict[RecordId, bytes | None]] = field(default_factory=dict)
+    #: The partitions in which a record may be gone if a later one has its key.
+    compacted: set[Partition] = field(default_factory=set)
+    #: The offsets before which retention or a client may have deleted records.
+    released: dict[Partition, int] = field(default_factory=dict)
+    #: (group, partition) -> the last acknowledged offset or -1, and the offset that the coordinator returns afterwards.
+    offsets: dict[tuple[str, Partition], int] = field(default_factory=dict)
+    fetched_offsets: dict[tuple[str, Partition], int] = field(default_factory=dict)
+    served: dict[Partition, Served] = field(default_factory=dict)
+    #: Every batch that was ever seen in the bucket. A batch stays here when its object is deleted.
+    archived: dict[Partition, set[Stored]] = field(default_factory=dict)
+
+    def release(self, partition: Partition, below: int) -> None:
+        """Permits the deletion of the records before this offset."""
+        self.released[partition] = max(self.released.get(partition, 0), below)
+
+    def promise_only(self, kept: set[RecordId]) -> None:
+        """Permits the loss of all committed offsets, and of all records except `kept` and those in the bucket."""
+        self.offsets.clear()
+        for one in self.acked:
+            one.promised = one.id in kept
+
+    def include(self, other: "History", topic: str) -> None:
+        """Adds the history of a single topic, as librdkafka's clients record it."""
+        self.acked += [replace(one, partition=(topic, one.partition)) for one in other.acked]
+        self.failed += [(producer, (topic, index), *rest) for producer, index, *rest in other.failed]
+        self.read |= {who: [((topic, index), *rest) for index, *rest in seen] for who, seen in other.read.items()}
+        self.commits += [(group, (topic, index), *rest) for group, index, *rest in other.commits]
+        self.ends += [((topic, index), end) for index, end in other.ends]
+        self.replicas |= {(topic, index): nodes for index, nodes in other.replicas.items()}
+        self.locked_up |= other.locked_up
+        self.forgiven += other.forgiven
+        self.stuck += other.stuck
 
 
 def anomalies(history: History) -> list[Anomaly]:
@@ -151,7 +215,15 @@ def anomalies(history: History) -> list[Anomaly]:
             found += _order(partition, where, batches, history.forgiven)
             found += _losses(partition, where, batches, by_partition[partition])
         found += _divergence(partition, nodes)
-    for partition in sorted(set(by_partition) - set(history.replicas)):
+    for partition, served in sorted(history.served.items()):
+        if partition in history.sent:
+            found += _consuming(history, partition, served, by_partition[partition])
+    for partition, batches in sorted(history.archived.items()):
+        found += _archive(history, partition, batches)
+    for (group, partition), offset in history.offsets.items():
+        if (fetched := history.fetched_offsets.get((group, partition), offset)) != offset:
+            found.append(Anomaly("offset", partition, f"group {group} committed {offset}, but has {fetched}"))
+    for partition in sorted(set(by_partition) - set(history.replicas) - set(history.served)):
         found.append(Anomaly("lost", partition, "no replica exists"))
     for reader, records in sorted(history.read.items()):
         found += _reading(reader, records, history.replicas, reader in history.locked_up)
@@ -240,6 +312,40 @@ def _losses(partition: int, where: str, batches: list[Stored], acked: list[Acked
             yield Anomaly(
                 "misplaced", partition, f"{what} is not at {one.offset} as acknowledged: {at.get(one.offset)} is"
             )
+
+
+def _consuming(history: History, partition: Partition, served: Served, acked: list[Acked]):
+    """Compares a partition as a consumer reads it with the records that were sent to it."""
+    where, sent = "a consumer", history.sent[partition]
+    offset_of = {(producer, number): at for batch in served.batches for at, producer, number in batch.records}
+    for record, offset in offset_of.items():
+        if record not in sent or sent[record] != served.keys[offset]:
+            yield Anomaly("phantom", partition, f"{where}: the record at {offset} was not sent")
+    yield from _order(partition, where, served.batches, [])
+    start = min(served.start, history.released.get(partition, 0))
+    newest = {key: offset for offset, key in sorted(served.keys.items())} if partition in history.compacted else {}
+    may_be_cleaned = lambda one: one.offset < start or newest.get(sent[one.id], -1) > one.offset
+    due = [one for one in acked if one.promised and (one.id in offset_of or not may_be_cleaned(one))]
+    yield from _losses(partition, where, served.batches, due)
+    for one in acked if served.aborted is not None else []:
+        if one.id in offset_of and one.committed == (offset_of[one.id] in served.aborted):
+            kind, what = (
+                ("hidden", "committed, but is skipped") if one.committed else ("aborted", "aborted, but is read")
+            )
+            yield Anomaly(kind, partition, f"{where}: record {one.number} of producer {one.producer} was {what}")
+
+
+def _archive(history: History, partition: Partition, batches: set[Stored]):
+    """Checks that a consumer gets each batch that has reached the bucket byte for byte, unless it was released."""
+    served = {batch.base: batch.digest for batch in history.served[partition].batches}
+    first: dict[int, str] = {}
+    for batch in sorted(batches, key=lambda batch: batch.base):
+        if not batch.sound:
+            yield Anomaly("damaged", partition, f"the bucket: the checksum of the batch at {batch.base} fails")
+        elif first.setdefault(batch.base, batch.digest) != batch.digest:
+            yield Anomaly("replaced", partition, f"the bucket has had two different batches at {batch.base}")
+        elif batch.base >= history.released.get(partition, 0) and served.get(batch.base) != batch.digest:
+            yield Anomaly("lost", partition, f"the batch at {batch.base} has reached the bucket, but is not served")
 
 
 def _divergence(partition: int, nodes: dict[int, list[Stored]]):

@@ -21,6 +21,10 @@ def partition_bytes(data: Path, topic: str, partition: int) -> bytes:
     return b"".join(path.read_bytes() for path in sorted((Path(data) / f"{topic}-{partition}").glob("*.log")))
 
 
+def digest_of(batch: bytes) -> str:
+    return hashlib.blake2b(batch, digest_size=12).hexdigest()
+
+
 def stored(data: bytes, known: dict[str, tuple] | None = None) -> list[Stored]:
     """Returns the batches in a partition's bytes. `known` is a cache, so that equal batches of several replicas are
     parsed once."""
@@ -31,7 +35,7 @@ def stored(data: bytes, known: dict[str, tuple] | None = None) -> list[Stored]:
         if length < 49 or len(data) - at < 12 + length:
             break
         whole = data[at : at + 12 + length]
-        digest = hashlib.blake2b(whole, digest_size=12).hexdigest()
+        digest = digest_of(whole)
         sound = magic == 2 and crc32c.crc32c(whole[21:]) == crc
         if digest not in known:
             known[digest] = _records(whole, base, attributes) if sound else ()

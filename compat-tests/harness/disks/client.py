@@ -14,7 +14,7 @@ from harness.nodes.cluster import Cluster, Node
 from harness.tiering import EARLIEST, EARLIEST_LOCAL
 from harness.wire import requests
 from harness.wire.connection import Connection
-from harness.wire.raw import batches
+from harness.wire.raw import Batch, batches
 
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_ALREADY_EXISTS = 1, 3, 36
 #: Errors after which the client repeats a request: no leader or coordinator yet, too few replicas, timeouts,
@@ -36,6 +36,8 @@ class Reading(NamedTuple):
     start: int
     end: int
     records: list[Record]
+    #: The batches as they were fetched, with the markers.
+    batches: list[Batch]
     #: The offsets that `read_committed` skips. None for `read_uncommitted`.
     aborted: set[int] | None = None
 
@@ -65,6 +67,8 @@ class Client:
         self.cluster, self.closed = cluster, False
         self._connections: dict[Node, Connection] = {}
         self._routes: dict[tuple, Node] = {}
+        #: The number of requests that `insist` has repeated. A broker may still act on their earlier copies.
+        self.repeats = 0
 
     def close(self) -> None:
         """Ends the retries, also those of another thread."""
@@ -99,6 +103,7 @@ class Client:
                 return answer
             if answer and code not in RETRIABLE:
                 raise Refused(f"{api} for {route} got error {code} from node {node.number}")
+            self.repeats += 1
             time.sleep(pause)
             pause = min(2 * pause, self._max_backoff)
         raise AssertionError(f"{api} for {route} had no success in {settings.PATIENCE:.0f} s; last error: {code}")
@@ -148,6 +153,7 @@ class Client:
         topic, index = partition
         start = offset = self.list_offset(partition, EARLIEST)
         found, aborted, deadline = [], set(), time.monotonic() + settings.PATIENCE
+        whole: list[Batch] = []
         while True:
             wanted = {"Partition": index, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
             body = {"IsolationLevel": int(committed), "Topics": [{"Topic": topic, "Partitions": [wanted]}]}
@@ -162,9 +168,10 @@ class Client:
             new = [record for batch in fetched for record in records(batch) if record.offset >= offset]
             aborted |= _aborted(new, answer["AbortedTransactions"] or [])
             found += [record for record in new if not record.flags & CONTROL]
+            whole += fetched
             offset = fetched[-1].base_offset + fetched[-1].last_offset_delta + 1 if fetched else offset
             if not fetched or offset >= answer["HighWatermark"]:
-                return Reading(start, answer["HighWatermark"], found, aborted if committed else None)
+                return Reading(start, answer["HighWatermark"], found, whole, aborted if committed else None)
 
     def committed_offset(self, group: str, partition: Partition) -> int:
         """Returns a group's offset, or -1. Waits for transactions that are still ending."""

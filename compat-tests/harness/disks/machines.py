@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import tiering
+from harness import settings, tiering
 from harness.disks.disk import Disk, private_mounts
 from harness.nodes.broker import STARTED
 from harness.nodes.cluster import Cluster, Node
@@ -39,6 +39,9 @@ class Machines(Cluster):
     need no root. With `tiered`, the nodes share a store in a directory. It has a disk of its own, which loses power
     when all nodes do. Use it in a `with` statement, on one thread."""
 
+    #: The properties that `overrides` changes.
+    defaults = QUICK
+
     def __init__(
         self,
         directory: Path,
@@ -47,10 +50,12 @@ class Machines(Cluster):
         overrides: dict[str, str] | None = None,
         quorum: str = "static",
         tiered: bool = False,
+        **options,
     ):
         self.store = Disk(directory / "store", file_system) if tiered else None
         tiers = tiering.QUICK | {"ottla.remote.storage.url": f"file://{self.store.place}"} if tiered else {}
-        super().__init__(directory, layout, "ottla", overrides=QUICK | tiers | (overrides or {}), quorum=quorum)
+        overrides = self.defaults | tiers | (overrides or {})
+        super().__init__(directory, layout, overrides=overrides, quorum=quorum, **{"kind": "ottla"} | options)
         self.disks = {node: Disk(node.data, file_system) for node in self.nodes.values() if file_system}
         #: Nodes that may end by themselves, because their disk has failed a write since the last boot.
         self._failed: set[Node] = set()
@@ -97,7 +102,7 @@ class Machines(Cluster):
         if len(self.controllers) > 1:
             self.until(f"{nodes} to vote", lambda: all(CAUGHT_UP in node.log for node in nodes))
 
-    def until(self, what: str, probe: Callable):
+    def until(self, what: str, probe: Callable, patience: float = settings.PATIENCE):
         """Waits like `waiting.until`. Fails if a node ends without a reason. After a failed write, it is restarted."""
 
         def watched():
@@ -107,7 +112,7 @@ class Machines(Cluster):
                 self.begin(node)
             return probe()
 
-        return until(what, watched)
+        return until(what, watched, patience)
 
     def watch(self, event: Callable[[], bool] = lambda: False, seconds: float = CHANCE) -> bool:
         """Lets the nodes run for a time. True if the event happens, which ends the wait."""

@@ -107,6 +107,13 @@ class Node(Broker):
         self.properties = {key: value for key, value in properties.items() if value is not None}
         self.write_config()
 
+    def command(self) -> list[str]:
+        """Kafka exits if it cannot register with a controller within 60 s, and the JVMs of a cluster can need longer to
+        start on a busy machine. The test's own wait is the only limit instead, unless the test sets another one."""
+        key = "initial.broker.registration.timeout.ms"
+        is_patient = self.target == "kafka" and key not in self.properties
+        return super().command() + (["--override", f"{key}=3600000"] if is_patient else [])
+
     def format_options(self) -> list[str]:
         return self.cluster.format_options(self)
 
@@ -185,7 +192,8 @@ class Node(Broker):
 
 class Cluster:
     """The nodes by their number. `quorum` is `static` (controller.quorum.voters) or `dynamic` (initial controllers,
-    KIP-853). With `hosts` (`ipv4`, `ipv6` or `dual`), each node has its own host in `network`."""
+    KIP-853). With `hosts` (`ipv4`, `ipv6` or `dual`), each node has its own host in `network`. `hosts` can also be
+    a network that exists already."""
 
     #: librdkafka's settings for TLS and SASL, if the listeners need them.
     login: dict[str, str] | None = None
@@ -199,7 +207,7 @@ class Cluster:
         kind: str = settings.TARGET,
         version: str = settings.KAFKA_BROKER_VERSION,
         overrides: dict[str, str] | None = None,
-        hosts: str | None = None,
+        hosts: str | Network | None = None,
         quorum: str = "static",
         base_port: int | None = None,
         kinds: dict[int, tuple[str, str]] | None = None,
@@ -210,7 +218,7 @@ class Cluster:
         self.cluster_id, self.overrides, self.quorum = self._cluster_id(), overrides or {}, quorum
         combined, controllers, brokers = parse_layout(layout)
         roles = [COMBINED] * combined + [CONTROLLER] * controllers + [BROKER] * brokers
-        self.network = Network(self.directory / "hosts", hosts) if hosts else None
+        self.network = Network(self.directory / "hosts", hosts) if isinstance(hosts, str) else hosts
         self.base_port = base_port
         #: The release whose features the new cluster has. Use the oldest release of any broker that will join.
         self.release = release

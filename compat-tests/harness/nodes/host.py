@@ -62,7 +62,9 @@ class Host:
     @property
     def prefix(self) -> tuple[str, ...]:
         """Returns the command prefix that runs a command on this host, without a process in between."""
-        enter = ("nsenter", f"--net={self.namespace.path}", "unshare", "--uts", "--mount", "sh", "-ec", _ENTER, "-")
+        # The host follows the unmounts of shared mounts. Its copy of another node's disk would outlive a power cut.
+        unshare = ("unshare", "--uts", "--mount", "--propagation", "slave")
+        enter = ("nsenter", f"--net={self.namespace.path}", *unshare, "sh", "-ec", _ENTER, "-")
         return (*enter, self._short_name, str(self.directory), str(_clock_library()))
 
     def boot(self) -> None:

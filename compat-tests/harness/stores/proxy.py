@@ -65,9 +65,9 @@ class Proxy(ThreadingHTTPServer):
 
     request_queue_size = 256
 
-    def __init__(self, store_port: int):
-        super().__init__(("127.0.0.1", free_port()), _Handler)
-        self.store_port, self.endpoint = store_port, f"http://127.0.0.1:{self.server_port}"
+    def __init__(self, store_port: int, address: str = "127.0.0.1"):
+        super().__init__((address, free_port()), _Handler)
+        self.store_port, self.endpoint = store_port, f"http://{address}:{self.server_port}"
         #: The seconds that each request waits.
         self.delay = 0.0
         #: The bytes per second of all uploads together, or None for no limit.

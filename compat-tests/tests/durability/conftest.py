@@ -4,7 +4,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from harness.disks import campaign
 from harness.disks.machines import Machines
 from harness.disks.skips import if_applicable
 from harness.disks.watched import WatchedMachines
@@ -23,17 +22,6 @@ def new_machines(tmp_path):
             return machines
 
         yield make
-
-
-@pytest.fixture
-def run_campaign(tmp_path):
-    """Runs a campaign and returns its outcome. The test's directory has the evidence."""
-
-    def run(plan: campaign.Plan) -> campaign.Outcome:
-        with if_applicable():
-            return campaign.run(plan, tmp_path)
-
-    return run
 
 
 @pytest.fixture

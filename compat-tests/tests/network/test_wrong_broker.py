@@ -6,10 +6,10 @@ from contextlib import ExitStack, closing
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
+from harness.campaign.queue import Consumers
 from harness.checks.deliveries import ACCEPT
 from harness.clients import writes
 from harness.disks.client import TRANSACTION, Client, error_in, produce_body
-from harness.disks.queue import Consumers
 from harness.nodes import view
 from harness.nodes.cluster import Node
 from harness.topics import elect_preferred, reassign

@@ -1,0 +1,11 @@
+"""The families of failures. To add a failure, write its function in the file of its family, and list it there."""
+
+from harness.campaign.failure import Failure
+from harness.campaign.failures import bucket, corruption, disk, mirror, network, process
+
+_MODULES = (process, network, disk, corruption, bucket, mirror)
+
+#: The deck of each family. A failure is in it as often as it shall occur, and may be borrowed from another family.
+FAMILIES: dict[str, list[Failure]] = {module.FAMILY: module.DECK for module in _MODULES}
+#: All failures, with those that run only if they are named.
+BY_NAME: dict[str, Failure] = {failure.name: failure for module in _MODULES for failure in module.FAILURES}

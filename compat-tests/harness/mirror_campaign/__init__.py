@@ -1,1 +1,0 @@
-"""Two clusters that mirror each other in turn, and switch under faults."""

@@ -1,0 +1,43 @@
+"""Kills, pauses and restarts lose, duplicate, move and reorder no acknowledged record, on Ottla and on Kafka."""
+
+import pytest
+
+from harness import settings
+from harness.campaign.plan import Plan
+from harness.campaign.testing import passed
+
+pytestmark = pytest.mark.timeout(1800)
+
+KILLS = "kill-leader,kill-coordinator,kill-controller,kill-and-start"
+CUTS = pytest.mark.root("network namespaces cut the connections")
+LONG = pytest.mark.long
+
+
+@pytest.mark.parametrize(
+    "plan",
+    [
+        pytest.param(Plan(KILLS, rounds=6), id="kills"),
+        pytest.param(Plan("kill-leader,kill-controller", seed=2, nodes="3+2"), id="separate_controllers"),
+        pytest.param(Plan("pause-leader,isolate", seconds=5, overlap=0), id="pause_and_cut", marks=CUTS),
+        pytest.param(Plan("kill-leader,kill-controller", seed=2, tls=True), id="tls_and_sasl", marks=LONG),
+        pytest.param(Plan("restart,restart,restart,pause-leader", seconds=10), id="restarts", marks=LONG),
+        pytest.param(
+            Plan("remove-controller,remove-voter,lose-metadata,lose-metadata,kill-controller", quorum="dynamic"),
+            id="voters",
+            marks=LONG,
+        ),
+        pytest.param(Plan("isolate,cut-link,silence", seconds=10, victim="controller"), id="cuts", marks=[CUTS, LONG]),
+    ],
+)
+def test_finds_no_anomaly_when_processes_fail(tmp_path, plan):
+    outcome = passed(plan, tmp_path)
+    assert len(outcome.rounds) == (plan.rounds or len(plan.deck))
+    assert all(outcome.figures[name] for name in ("records", "records of librdkafka", "share confirmations"))
+
+
+@pytest.mark.explore
+@pytest.mark.parametrize(
+    "failures, rounds, quorum", [(KILLS, 100, "static"), ("process", 30, "static"), ("process", 30, "dynamic")]
+)
+def test_finds_no_anomaly_in_many_rounds(tmp_path, failures, rounds, quorum):
+    passed(Plan(failures, settings.SEED, rounds, quorum=quorum), tmp_path)
