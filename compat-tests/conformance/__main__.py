@@ -1,4 +1,4 @@
-"""Runs Kafka's own tests against Ottla, or with TARGET=kafka against Kafka. The same command continues a run."""
+"""Runs Kafka's own tests against Ottla, or with TARGET=kafka against Kafka. Each selected test runs exactly once."""
 
 import argparse
 import asyncio
@@ -7,40 +7,71 @@ import re
 import shutil
 import subprocess
 import sys
-from collections import Counter
+import tempfile
+import time
 from pathlib import Path
 
-from conformance import page, suite
-from conformance.results import Journal, Result, Verdict, complaint, judge, read_exclusions
+from conformance import page, selection, suite
+from conformance.results import Outcome, Result, read_exclusions
 from conformance.workers import Pool
-from harness import settings
+from harness import quarantine, settings
 
-#: The largest share of tests that may start no node. With more, the run fails, because the agent may be broken.
-EMPTY_SHARE = 0.02
+#: The JVMs of `--short`. Its tests are so few that a further JVM would spend most of its time loading classes.
+SHORT_WORKERS = 2
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="compat-tests/conformance/run", description=__doc__)
+    choose = parser.add_mutually_exclusive_group().add_argument
+    choose("patterns", nargs="*", default=[], type=pattern, metavar="PATTERN", help="run the tests that match")
+    choose("--short", action="store_true", help="run the tests of short.txt")
+    choose("--release", action="store_true", help="run the tests of release.txt")
+    choose("--slice", type=part, metavar="I/N", help="split all tests into N parts, and run part I (from 1)")
+    choose("--publish", action="store_true", help="run all tests, then write docs/compatibility.md and README's counts")
     add = parser.add_argument
-    add("patterns", nargs="*", metavar="PATTERN", help="only tests whose full name has this regular expression")
-    add("--short", action="store_true", help="run the tests of short.txt anew")
-    due = parser.add_mutually_exclusive_group().add_argument
-    due("--again", action="store_true", help="also run tests that have passed or are excluded")
-    due("--failed", action="store_true", help="run only the tests that have failed")
-    due("--report", action="store_true", help="run nothing, and judge the stored results")
-    add("--publish", action="store_true", help="after the run, write docs/compatibility.md and the counts in README")
-    add("--out", type=Path, help="directory of results and logs (default: in the cache, one for each binary)")
-    add("--commit", help="the commit of OTTLA_BIN, for the page")
-    add("--workers", type=int, help="number of JVMs, each with 0.4 to 2 GB (default: 8, with --short 2)")
+    add("--list", action="store_true", help="print the selected tests instead of running them")
+    add("--out", type=Path, help="an empty directory for the logs (default: a new one in the cache)")
+    add("--commit", help="the commit of OTTLA_BIN, for --publish")
+    add("--workers", type=int, help="number of JVMs, each with 0.4 to 2 GB (default: the processors plus one)")
     arguments = parser.parse_args()
-    if arguments.publish and (arguments.short or arguments.patterns):
-        parser.error("--publish describes all tests, so it takes neither --short nor a pattern")
-    for pattern in arguments.patterns:
-        try:
-            re.compile(pattern)
-        except re.error as error:
-            parser.error(f"{pattern} is no regular expression: {error}")
+    if arguments.publish and (settings.TARGET == "kafka" or (os.environ.get("OTTLA_BIN") and not arguments.commit)):
+        parser.error("--publish needs Ottla and its commit: run without TARGET and OTTLA_BIN, or add --commit")
+    if arguments.out and arguments.out.exists() and any(arguments.out.iterdir()):
+        parser.error(f"{arguments.out} is not empty, and a run never continues another one")
+    if arguments.workers is not None and arguments.workers < 1:
+        parser.error("--workers must be at least 1")
     return arguments
+
+
+def pattern(text: str) -> str:
+    try:
+        return re.compile(text).pattern
+    except re.error as error:
+        raise argparse.ArgumentTypeError(f"{text} is not a regular expression: {error}") from error
+
+
+def part(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"(\d+)/(\d+)", text)
+    if not found or not 1 <= int(found[1]) <= int(found[2]):
+        raise argparse.ArgumentTypeError(f"expected I/N with I from 1 to N, such as 3/12, but got {text}")
+    return int(found[1]), int(found[2])
+
+
+def select(tests: list[str], arguments: argparse.Namespace) -> list[str]:
+    if arguments.slice:
+        return selection.slice_of(tests, *arguments.slice)
+    if arguments.short or arguments.release:
+        file = suite.HERE / ("short.txt" if arguments.short else "release.txt")
+        return selection.matching(tests, selection.read_patterns(file.read_text()))
+    return selection.matching(tests, arguments.patterns or [""])
+
+
+def prepare(tests: list[str], arguments: argparse.Namespace) -> Outcome:
+    """Returns the selected tests with the lists that judge them, and no results yet."""
+    exclusions = read_exclusions((suite.HERE / "excluded.toml").read_text(), settings.TARGET)
+    if unknown := sorted(set(exclusions) - set(tests)):
+        raise ValueError(f"excluded.toml lists tests that never run: {', '.join(unknown)}")
+    return Outcome(select(tests, arguments), exclusions, quarantine.load())
 
 
 def find_binary(arguments: argparse.Namespace) -> tuple[Path | None, str]:
@@ -54,79 +85,54 @@ def find_binary(arguments: argparse.Namespace) -> tuple[Path | None, str]:
     return binary, subprocess.check_output([build[0], "--print-commit"], text=True).strip()
 
 
-def select(catalog: dict[str, bool], patterns: list[str]) -> list[str]:
-    """Returns the tests in the order of the patterns."""
-    selected = []
-    for pattern in patterns or [""]:
-        found = [test for test, is_on in catalog.items() if is_on and re.search(pattern, test)]
-        if not found:
-            sys.exit(f"no test has {pattern} in its name")
-        selected += found
-    return list(dict.fromkeys(selected))
+def count_workers(arguments: argparse.Namespace) -> int:
+    """Returns the number of JVMs. One more than the processors fills the time in which a test only waits."""
+    return arguments.workers or (SHORT_WORKERS if arguments.short else len(os.sched_getaffinity(0)) + 1)
 
 
-class Run:
-    """The selected tests with their results so far."""
+def make_directory(wanted: Path | None) -> Path:
+    if wanted:
+        wanted.mkdir(parents=True, exist_ok=True)
+        return wanted.resolve()
+    return Path(tempfile.mkdtemp(prefix=time.strftime("run-%Y%m%d-%H%M%S-"), dir=suite.CACHE))
 
-    def __init__(self, arguments: argparse.Namespace):
-        self.binary, self.commit = find_binary(arguments)
-        self.catalog = suite.catalog()
-        short = re.findall(r"^[^#\s]\S*", (suite.HERE / "short.txt").read_text(), re.MULTILINE)
-        self.tests = select(self.catalog, short if arguments.short else arguments.patterns)
-        self.exclusions = read_exclusions((suite.HERE / "excluded.toml").read_text(), settings.TARGET)
-        if unknown := [test for test in self.exclusions if not self.catalog.get(test)]:
-            sys.exit(f"excluded.toml lists tests that never run: {', '.join(unknown)}")
-        self.out = (arguments.out or self.default_directory(arguments.short)).resolve()
-        self.journal = Journal(self.out / f"{settings.TARGET}.jsonl")
-        self.logs = self.out / f"{settings.TARGET}-logs"
 
-    def default_directory(self, is_short: bool) -> Path:
-        """Returns a directory that has no results of another binary or agent."""
-        if is_short:
-            shutil.rmtree(suite.CACHE / "short", ignore_errors=True)
-            return suite.CACHE / "short"
-        return suite.CACHE / f"{suite.digest([suite.agent(), *filter(None, [self.binary])])}-run"
+def execute(outcome: Outcome, alone: set[str], binary: Path | None, logs: Path, workers: int) -> None:
+    def store(result: Result) -> None:
+        outcome.add(result)
+        print(f"{outcome.verdict(result.test):11} {result.seconds:4} s  {result.test}", flush=True)
 
-    def verdict(self, test: str) -> Verdict:
-        return judge(self.journal.latest.get(test), self.exclusions.get(test))
-
-    def tests_with(self, verdict: Verdict) -> list[str]:
-        return [test for test in self.tests if self.verdict(test) == verdict]
-
-    def execute(self, tests: list[str], workers: int) -> None:
-        print(f"running {len(tests)} of {len(self.tests)} tests, results in {self.out}", flush=True)
-        try:
-            asyncio.run(Pool(self.binary, self.logs, workers, self.store).run(tests))
-        except (KeyboardInterrupt, asyncio.CancelledError):
-            sys.exit("interrupted: the same command continues the run")
-
-    def store(self, **fields) -> None:
-        result = Result(commit=self.commit, **fields)
-        self.journal.add(result)
-        print(f"{self.verdict(result.test):8} {result.seconds:4} s  {result.test}", flush=True)
-
-    def summarize(self) -> bool:
-        """Prints the failures, and the counts in the form that scripts/test reads. True if the run has passed."""
-        for test in self.tests_with(Verdict.FAILED):
-            reason = complaint(self.journal.latest[test], self.exclusions.get(test))
-            print(f"FAILED {test}\n    {reason[:500]}\n    {self.logs / test}.txt")
-        for test in self.journal.unsteady():
-            print(f"PASSED ONLY WHEN REPEATED {test}")
-        counts = Counter(map(self.verdict, self.tests))
-        print(f"=== {', '.join(f'{counts[verdict]} {verdict}' for verdict in Verdict)} ===")
-        has_judged = counts[Verdict.EMPTY] <= EMPTY_SHARE * len(self.tests)
-        return has_judged and not counts[Verdict.FAILED] and not counts[Verdict.NOT_RUN]
+    shared = [test for test in outcome.tests if test not in alone]
+    timed = [test for test in outcome.tests if test in alone]
+    print(f"running {len(shared)} tests in {workers} JVMs, then {len(timed)} alone; logs in {logs}", flush=True)
+    try:
+        asyncio.run(Pool(binary, logs, workers, store).run(shared))
+        asyncio.run(Pool(binary, logs, 1, store).run(timed))
+    except (KeyboardInterrupt, asyncio.CancelledError):
+        print("interrupted: the remaining tests count as not run")
 
 
 def main() -> None:
     arguments = parse_arguments()
-    run = Run(arguments)
-    if not arguments.report:
-        due = ([] if arguments.failed else run.tests_with(Verdict.NOT_RUN)) + run.tests_with(Verdict.FAILED)
-        run.execute(run.tests if arguments.again else due, arguments.workers or (2 if arguments.short else 8))
-    if arguments.publish:
-        page.publish(run.catalog, run.journal, run.exclusions)
-    sys.exit(0 if run.summarize() else 1)
+    catalog = suite.catalog()
+    tests = [test for test, is_on in catalog.items() if is_on]
+    try:
+        outcome = prepare(tests, arguments)
+        alone = selection.timing_tests(tests, (suite.HERE / "alone.toml").read_text())
+    except ValueError as error:
+        sys.exit(str(error))
+    if arguments.list:
+        print("\n".join(f"{test} (alone)" if test in alone else test for test in outcome.tests))
+        return
+    binary, commit = find_binary(arguments)
+    logs = make_directory(arguments.out)
+    execute(outcome, alone, binary, logs, count_workers(arguments))
+    if arguments.publish and outcome.is_complete():
+        page.publish(outcome, commit, disabled=len(catalog) - len(tests))
+    if outcome.has_passed() and not outcome.quarantined_failures() and not arguments.out:
+        shutil.rmtree(logs)
+    print("\n".join(outcome.summary(logs)))
+    sys.exit(0 if outcome.has_passed() else 1)
 
 
 if __name__ == "__main__":

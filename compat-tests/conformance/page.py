@@ -1,20 +1,22 @@
-"""Writes docs/compatibility.md from the results of a run."""
+"""Writes docs/compatibility.md from the results of one complete run."""
 
 import re
-import sys
 from collections import Counter
 
 from conformance import suite
-from conformance.results import KINDS, Exclusion, Journal, Verdict, judge
+from conformance.results import KINDS, Outcome, Verdict
 from harness import settings
 
 PAGE = settings.CHECKOUT / "docs" / "compatibility.md"
 README = settings.CHECKOUT / "README.md"
 
-COLUMNS = [Verdict.PASSED, Verdict.EXCLUDED, Verdict.FAILED, Verdict.NOT_RUN]
+COLUMNS = [Verdict.PASSED, Verdict.EXCLUDED, Verdict.FAILED, Verdict.QUARANTINED]
 
 #: The counts of all columns, as the README quotes them.
-COUNTS = "{:,} pass, {:,} are excluded with a reason, {:,} fail, and {:,} were not run"
+COUNTS = "{:,} pass, {:,} are excluded with a reason, {:,} fail, and {:,} are quarantined"
+
+#: The README's sentence about retries. It is true only of the counts that an earlier harness has published.
+RETRY_REMARK = re.compile(r"\s+[^.]*\bon\s+a\s+retry\b[^.]*\.")
 
 HEAD = """\
 # Kafka's own tests
@@ -29,24 +31,36 @@ The tests of Kafka Connect and MirrorMaker, and Kafka's system tests, are not in
 A test is a method. It passes if all its cases pass: each set of arguments, and each kind of cluster."""
 
 
-def publish(catalog: dict[str, bool], journal: Journal, exclusions: dict[str, Exclusion]) -> None:
-    if not journal.all or not all(result.commit for result in journal.latest.values()):
-        sys.exit("the page needs results of Ottla with their commit: run without OTTLA_BIN, or with --commit")
-    verdicts = {test: judge(journal.latest.get(test), exclusions.get(test)) for test in catalog if catalog[test]}
-    tests = {verdict: [test for test in verdicts if verdicts[test] == verdict] for verdict in Verdict}
+def publish(outcome: Outcome, commit: str, disabled: int) -> None:
+    """Writes the page, and the counts in the README. `disabled` is the number of tests that Kafka itself leaves out."""
+    README.write_text(update_readme(README.read_text(), [len(outcome.tests_with(verdict)) for verdict in COLUMNS]))
+    PAGE.write_text(render(outcome, commit, disabled))
+
+
+def update_readme(text: str, counts: list[int]) -> str:
+    """Replaces the counts, and removes the remark about retries from the sentence after them."""
+    words = COUNTS.replace("{:,}", r"\d[\d,]*").replace(" ", r"\s+")
+    pattern = rf"{words}([^.]*\.)(?:{RETRY_REMARK.pattern})?"
+    return re.sub(pattern, lambda found: COUNTS.format(*counts) + found[1], text)
+
+
+def render(outcome: Outcome, commit: str, disabled: int) -> str:
+    tests = {verdict: outcome.tests_with(verdict) for verdict in Verdict}
+    cases = sum(outcome.results[test].cases for test in tests[Verdict.PASSED])
     sections = [
         HEAD,
         _areas(tests),
-        f"The table leaves out {len(catalog) - len(verdicts)} tests that Kafka marks as disabled or flaky, "
+        f"The table leaves out {disabled} tests that Kafka marks as disabled or flaky, "
         f"and {len(tests[Verdict.EMPTY])} that start no node or skip themselves.",
-        *_run(tests[Verdict.PASSED], journal),
+        "## The run",
+        f"The counts come from one run at commit {commit}, in which each test ran once. "
+        f"The passed tests have {cases:,} cases.",
         *_failed(tests[Verdict.FAILED]),
-        *_not_run(tests[Verdict.NOT_RUN]),
-        *_excluded([exclusions[test] for test in tests[Verdict.EXCLUDED]]),
+        *_quarantined(outcome),
+        *_excluded(outcome),
+        *_races(outcome),
     ]
-    PAGE.write_text("\n\n".join(sections) + "\n")
-    counts = COUNTS.format(*(len(tests[verdict]) for verdict in COLUMNS))
-    README.write_text(re.sub(COUNTS.replace("{:,}", r"\d[\d,]*"), counts, README.read_text()))
+    return "\n\n".join(sections) + "\n"
 
 
 def _areas(tests: dict[Verdict, list[str]]) -> str:
@@ -56,32 +70,33 @@ def _areas(tests: dict[Verdict, list[str]]) -> str:
     return _table(["Area", *(verdict.capitalize() for verdict in COLUMNS)], [*rows, total])
 
 
-def _run(passed: list[str], journal: Journal) -> list[str]:
-    cases = sum(journal.latest[test].cases for test in passed)
-    repeated = {result.test for result in journal.all if result.errors}.intersection(passed)
-    unchanged = journal.unsteady()
-    return [
-        "## The run",
-        f"The passed tests have {cases:,} cases. The last result of each test counts.\n"
-        f"{len(repeated)} passed tests had failed earlier in the run, {len(unchanged)} of them at the same commit.",
-        _table(["Commit of Ottla", "Last results"], Counter(last.commit for last in journal.latest.values()).items()),
-    ]
-
-
 def _failed(tests: list[str]) -> list[str]:
     names = "\n".join(f"- `{test}`" for test in tests)
     return ["## Failed", "These tests fail the run. See the [known issues](known-issues.md).", names] if tests else []
 
 
-def _not_run(tests: list[str]) -> list[str]:
-    classes = Counter(f"`{suite.class_of(test)}`" for test in tests)
-    return ["## Not run", _table(["Class", "Tests"], classes.items())] if tests else []
+def _quarantined(outcome: Outcome) -> list[str]:
+    lines = [_with_result(test, outcome, outcome.quarantine[test]) for test in outcome.tests_with(Verdict.QUARANTINED)]
+    text = "These tests fail at times for an unknown cause. Each has a [known issue](known-issues.md)."
+    return ["## Quarantined", text, "\n".join(lines)] if lines else []
 
 
-def _excluded(exclusions: list[Exclusion]) -> list[str]:
+def _races(outcome: Outcome) -> list[str]:
+    tests = [test for test in outcome.tests_with(Verdict.EXCLUDED) if outcome.exclusions[test].may_pass]
+    lines = [_with_result(test, outcome, outcome.exclusions[test].reason) for test in tests]
+    text = "These excluded tests have a race that Kafka shares. They never count as passed, even if they win it."
+    return ["### Tests with a race", text, "\n".join(lines)] if lines else []
+
+
+def _with_result(test: str, outcome: Outcome, note: str) -> str:
+    return f"- `{test}` {'failed' if outcome.results[test].errors else 'passed'} in this run: {note}"
+
+
+def _excluded(outcome: Outcome) -> list[str]:
+    exclusions = [outcome.exclusions[test] for test in outcome.tests_with(Verdict.EXCLUDED)]
     sections = [
         "## Excluded",
-        "These tests have run, and have failed in the expected way. "
+        "These tests have run, and none has failed in another way than the expected one. "
         "[One file](../compat-tests/conformance/excluded.toml) names each of them.\n"
         "[Differences](differences.md) has the behaviour that differs on purpose.",
     ]

@@ -1,13 +1,12 @@
-"""Stores the results of a run, and judges them by `excluded.toml`."""
+"""Judges the results of one run by `excluded.toml` and the quarantine."""
 
-import json
 import re
 import tomllib
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
 
-#: The kinds of reasons for which a test may fail. A fault of Ottla is none of them.
+#: The kinds of reasons for which a test may fail. A bug in Ottla is none of them.
 KINDS = {
     "internals": "The test needs the internals of Kafka's JVM",
     "plug-in": "The test needs a plug-in in Java",
@@ -18,14 +17,20 @@ KINDS = {
 #: The errors of `java/Node.java` for a crash. No exclusion covers them.
 CRASH = re.compile(r"node \d+ (has ended|did not stop)|panicked")
 
+#: The largest share of tests that may start no node. With more, the run fails, because the agent may be broken.
+EMPTY_SHARE = 0.02
+
 
 class Verdict(StrEnum):
     PASSED = "passed"
     EXCLUDED = "excluded"
     FAILED = "failed"
+    #: The run was interrupted before the test had finished.
     NOT_RUN = "not run"
     #: The test has started no node, or has skipped itself.
     EMPTY = "empty"
+    #: The test has run, but its result does not decide the run.
+    QUARANTINED = "quarantined"
 
 
 @dataclass(frozen=True)
@@ -36,13 +41,12 @@ class Result:
     cases: int
     errors: list[str]
     seconds: int
-    commit: str
 
 
 @dataclass(frozen=True)
 class Exclusion:
     """Tests that fail for one reason. The pattern `error` must be found in each of their errors. With
-    `may_pass`, timing decides whether they fail."""
+    `may_pass`, a known race in the test or the client decides whether they fail, also on Kafka."""
 
     kind: str
     reason: str
@@ -54,27 +58,6 @@ class Exclusion:
         return bool(re.search(self.error, error)) and not CRASH.search(error)
 
 
-class Journal:
-    """All results of a run, in a file that only grows. The last result of a test counts."""
-
-    def __init__(self, file: Path):
-        self.file = file
-        lines = file.read_text().splitlines() if file.exists() else []
-        self.all = [Result(**json.loads(line)) for line in lines]
-        self.latest = {result.test: result for result in self.all}
-
-    def add(self, result: Result) -> None:
-        with self.file.open("a") as file:
-            file.write(json.dumps(asdict(result)) + "\n")
-        self.all.append(result)
-        self.latest[result.test] = result
-
-    def unsteady(self) -> list[str]:
-        """Returns the tests that have passed after a failure at the same commit."""
-        failures = {(result.test, result.commit) for result in self.all if result.errors}
-        return [test for test, last in self.latest.items() if not last.errors and (test, last.commit) in failures]
-
-
 def read_exclusions(text: str, target: str) -> dict[str, Exclusion]:
     """Returns the exclusion of each test that must fail on the target."""
     listed = {}
@@ -83,6 +66,8 @@ def read_exclusions(text: str, target: str) -> dict[str, Exclusion]:
         for test in exclusion.tests:
             if test in listed or exclusion.kind not in KINDS:
                 raise ValueError(f"excluded.toml must list {test} once, with one of the kinds {', '.join(KINDS)}")
+            if exclusion.may_pass and exclusion.kind != "kafka":
+                raise ValueError(f"{test} may have may_pass only for a race that Kafka shares, with the kind kafka")
             listed[test] = exclusion
     return {test: exclusion for test, exclusion in listed.items() if target == "ottla" or exclusion.kind == "kafka"}
 
@@ -102,3 +87,54 @@ def judge(result: Result | None, exclusion: Exclusion | None) -> Verdict:
     if exclusion:
         return Verdict.EXCLUDED
     return Verdict.PASSED if result.cases else Verdict.EMPTY
+
+
+@dataclass
+class Outcome:
+    """The selected tests of one run, with their results so far. `quarantine` maps tests to their known issues."""
+
+    tests: list[str]
+    exclusions: dict[str, Exclusion]
+    quarantine: dict[str, str]
+    results: dict[str, Result] = field(default_factory=dict)
+
+    def add(self, result: Result) -> None:
+        """Stores a result. If a class fails in its cleanup, its tests are reported again, and both reports count."""
+        if first := self.results.get(result.test):
+            result = replace(first, errors=first.errors + result.errors)
+        self.results[result.test] = result
+
+    def verdict(self, test: str) -> Verdict:
+        if test in self.quarantine and test in self.results:
+            return Verdict.QUARANTINED
+        return judge(self.results.get(test), self.exclusions.get(test))
+
+    def tests_with(self, verdict: Verdict) -> list[str]:
+        return [test for test in self.tests if self.verdict(test) == verdict]
+
+    def quarantined_failures(self) -> list[str]:
+        return [test for test in self.tests_with(Verdict.QUARANTINED) if self.results[test].errors]
+
+    def is_complete(self) -> bool:
+        return not self.tests_with(Verdict.NOT_RUN)
+
+    def has_passed(self) -> bool:
+        return self.is_complete() and not self.tests_with(Verdict.FAILED) and not self._is_too_empty()
+
+    def summary(self, logs: Path) -> list[str]:
+        """Returns the failures and then the counts. `scripts/test` reads the `FAILED` lines and the last line."""
+        lines = []
+        for test in self.quarantined_failures():
+            lines += [f"QUARANTINED {test} ({self.quarantine[test]})", f"    {logs / test}.txt"]
+        for test in self.tests_with(Verdict.FAILED):
+            reason = complaint(self.results[test], self.exclusions.get(test))
+            lines += [f"FAILED {test}", f"    {reason[:500]}", f"    {logs / test}.txt"]
+        if self._is_too_empty():
+            lines.append("The run fails because too many tests started no node.")
+        counts = {verdict: len(self.tests_with(verdict)) for verdict in Verdict}
+        if not counts[Verdict.QUARANTINED]:
+            del counts[Verdict.QUARANTINED]
+        return [*lines, f"=== {', '.join(f'{count} {verdict}' for verdict, count in counts.items())} ==="]
+
+    def _is_too_empty(self) -> bool:
+        return len(self.tests_with(Verdict.EMPTY)) > round(EMPTY_SHARE * len(self.tests))

@@ -76,10 +76,10 @@ def catalog() -> dict[str, bool]:
     return {test: state == "on" for test, state in sorted(map(str.split, file.read_text().splitlines()))}
 
 
-def digest(files: list[Path]) -> str:
+def _digest(files: list[Path]) -> str:
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:12]
 
 
 def _cached(name: str, sources: list[Path]) -> Path:
     CACHE.mkdir(parents=True, exist_ok=True)
-    return CACHE / f"{digest([HERE / 'pom.xml', *sources])}-{name}"
+    return CACHE / f"{_digest([HERE / 'pom.xml', *sources])}-{name}"

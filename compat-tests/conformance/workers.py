@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from conformance import suite
+from conformance.results import Result
 from harness import settings
 from harness.ports import own_share
 
@@ -25,9 +26,9 @@ SILENCE = 660
 
 
 class Pool:
-    """Hands jobs to workers, and calls `report` with the fields of each result. Without a binary, Kafka runs."""
+    """Hands jobs to workers, and calls `report` with each result. Without a binary, Kafka runs."""
 
-    def __init__(self, binary: Path | None, logs: Path, size: int, report: Callable[..., None]):
+    def __init__(self, binary: Path | None, logs: Path, size: int, report: Callable[[Result], None]):
         self.binary = binary
         self.logs = logs
         self.size = size
@@ -37,7 +38,6 @@ class Pool:
 
     async def run(self, tests: list[str]) -> None:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
-        self.logs.mkdir(parents=True, exist_ok=True)
         for _, group in itertools.groupby(tests, suite.class_of):
             of_class = list(group)
             # A class of Streams has one static cluster, which cannot start twice in a JVM.
@@ -57,16 +57,23 @@ class Pool:
         """Runs tests of one class. True if the worker can take another job."""
         methods = [test.rpartition(".")[2] for test in job]
         worker.stdin.write(f"{suite.class_of(job[0])} {' '.join(methods)}\n".encode())
-        unfinished = set(job)
+        started = set()
+        unfinished = list(job)
         while (line := await _next_line(worker)) not in ("ready\n", "spent\n", ""):
-            if line.startswith("{"):
-                fields = json.loads(line)
-                unfinished.discard(fields["test"])
-                self.report(**fields)
-        if len(unfinished) == 1:
-            self.report(test=unfinished.pop(), cases=0, errors=["the JVM gave no result"], seconds=0)
-        # One of these tests has ended the JVM. Alone, each shows whether it is that one.
-        self.jobs.extend([test] for test in sorted(unfinished))
+            if line.startswith("started "):
+                started.add(line.split()[1])
+            elif line.startswith("{"):
+                result = Result(**json.loads(line))
+                unfinished = [test for test in unfinished if test != result.test]
+                self.report(result)
+        # If a test has ended the JVM, it fails, and the tests that had not begun go to the next JVM. If the JVM has
+        # ended before the first test, the class is to blame, and all of them fail.
+        waiting = [test for test in unfinished if test not in started] if started else []
+        for test in unfinished:
+            if test not in waiting:
+                self.report(Result(test, cases=0, errors=["the JVM gave no result; see worker-*.log"], seconds=0))
+        if waiting:
+            self.jobs.appendleft(waiting)
         return line == "ready\n"
 
     @contextlib.asynccontextmanager

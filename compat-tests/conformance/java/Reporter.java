@@ -1,5 +1,8 @@
 package conformance;
 
+import static java.nio.file.StandardOpenOption.APPEND;
+import static java.nio.file.StandardOpenOption.CREATE;
+
 import java.io.IOException;
 import java.io.PrintStream;
 import java.io.PrintWriter;
@@ -25,8 +28,9 @@ import org.junit.platform.launcher.TestExecutionListener;
 import org.junit.platform.launcher.TestIdentifier;
 
 /**
- * Prints a line of JSON for each test, and `alive` for each case. A test is a method. Its cases are its runs with
- * different arguments or clusters. Cases have no names of their own, because their order differs between JVMs.
+ * Prints `started` and the test's name when a test or one of its cases begins, and a line of JSON when a test ends. A test
+ * is a method. Its cases are its runs with different arguments or clusters. Cases have no names of their own, because their
+ * order differs between JVMs.
  */
 final class Reporter implements TestExecutionListener {
 
@@ -63,6 +67,13 @@ final class Reporter implements TestExecutionListener {
     }
 
     @Override
+    public void executionStarted(TestIdentifier test) {
+        if (test.getSource().orElse(null) instanceof MethodSource method) {
+            reports.println("started " + testClass + "." + method.getMethodName());
+        }
+    }
+
+    @Override
     public void executionSkipped(TestIdentifier test, String reason) {
         executionFinished(test, TestExecutionResult.aborted(null));
     }
@@ -80,8 +91,9 @@ final class Reporter implements TestExecutionListener {
         }
         Node.STARTED.removeIf(node -> !node.isAlive());
         if (test.getUniqueIdObject().getLastSegment().getType().endsWith("invocation")) {
-            reports.println("alive");
-        } else if (test.getSource().orElse(null) instanceof MethodSource method) {
+            return;
+        }
+        if (test.getSource().orElse(null) instanceof MethodSource method) {
             report(List.of(method.getMethodName()));
         } else if (!errors.isEmpty()) {
             // The class has failed before or after its tests.
@@ -114,7 +126,7 @@ final class Reporter implements TestExecutionListener {
             for (String method : finished) {
                 String test = testClass + "." + method;
                 if (!errors.isEmpty()) {
-                    Files.write(logs.resolve(test + ".txt"), Utils.utf8(log.toString()));
+                    Files.write(logs.resolve(test + ".txt"), Utils.utf8(log.toString()), CREATE, APPEND);
                 }
                 var fields = Map.of("test", test, "cases", cases, "errors", errors, "seconds", seconds);
                 reports.println(JSON.writeValueAsString(fields));

@@ -1,11 +1,11 @@
-"""The judge of Kafka's own tests accepts only the listed failures, and the pages quote its counts."""
+"""The judge of Kafka's own tests accepts only the listed failures."""
 
-import re
+from pathlib import Path
 
 import pytest
 
-from conformance import page
-from conformance.results import Journal, Result, Verdict, judge, read_exclusions
+from conformance import suite
+from conformance.results import Outcome, Result, Verdict, judge, read_exclusions
 
 TEST = "kafka.FetchTest.testLimit"
 LISTED = f"""
@@ -18,7 +18,7 @@ tests = ["{TEST}"]
 
 
 def result(errors: list[str], cases: int = 2) -> Result:
-    return Result(TEST, cases, errors, seconds=1, commit="abc")
+    return Result(TEST, cases, errors, seconds=1)
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_excludes_only_when_the_error_is_listed(listed, outcome, verdict):
 
 
 def test_accepts_a_pass_only_when_the_entry_allows_it():
-    exclusion = read_exclusions(LISTED + "may_pass = true", "ottla")[TEST]
+    exclusion = read_exclusions(LISTED.replace('"internals"', '"kafka"') + "may_pass = true", "ottla")[TEST]
     assert judge(result([]), exclusion) == Verdict.EXCLUDED
     assert judge(result(["expected 1"]), exclusion) == Verdict.FAILED
 
@@ -51,23 +51,48 @@ def test_control_excludes_only_when_kafka_fails():
     assert TEST in read_exclusions(LISTED.replace('"internals"', '"kafka"'), "kafka")
 
 
-@pytest.mark.parametrize("text", [LISTED * 2, LISTED.replace('"internals"', '"fault"')], ids=["twice", "kind"])
+@pytest.mark.parametrize(
+    "text",
+    [LISTED * 2, LISTED.replace('"internals"', '"bug"'), LISTED + "may_pass = true"],
+    ids=["twice", "kind", "race-that-kafka-lacks"],
+)
 def test_refuses_list_when_an_entry_is_invalid(text):
     with pytest.raises(ValueError, match=TEST):
         read_exclusions(text, "ottla")
 
 
-def test_last_result_counts_when_a_run_continues(tmp_path):
-    file = tmp_path / "results"
-    Journal(file).add(result([]))
-    Journal(file).add(result(["expected 1"]))
-    assert Journal(file).latest == {TEST: result(["expected 1"])}
+def test_committed_exclusions_are_valid():
+    assert read_exclusions((suite.HERE / "excluded.toml").read_text(), "ottla")
 
 
-def published_counts() -> list[int]:
-    (row,) = [line for line in page.PAGE.read_text().splitlines() if line.startswith("| **All** |")]
-    return [int(number) for number in re.findall(r"\d+", row.replace(",", ""))]
+@pytest.mark.parametrize("reports", [[["expected 1"], []], [[], ["expected 1"]]], ids=["fails-first", "fails-last"])
+def test_keeps_a_failure_when_a_test_is_reported_twice(reports):
+    outcome = Outcome([TEST], {}, {})
+    for errors in reports:
+        outcome.add(result(errors))
+    lines = outcome.summary(Path("logs"))
+    assert not outcome.has_passed()
+    assert f"FAILED {TEST}" in lines
+    assert lines[-1] == "=== 0 passed, 0 excluded, 1 failed, 0 not run, 0 empty ==="
 
 
-def test_readme_quotes_the_counts_of_the_page():
-    assert page.COUNTS.format(*published_counts()) in page.README.read_text()
+@pytest.mark.parametrize("errors", [[], ["expected 1"]], ids=["passes", "fails"])
+def test_only_counts_a_test_when_it_is_quarantined(errors):
+    outcome = Outcome([TEST], {}, {TEST: "OT-1"})
+    outcome.add(result(errors))
+    lines = outcome.summary(Path("logs"))
+    assert outcome.has_passed()
+    assert f"FAILED {TEST}" not in lines
+    assert (f"QUARANTINED {TEST} (OT-1)" in lines) == bool(errors)
+    assert lines[-1] == "=== 0 passed, 0 excluded, 0 failed, 0 not run, 0 empty, 1 quarantined ==="
+
+
+@pytest.mark.parametrize("quarantine", [{}, {TEST: "OT-1"}], ids=["ordinary", "quarantined"])
+def test_fails_the_run_when_a_test_has_not_run(quarantine):
+    assert not Outcome([TEST], {}, quarantine).has_passed()
+
+
+def test_fails_the_run_when_its_tests_start_no_node():
+    outcome = Outcome([TEST], {}, {})
+    outcome.add(result([], cases=0))
+    assert not outcome.has_passed()
