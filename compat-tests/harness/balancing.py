@@ -118,8 +118,7 @@ class Command:
     def __init__(self, cluster: Cluster, *arguments: str, stdin: int = subprocess.DEVNULL, stderr: int | None = None):
         stem = cluster.directory / f"command{next(_runs)}"
         self._out, self._err = stem.with_suffix(".out"), stem.with_suffix(".err")
-        # Tests that run in a shell's background inherit an ignored SIGINT.
-        line = ["env", "--default-signal", settings.OTTLA_BIN, "cluster", "--bootstrap-server", cluster.bootstrap]
+        line = [settings.OTTLA_BIN, "cluster", "--bootstrap-server", cluster.bootstrap]
         with self._out.open("w") as out, self._err.open("w") as err:
             self.process = subprocess.Popen([*line, *arguments], stdin=stdin, stdout=out, stderr=stderr or err)
 
@@ -130,7 +129,7 @@ class Command:
         self.process.kill()
         self.process.wait()
         # pytest shows this after a failure.
-        print(*self.process.args[2:], f"\n{self.text[-4000:]}")
+        print(*self.process.args, f"\n{self.text[-4000:]}")
 
     @property
     def text(self) -> str:

@@ -31,9 +31,7 @@ def test_retries_and_gives_up_when_guide_is_followed(new_broker):
 
     for command in setup:
         run(command)
-    # Tests that run in a shell's background inherit an ignored SIGINT.
-    python = ["env", "--default-signal", sys.executable]
-    with subprocess.Popen([*python, "-c", program], stdout=subprocess.PIPE, text=True) as worker:
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True) as worker:
         try:
             letters = re.findall(r"delivery\.count:(\d+),.*\t(\w+)$", run(read), re.MULTILINE)
             until("the end of the work", lambda: start_and_lag() == ["4", "0"])
