@@ -8,7 +8,8 @@
 //! first probed, see `probes`.
 //!
 //! Answers still list a lost broker for a while, although it leads no partition. If the first answer with the
-//! new leader lacked the old one, librdkafka would ignore the new leader for a second.
+//! new leader lacked the old one, librdkafka would ignore the new leader for a second. A broker that has
+//! shut down cleanly is not listed, as in Kafka, because tools that ask every broker would fail.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -31,7 +32,7 @@ use crate::probes::{ProbedConnection, Probes};
 
 /// Longest time that answers wait for the decision about a broker, counted from its loss.
 const DECISION_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time for which Metadata responses still list a lost or stopped broker.
+/// Time for which Metadata responses still list a lost broker.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// One run of a broker's process: broker id and broker epoch.
@@ -53,7 +54,7 @@ pub struct Losses {
 struct Known {
     /// Brokers that cannot be reached, with the time of the loss. The controller has not decided about them.
     missing: HashMap<Start, Instant>,
-    /// Brokers that were fenced after a loss or a stop, with the time when this broker learned of it.
+    /// Brokers that were fenced after a loss, with the time when this broker learned of it.
     gone: HashMap<Start, Instant>,
     /// Missing brokers whose processes have ended.
     ended: HashSet<Start>,
@@ -108,13 +109,13 @@ impl Losses {
         self.known.lock().missing.contains_key(&(id, epoch))
     }
 
-    /// True if the broker with this epoch was fenced a few seconds ago, after it was lost or stopped.
+    /// True if the broker with this epoch was fenced a few seconds ago, after it was lost.
     pub fn has_just_gone(&self, id: NodeId, epoch: i64) -> bool {
         self.known.lock().gone.get(&(id, epoch)).is_some_and(|at| at.elapsed() < LINGER)
     }
 
-    /// Notes that the broker with this epoch was fenced because it was lost or is stopping. Clients lose no
-    /// time if answers still list it, because its port refuses connections at once.
+    /// Notes that the broker with this epoch was fenced because it was lost. Producers and consumers lose
+    /// no time if answers still list it, because its port refuses connections at once.
     pub fn gone(&self, id: NodeId, epoch: i64) {
         let now = Instant::now();
         let mut known = self.known.lock();
@@ -127,7 +128,9 @@ impl Losses {
         let id = broker.id;
         let epoch = broker.epoch;
         // A missing broker may be fenced before `gone` is called.
-        !broker.fenced || self.has_just_gone(id, epoch) || self.is_missing(id, epoch)
+        let is_lost = || self.has_just_gone(id, epoch) || self.is_missing(id, epoch);
+        // A broker that shuts down may close its connections before this one has read that it is fenced.
+        !broker.fenced || (!broker.in_controlled_shutdown && is_lost())
     }
 
     /// True if an answer has to wait for [`verified`](Self::verified), because it names a broker that may be
@@ -313,5 +316,15 @@ mod tests {
         assert!(!losses.is_listed(&broker(2, 30, true)));
         advance(LINGER).await;
         assert!(!losses.is_listed(&broker(2, 20, true)));
+    }
+
+    #[test]
+    fn omits_a_broker_when_it_has_shut_down_cleanly() {
+        let (_cell, losses) = losses(&[]);
+        let stopping = |fenced| BrokerRegistration { in_controlled_shutdown: true, ..broker(2, 20, fenced) };
+        losses.missing(2, 20);
+        losses.gone(2, 20);
+        assert!(losses.is_listed(&stopping(false)));
+        assert!(!losses.is_listed(&stopping(true)));
     }
 }

@@ -76,8 +76,6 @@ struct Watcher {
 struct Watched {
     epoch: i64,
     at: Endpoint,
-    /// True after the broker has started a controlled shutdown.
-    stopping: bool,
     connected: Arc<AtomicBool>,
     _task: Task,
 }
@@ -93,17 +91,15 @@ impl Watcher {
             }
             // Answers may still list a broker that refuses connections, because clients notice at once that
             // it is gone. Answers must not list a broker that hangs, because clients would wait for it.
-            if now.is_some_and(|now| now.fenced)
-                && (known.stopping || !known.connected.load(Ordering::Acquire))
-            {
+            if now.is_some_and(|now| now.fenced) && !known.connected.load(Ordering::Acquire) {
                 losses.gone(*id, known.epoch);
             }
             false
         });
         for broker in image.alive_brokers().filter(|broker| broker.id != self.node_id) {
-            if let Some(known) = self.watched.get_mut(&broker.id) {
-                known.stopping |= broker.in_controlled_shutdown;
-            } else if let Some(watched) = self.watch_broker(broker) {
+            if !self.watched.contains_key(&broker.id)
+                && let Some(watched) = self.watch_broker(broker)
+            {
                 self.watched.insert(broker.id, watched);
             }
         }
@@ -116,13 +112,7 @@ impl Watcher {
         let peers = self.peers.clone();
         let watching = keep_connected(start, at.clone(), peers, connected.clone(), self.losses.clone());
         let task = Task::start("neighbour-connection", watching);
-        Some(Watched {
-            epoch: broker.epoch,
-            at,
-            stopping: broker.in_controlled_shutdown,
-            connected,
-            _task: task,
-        })
+        Some(Watched { epoch: broker.epoch, at, connected, _task: task })
     }
 }
 

@@ -1,0 +1,35 @@
+"""Tools that ask every broker keep working while one broker is stopped, as in a rolling restart."""
+
+from confluent_kafka import TopicPartition
+
+from harness import settings
+from harness.clients import rdkafka
+from harness.nodes import view
+from harness.topics import make_topic
+from harness.waiting import until
+from harness.wire.connection import Connection
+
+OVERRIDES = {"offsets.topic.num.partitions": "1"}
+
+
+def knows_fencing(node, number: int) -> bool:
+    """True if the node has read that this broker is fenced."""
+    with Connection(node) as connection:
+        brokers = connection.ask("DescribeCluster", 2, {"EndpointType": 1, "IncludeFencedBrokers": 1})["Brokers"]
+    return any(broker["BrokerId"] == number and broker["IsFenced"] for broker in brokers)
+
+
+def test_lists_groups_when_a_broker_has_stopped_cleanly(new_cluster):
+    cluster = new_cluster("1+2", overrides=OVERRIDES).start()
+    staying, stopping = cluster.brokers
+    make_topic(cluster, "t", 2, 2)
+    rdkafka.commit(cluster.bootstrap, "g", TopicPartition("t", 0, 0))
+    view.until_whole(cluster, "__consumer_offsets", 1)
+    stopping.terminate()
+    until("the broker to be fenced", lambda: knows_fencing(staying, stopping.number))
+    client = rdkafka.admin(staying.bootstrap)
+    assert list(client.list_topics(timeout=settings.PATIENCE).brokers) == [staying.number]
+    # A commit succeeds only after the new coordinator has loaded the group.
+    rdkafka.commit(staying.bootstrap, "g", TopicPartition("t", 0, 0))
+    listed = client.list_consumer_groups(request_timeout=settings.PATIENCE).result()
+    assert ([group.group_id for group in listed.valid], listed.errors) == (["g"], [])
