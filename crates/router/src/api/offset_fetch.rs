@@ -6,6 +6,8 @@
 //! (KIP-320); 7 `require_stable` (KIP-447); 8 several groups (KIP-709); 9 member id and epoch, which only
 //! groups of the consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is on every
 //! partition, because an empty response would mean that nothing is committed.
+//!
+//! Unlike Kafka, a response with NOT_COORDINATOR also lists the requested partitions, see [`to_repeat`].
 
 mod restored;
 
@@ -36,6 +38,11 @@ use crate::{
     text::{shared, wire},
     topics::{log_ends::LogEnds, topic_ref::TopicRef},
 };
+
+/// librdkafka's offset for "ask the coordinator". If its assignment has changed while the request waited, it
+/// starts each unstable partition at the offset in the response. With -1, it would apply `auto.offset.reset`,
+/// and skip or repeat records.
+const STORED_OFFSET: i64 = -1000;
 
 pub(crate) struct OffsetFetch {
     pub(crate) image: Arc<ImageCell>,
@@ -173,6 +180,10 @@ fn has_topic_ids(version: i16) -> bool {
     version >= 10
 }
 
+fn knows_unstable_offsets(version: i16) -> bool {
+    version >= 7
+}
+
 fn has_whole_error(version: i16) -> bool {
     version >= 2
 }
@@ -261,9 +272,13 @@ impl Wanted {
         }
         let topics = match &self.topics {
             // Version 1 has no error for the whole response, so every partition gets the error.
-            Some(wanted) if answer.error != ErrorCode::NONE => {
+            Some(wanted) if answer.error != ErrorCode::NONE && !has_whole_error(version) => {
                 wanted.iter().map(|(topic, _)| failed(topic, answer.error)).collect()
             }
+            Some(wanted) if answer.error == ErrorCode::NOT_COORDINATOR && knows_unstable_offsets(version) => {
+                wanted.iter().map(|(topic, _)| to_repeat(topic)).collect()
+            }
+            _ if answer.error != ErrorCode::NONE => Vec::new(),
             Some(wanted) => {
                 // As in Kafka, unknown topics come last.
                 let unknown = wanted.iter().filter(|(_, known)| !known);
@@ -300,6 +315,20 @@ fn failed(topic: &FetchTopic, error: ErrorCode) -> FetchedTopic {
     FetchedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
+/// Returns partitions that make librdkafka repeat its request after NOT_COORDINATOR.
+///
+/// After this error, librdkafka looks for the coordinator, but repeats the request only if a partition has
+/// UNSTABLE_OFFSET_COMMIT. Otherwise the consumer never starts to read. Kafka rarely sends the error, but
+/// Ottla does so whenever a follower is too slow to confirm the coordinator's leadership. Other clients stop
+/// at the error of the group, and ignore the partitions.
+fn to_repeat(topic: &FetchTopic) -> FetchedTopic {
+    let mut topic = failed(topic, ErrorCode::UNSTABLE_OFFSET_COMMIT);
+    for partition in &mut topic.partitions {
+        partition.offset = STORED_OFFSET;
+    }
+    topic
+}
+
 /// The response for one group.
 struct Answered {
     group_id: GroupId,
@@ -323,11 +352,10 @@ impl Answered {
                 .with_topic_id(topic.topic_id.0)
                 .with_partitions(topic.partitions.iter().map(partition).collect())
         };
-        let topics = if self.error == ErrorCode::NONE { self.topics } else { Vec::new() };
         OffsetFetchResponseGroup::default()
             .with_group_id(self.group_id)
             .with_error_code(self.error.0)
-            .with_topics(topics.iter().map(topic).collect())
+            .with_topics(self.topics.iter().map(topic).collect())
     }
 
     fn single(self, version: i16) -> OffsetFetchResponse {
@@ -344,10 +372,10 @@ impl Answered {
                 .with_name(TopicName(wire(&topic.name)))
                 .with_partitions(topic.partitions.iter().map(partition).collect())
         };
-        if has_whole_error(version) && self.error != ErrorCode::NONE {
-            return OffsetFetchResponse::default().with_error_code(self.error.0);
-        }
-        OffsetFetchResponse::default().with_topics(self.topics.iter().map(topic).collect())
+        let error = if has_whole_error(version) { self.error } else { ErrorCode::NONE };
+        OffsetFetchResponse::default()
+            .with_error_code(error.0)
+            .with_topics(self.topics.iter().map(topic).collect())
     }
 }
 
@@ -409,19 +437,40 @@ mod tests {
         assert_eq!(wanted.answer(&Image::new(), 9, stale).group().error_code, error.0);
     }
 
+    /// Returns the error of the group, and the offset and error of each partition, if a request for two
+    /// partitions fails.
+    fn failure(version: i16, error: ErrorCode) -> (i16, Vec<(i64, i16)>) {
+        let topic = FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0, 1] };
+        let topics = Some(vec![(topic, true)]);
+        let wanted = Wanted { group_id: GroupId(wire("g")), member_id: None, member_epoch: -1, topics };
+        let answered = wanted.answer(&Image::new(), version, Err(error));
+        if has_several_groups(version) {
+            let group = answered.group();
+            let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+            return (group.error_code, partitions.map(|it| (it.committed_offset, it.error_code)).collect());
+        }
+        let response = answered.single(version);
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        (response.error_code, partitions.map(|it| (it.committed_offset, it.error_code)).collect())
+    }
+
     #[test]
     fn version_1_has_the_error_on_every_partition() {
-        let topics = vec![FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0, 1] }];
-        let wanted = Wanted {
-            group_id: GroupId(wire("g")),
-            member_id: None,
-            member_epoch: -1,
-            topics: Some(topics.into_iter().map(|topic| (topic, true)).collect()),
-        };
         let error = ErrorCode::NOT_COORDINATOR;
-        let answer = |version| wanted.answer(&Image::new(), version, Err(error)).single(version);
-        let partitions = &answer(1).topics[0].partitions;
-        assert_eq!(partitions.iter().map(|partition| partition.error_code).collect::<Vec<_>>(), [error.0; 2]);
-        assert_eq!((answer(2).error_code, answer(2).topics.len()), (error.0, 0));
+        assert_eq!(failure(1, error), (0, vec![(-1, error.0); 2]));
+        assert_eq!(failure(2, error), (error.0, Vec::new()));
+    }
+
+    #[test]
+    fn lists_partitions_only_when_the_coordinator_is_in_doubt() {
+        let unstable = vec![(STORED_OFFSET, ErrorCode::UNSTABLE_OFFSET_COMMIT.0); 2];
+        for version in 7..=10 {
+            for error in [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE] {
+                assert_eq!(failure(version, error), (ErrorCode::NOT_COORDINATOR.0, unstable.clone()));
+            }
+            for error in [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, ErrorCode::GROUP_AUTHORIZATION_FAILED] {
+                assert_eq!(failure(version, error), (error.0, Vec::new()));
+            }
+        }
     }
 }
