@@ -115,7 +115,8 @@ class Kcat(Librdkafka):
 
     def run(self, *arguments: str, stdin: str = "") -> Outcome:
         options = [part for key, value in self.config().items() for part in ("-X", f"{key}={value}")]
-        return _run(["kcat", "-m", str(settings.PATIENCE), *options, *arguments], self.login.kdc.environment, stdin)
+        environment = self.login.kdc.environment if self.login.kdc else {}
+        return _run(["kcat", "-m", str(settings.PATIENCE), *options, *arguments], environment, stdin)
 
     def exchange(self, topic: str) -> None:
         self.run("-P", "-t", topic, "-p", "0", stdin="value\n").ok()

@@ -151,6 +151,15 @@ def test_refuses_client_with_wrong_credentials(secured, way, kind, protocol):
     assert reason in reported or ignores or kind is KafkaPython
 
 
+@pytest.mark.only("ottla", reason="Kafka 4 refuses the nonce of librdkafka before 2.6.1")
+@pytest.mark.parametrize("mechanism", sasl.SCRAM)
+def test_serves_scram_when_librdkafka_repeats_its_nonce(secured, unique, mechanism):
+    """Debian 12's kcat has librdkafka 2.0.2. With a newer one, only the unit tests of the nonce cover this case."""
+    right, wrong = (secured.client(Kcat, "SASL_PLAINTEXT", login) for login in secured.logins[mechanism])
+    right.exchange(rdkafka.create_topic(secured.broker.bootstrap, unique("topic")))
+    assert refusal(mechanism) in wrong.refusal()
+
+
 @every_protocol
 @pytest.mark.parametrize("mechanism", sasl.MECHANISMS)
 def test_refuses_unknown_user(secured, mechanism, protocol):

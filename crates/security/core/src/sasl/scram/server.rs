@@ -36,6 +36,8 @@ struct Proof {
     credential: Arc<Credential>,
     /// `None` if the user does not exist. The exchange then fails at its end.
     identity: Option<Identity>,
+    client_nonce: String,
+    /// The client's nonce, followed by the server's.
     nonce: String,
     /// Both first messages, which the proof covers.
     messages: String,
@@ -84,20 +86,30 @@ impl Server {
             Some((credential, identity)) => (credential, Some(identity)),
             None => (decoy, None),
         };
-        let nonce = format!("{}{}", message.nonce, random_text(&around.random));
+        let client_nonce = message.nonce.to_owned();
+        let nonce = format!("{client_nonce}{}", random_text(&around.random));
         let answer = ServerFirst::write(&nonce, &credential.salt, credential.iterations);
         let messages = format!("{},{answer}", message.bare);
-        self.proof = Some(Proof { credential, identity, nonce, messages });
+        self.proof = Some(Proof { credential, identity, client_nonce, nonce, messages });
         Ok(Step::Challenge(answer.into_bytes()))
     }
 }
 
 impl Proof {
+    /// True if the client's last message has the nonce of this exchange.
+    ///
+    /// librdkafka before 2.6.1 puts its own nonce in front once more. Kafka 3 accepted any prefix
+    /// (CVE-2024-56128), and Kafka 4 accepts none. This one prefix allows no replay, because the server's
+    /// random part must still follow, and the proof covers it.
+    fn has_nonce(&self, nonce: &str) -> bool {
+        nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce)
+    }
+
     fn check(self, hash: Hash, token: &[u8]) -> Result<Step, Refusal> {
         let hidden = |text: &str| Refusal::Hidden(text.into());
         let message =
             ClientFinal::parse(token).ok_or_else(|| hidden("Invalid SCRAM client final message format"))?;
-        if message.nonce != self.nonce {
+        if !self.has_nonce(message.nonce) {
             return Err(hidden("Invalid client nonce in the final client message."));
         }
         let covered = format!("{},{}", self.messages, message.without_proof);
@@ -197,6 +209,40 @@ mod tests {
             image.apply(&Fact::at_level(credential.record(Hash::Sha256, user), i16::MAX));
         }
         image
+    }
+
+    /// True if a client is accepted whose last message has this nonce, and a proof that fits that message.
+    /// The client's nonce is `own`, and the server has added `server`.
+    fn accepts_nonce(nonce: &str) -> bool {
+        let hash = Hash::Sha256;
+        let credential = Arc::new(Credential::new(hash, b"salted", b"salt", 4096));
+        let last = ClientFinal::write_without_proof(nonce);
+        let signature = hash.hmac(&credential.stored_key, format!("first,{last}").as_bytes());
+        let proof: Vec<u8> = hash.client_key(b"salted").iter().zip(signature).map(|(a, b)| a ^ b).collect();
+        let expected = Proof {
+            credential,
+            identity: Some(Identity::user("ann")),
+            client_nonce: "own".into(),
+            nonce: "ownserver".into(),
+            messages: "first".into(),
+        };
+        expected.check(hash, format!("{last},p={}", BASE64_STANDARD.encode(proof)).as_bytes()).is_ok()
+    }
+
+    #[test]
+    fn accepts_nonce_when_the_client_repeats_its_own_part() {
+        assert!(accepts_nonce("ownserver"));
+        assert!(accepts_nonce("ownownserver"));
+    }
+
+    #[test]
+    fn refuses_nonce_when_it_differs_in_any_other_way() {
+        let partial = ["own", "server", "ownown", "ownownserve"];
+        let prefixed = ["xownserver", "owownserver", "xownownserver", "ownxownserver", "ownownownserver"];
+        let others = ["ownother", "ownownother", "ownserverx", "ownownserverx", "ownserverownserver"];
+        for nonce in partial.into_iter().chain(prefixed).chain(others) {
+            assert!(!accepts_nonce(nonce), "{nonce}");
+        }
     }
 
     #[test]
