@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub(crate) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
-const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+pub(crate) const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
 const VALIDATOR: &str = "sasl.oauthbearer.jwt.validator.class";
 const RETRIEVER: &str = "sasl.oauthbearer.jwt.retriever.class";
 pub(crate) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -170,20 +170,12 @@ impl TokenRefresh {
 impl BearerRules {
     /// Reads the rules of a listener.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
-        match class(get, SERVER_HANDLER).as_deref() {
-            None | Some("internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler") => {
-                return Ok(Self::unsigned(module));
-            }
-            Some("OAuthBearerValidatorCallbackHandler") => {}
-            Some(name) => {
-                return unsupported(SERVER_HANDLER, place, name, "OAuthBearerValidatorCallbackHandler");
-            }
+        let unsigned = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+        let handler = class(get, SERVER_HANDLER, place, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
+        if handler.is_none_or(|name| name == unsigned) {
+            return Ok(Self::unsigned(module));
         }
-        if let Some(name) = class(get, VALIDATOR)
-            && !["DefaultJwtValidator", "BrokerJwtValidator"].contains(&name.as_str())
-        {
-            return unsupported(VALIDATOR, place, &name, "DefaultJwtValidator");
-        }
+        class(get, VALIDATOR, place, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
         let missing = |key: &'static str, purpose: &str| {
             let problem = format!(
                 "{place}: The OAuth validator for the broker requires \"{key}\" to be configured so that {purpose}, but \
@@ -249,22 +241,14 @@ impl BearerLogin {
             };
             module.options.iter().filter_map(extension).collect()
         };
-        match class(get, LOGIN_HANDLER) {
-            None => {
-                return Ok(Self {
-                    source: TokenSource::unsigned(place, module)?,
-                    extensions: extensions("unsecuredLoginExtension_"),
-                });
-            }
-            Some(name) if name == "OAuthBearerLoginCallbackHandler" => {}
-            Some(name) => return unsupported(LOGIN_HANDLER, place, &name, "OAuthBearerLoginCallbackHandler"),
+        if class(get, LOGIN_HANDLER, place, &["OAuthBearerLoginCallbackHandler"])?.is_none() {
+            return Ok(Self {
+                source: TokenSource::unsigned(place, module)?,
+                extensions: extensions("unsecuredLoginExtension_"),
+            });
         }
-        if let Some(name) = class(get, RETRIEVER)
-            && !["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"]
-                .contains(&name.as_str())
-        {
-            return unsupported(RETRIEVER, place, &name, "DefaultJwtRetriever");
-        }
+        let retrievers = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
+        class(get, RETRIEVER, place, &retrievers)?;
         let url = get(TOKEN_URL).ok_or_else(|| {
             let problem = format!("{place}: The OAuth configuration option {TOKEN_URL} value is required");
             Rule::new(
@@ -362,14 +346,22 @@ impl TokenProvider {
     }
 }
 
-/// Returns the name of a class without Kafka's package. `None` if the key is not set.
-fn class(get: Lookup<'_>, key: &str) -> Option<String> {
-    get(key).map(|name| name.strip_prefix(PACKAGE).map_or(name.clone(), str::to_owned))
-}
-
-fn unsupported<T>(key: &'static str, place: &str, name: &str, supported: &str) -> Result<T, Rule> {
-    let problem = format!("{place}: the class {name} is not supported");
-    Err(Rule::new(key, problem, format!("set {key} to {PACKAGE}{supported}")))
+/// Returns which of the `supported` classes of Kafka's package a key names. `None` if the key is not set. Any
+/// other class is refused, also one with the same name in another package.
+fn class<'a>(
+    get: Lookup<'_>,
+    key: &'static str,
+    place: &str,
+    supported: &[&'a str],
+) -> Result<Option<&'a str>, Rule> {
+    let Some(name) = get(key) else { return Ok(None) };
+    match supported.iter().find(|known| name.strip_prefix(PACKAGE) == Some(known)) {
+        Some(known) => Ok(Some(known)),
+        None => {
+            let problem = format!("{place}: the class {name} is not supported");
+            Err(Rule::new(key, problem, format!("set {key} to {PACKAGE}{}", supported[0])))
+        }
+    }
 }
 
 fn locate(key: &'static str, place: &str, url: &str) -> Result<Location, Rule> {

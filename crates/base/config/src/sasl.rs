@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    bearer::{BearerRules, KEYS_URL, SERVER_HANDLER, TOKEN_URL, TokenSource},
+    bearer::{BearerRules, KEYS_URL, LOGIN_HANDLER, SERVER_HANDLER, TOKEN_URL, TokenSource},
     fields::FromValue,
     jaas::{JAAS, LoginModule, Secret, parse_module},
     kerberos::KerberosRules,
@@ -106,9 +106,10 @@ impl SaslConfig {
             // Only the console of a controller needs this login, so its absence is no error.
             config.to_brokers = read_login(layers, &listeners.to_brokers, BETWEEN_BROKERS).ok().map(Arc::new);
         }
-        let own = listeners.inter_broker.as_ref().and_then(|name| config.listeners.get(name));
+        let own = listeners.inter_broker.as_ref().filter(|name| config.listeners.contains_key(*name));
+        // A mechanism with wrong settings has an error of its own, so it counts as enabled here.
         if let (Some(login), Some(own)) = (&config.to_brokers, own)
-            && own.mechanism(login.mechanism().name()).is_none()
+            && !enabled_names(layers, own).iter().any(|name| name == login.mechanism().name())
         {
             let problem = format!(
                 "{BETWEEN_BROKERS} must be included in {ENABLED} when SASL is used for inter-broker communication"
@@ -123,8 +124,12 @@ impl SaslConfig {
     }
 }
 
+fn enabled_names(layers: &Layers, listener: &str) -> Vec<String> {
+    Vec::from_value(of_listener(layers, listener, "", ENABLED))
+}
+
 fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<Rule>) -> SaslListener {
-    let enabled: Vec<String> = Vec::from_value(of_listener(layers, listener, "", ENABLED));
+    let enabled = enabled_names(layers, listener);
     let mut found: Vec<SaslRules> = Vec::new();
     for name in &enabled {
         match read_mechanism(layers, listener, name) {
@@ -150,14 +155,7 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslRul
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
     let place = format!("listener {listener}");
-    let handler = prefixed(listener, mechanism.name(), SERVER_HANDLER);
-    if let Some(class) = layers.set_text(&handler)
-        && mechanism != SaslMechanism::OauthBearer
-        && !class.ends_with(".PlainServerCallbackHandler")
-    {
-        let problem = format!("{place}: the class {class} is not supported, because Ottla runs no Java code");
-        return Err(Rule::new(SERVER_HANDLER, problem, format!("remove {handler}")));
-    }
+    check_handler(layers, listener, mechanism, SERVER_HANDLER)?;
     Ok(SaslRules {
         mechanism,
         users: if mechanism == SaslMechanism::Plain { users(&module) } else { own_user(&module) },
@@ -185,11 +183,40 @@ fn read_login(layers: &Layers, listener: &str, key: &'static str) -> Result<Sasl
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
     let place = format!("listener {listener}");
+    check_handler(layers, listener, mechanism, LOGIN_HANDLER)?;
     let login = SaslLogin::read(mechanism, &place, &module, &get)?;
     if matches!(&login, SaslLogin::Bearer(own) if !matches!(own.source, TokenSource::Unsigned(..))) {
         layers.fixed.jvm.check_url(&place, TOKEN_URL, &get(TOKEN_URL).unwrap_or_default())?;
     }
     Ok(login)
+}
+
+/// Refuses a callback handler other than Kafka's default, because such a class could refuse users that Ottla
+/// would accept. As in Kafka, `key` counts only with the prefixes of both the listener and the mechanism.
+fn check_handler(
+    layers: &Layers,
+    listener: &str,
+    mechanism: SaslMechanism,
+    key: &'static str,
+) -> Result<(), Rule> {
+    let default = match mechanism {
+        // OAuth has several handlers, so its own settings check the class.
+        SaslMechanism::OauthBearer => return Ok(()),
+        _ if key == LOGIN_HANDLER => "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
+        SaslMechanism::Plain => "plain.internals.PlainServerCallbackHandler",
+        SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {
+            "scram.internals.ScramServerCallbackHandler"
+        }
+        SaslMechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
+    };
+    let setting = prefixed(listener, mechanism.name(), key);
+    let class = layers.set_text(&setting).unwrap_or_default().trim();
+    if class.is_empty() || class == format!("org.apache.kafka.common.security.{default}") {
+        return Ok(());
+    }
+    let problem =
+        format!("listener {listener}: the class {class} is not supported, because Ottla runs no Java code");
+    Err(Rule::new(key, problem, format!("remove {setting}")))
 }
 
 fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechanism, Rule> {
@@ -357,6 +384,46 @@ mod tests {
         assert_eq!(problems, [""; 0]);
         let login = PasswordLogin::new(SaslMechanism::Plain, "me", "secret");
         assert_eq!(config.to_brokers.as_deref(), Some(&SaslLogin::Password(login)));
+    }
+
+    /// Returns the problems of a listener between brokers whose only mechanism has this callback handler.
+    fn problems_of_handler(mechanism: SaslMechanism, key: &str, class: &str) -> Vec<String> {
+        let options = "username=a password=b serviceName=kafka unsecuredLoginStringClaim_sub=a";
+        let jaas = format!("{} required {options};", mechanism.login_module());
+        let [jaas_key, handler] = [JAAS, key].map(|key| prefixed("CLIENTS", mechanism.name(), key));
+        let lines = [
+            ("inter.broker.listener.name", "CLIENTS"),
+            (ENABLED, mechanism.name()),
+            (BETWEEN_BROKERS, mechanism.name()),
+            (&jaas_key, &jaas),
+            (&handler, class),
+        ];
+        read(&lines, "").1
+    }
+
+    #[test]
+    fn accepts_a_handler_only_when_it_is_kafkas_own() {
+        use SaslMechanism::{Gssapi, OauthBearer, Plain, ScramSha256, ScramSha512};
+        let unsigned = "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+        for (mechanism, key, own) in [
+            (Plain, SERVER_HANDLER, "plain.internals.PlainServerCallbackHandler"),
+            (ScramSha256, SERVER_HANDLER, "scram.internals.ScramServerCallbackHandler"),
+            (ScramSha512, SERVER_HANDLER, "scram.internals.ScramServerCallbackHandler"),
+            (Gssapi, SERVER_HANDLER, "authenticator.SaslServerCallbackHandler"),
+            (OauthBearer, SERVER_HANDLER, unsigned),
+            (Plain, LOGIN_HANDLER, "authenticator.AbstractLogin$DefaultLoginCallbackHandler"),
+        ] {
+            let full = format!("org.apache.kafka.common.security.{own}");
+            assert_eq!(problems_of_handler(mechanism, key, &full), [""; 0]);
+            let (_, short) = own.split_once('.').expect("a package");
+            for foreign in [&format!("com.acme.{own}"), &format!("acme.{full}"), short] {
+                let problems = problems_of_handler(mechanism, key, foreign);
+                let refusal = format!("the class {foreign} is not supported");
+                assert!(problems.len() == 1 && problems[0].contains(&refusal), "{foreign}: {problems:?}");
+            }
+        }
+        let of_plain = "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler";
+        assert_eq!(problems_of_handler(ScramSha256, SERVER_HANDLER, of_plain).len(), 1);
     }
 
     #[test]
