@@ -17,7 +17,7 @@ def test_warns_once_when_a_client_is_too_old(new_broker):
             assert connection.closed()
     assert metrics.of(broker)[metrics.sample("ottla_unsupported_version_requests_total")] == 4
     assert broker.terminate() == 0
-    first, second = [line for line in broker.log.splitlines() if "ListOffsets with unsupported version 0" in line]
+    first, second = [line for line in broker.log.splitlines() if "after version 0 of ListOffsets" in line]
     assert " WARN " in first and '"old" at 127.0.0.1' in first and "Upgrade the client" in first
     assert r'"other\nline"' in second
 
@@ -29,4 +29,4 @@ def test_names_each_client_when_many_come_at_once(new_broker):
             connection.write(Request("ListOffsets", 0, b"").frame(client_id=f"old{number}"))
             assert connection.closed()
     assert broker.terminate() == 0
-    assert broker.log.count("ListOffsets with unsupported version 0") == count
+    assert broker.log.count("after version 0 of ListOffsets") == count

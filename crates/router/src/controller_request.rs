@@ -40,9 +40,9 @@ pub trait ControllerRequest:
         })
     }
 
-    /// True if Kafka cannot read the request, and closes the connection.
-    fn is_malformed(&self) -> bool {
-        false
+    /// Returns the reason if Kafka cannot read the request, and closes the connection.
+    fn malformed(&self) -> Option<&'static str> {
+        None
     }
 
     /// Returns the response that refuses the whole request.
@@ -160,8 +160,8 @@ impl<R: CommandRequest> Handler for OnController<R> {
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        if request.is_malformed() {
-            return Reply::Close;
+        if let Some(reason) = request.malformed() {
+            return Reply::Close(reason.into());
         }
         if let Some(error) = request.problem(ctx) {
             return Reply::Now(request.refuse(ctx.api_version, &error));

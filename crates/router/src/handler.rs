@@ -38,10 +38,10 @@ pub enum Reply<R> {
     /// No response (acks=0).
     None,
     /// No response, but the effects come later. The connection's next request waits for them. If the future
-    /// returns false, the connection is closed.
-    NoneLater(BoxFuture<'static, bool>),
-    /// No response. The connection is closed.
-    Close,
+    /// returns a reason, the connection is closed.
+    NoneLater(BoxFuture<'static, Result<(), String>>),
+    /// No response. The connection is closed, and the log gets this reason.
+    Close(String),
 }
 
 impl<R: 'static> Reply<R> {
@@ -84,7 +84,7 @@ impl<R: 'static> Reply<R> {
             }
             Self::None => Reply::None,
             Self::NoneLater(done) => Reply::NoneLater(done),
-            Self::Close => Reply::Close,
+            Self::Close(reason) => Reply::Close(reason),
         }
     }
 }
@@ -131,6 +131,9 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
+/// The reason for closing a connection if the authorization has removed a part of a request with acks=0.
+const PARTLY_REFUSED: &str = "a topic is unknown or not authorized, and acks=0 allows no response";
+
 /// Authorizes a request, then handles what is left.
 pub(crate) fn serve<H: Handler>(
     handler: &H,
@@ -145,8 +148,8 @@ pub(crate) fn serve<H: Handler>(
         Authorization::Refuse(reply) => reply,
         Authorization::Part(add) => match handler.handle(ctx, request) {
             // There is no other way to report an error to a client that expects no response (acks=0).
-            Reply::None => Reply::Close,
-            Reply::NoneLater(done) => Reply::NoneLater(done.map(|_| false).boxed()),
+            Reply::None => Reply::Close(PARTLY_REFUSED.into()),
+            Reply::NoneLater(done) => Reply::NoneLater(done.map(|_| Err(PARTLY_REFUSED.into())).boxed()),
             reply => reply.map(add),
         },
     }

@@ -31,6 +31,7 @@ pub mod api;
 mod aside;
 mod authentication;
 mod client;
+mod closing;
 mod configs;
 mod context;
 mod controller_request;
@@ -59,7 +60,6 @@ mod text;
 mod throttled;
 mod tokens;
 mod topics;
-mod unsupported;
 mod work;
 mod wrong_broker;
 

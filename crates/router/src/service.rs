@@ -1,15 +1,18 @@
 //! Finds the handler of a request.
 //!
 //! Checks whether the client has authenticated, and the request's version. Anything invalid closes the
-//! connection.
+//! connection, and the [`ClosingLog`] gets the reason.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use ottla_codec::{api, header};
+use ottla_codec::{
+    api,
+    header::{self, RequestHead},
+};
 use ottla_config::Endpoint;
-use ottla_metrics::{Metrics, SoftwareCounts};
+use ottla_metrics::{Counter, Metrics, SoftwareCounts};
 use ottla_net::{ConnectionInfo, Frame, FrameService, Next, Outcome, SendMeter, Work};
 use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::{
@@ -23,9 +26,18 @@ use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Authenticator, AuthorizerCell, RequestContext, Session, Table, api::api_versions, aside, client::Purpose,
-    erased::Encoded, handler::Reply, loopback::LoopbackListeners, quotas::Meter, request_log::Logged,
-    unsupported::UnsupportedVersions, wrong_broker::Refusals,
+    Authenticator, AuthorizerCell, RequestContext, Session, Table,
+    api::api_versions,
+    aside,
+    client::Purpose,
+    closing::{ClosingLog, LastRequest, unsupported_version},
+    erased::Encoded,
+    handler::Reply,
+    loopback::LoopbackListeners,
+    quotas::Meter,
+    request_log::Logged,
+    table::Entry,
+    wrong_broker::Refusals,
 };
 
 /// Reads request headers and calls the handlers.
@@ -38,7 +50,8 @@ pub struct Router {
     authorizer: Option<Arc<AuthorizerCell>>,
     authenticator: Authenticator,
     meter: Arc<Meter>,
-    unsupported: UnsupportedVersions,
+    unsupported_versions: Arc<Counter>,
+    closing: Arc<ClosingLog>,
     /// Tells the leaders, and whether the broker has stepped aside. `None` on the listeners of a controller.
     replicas: Option<Arc<ReplicaManager>>,
 }
@@ -59,13 +72,14 @@ impl Router {
         Self {
             table,
             meter: Meter::new(quotas, clock.clone()),
+            closing: Arc::new(ClosingLog::new(clock.clone())),
             clock,
             anonymous: Principal::anonymous(),
             software: metrics.software.clone(),
             loopback: LoopbackListeners::default(),
             authorizer,
             authenticator,
-            unsupported: UnsupportedVersions::new(metrics.unsupported_versions.clone()),
+            unsupported_versions: metrics.unsupported_versions.clone(),
             replicas: None,
         }
     }
@@ -86,11 +100,11 @@ impl Router {
     }
 
     /// Routes a request, unless the broker has stepped aside and refuses it.
-    fn route_unless_aside(&self, session: &mut Session, frame: Bytes) -> Result<Outcome, String> {
+    fn route_unless_aside(&self, session: &mut Session, frame: Bytes) -> Outcome {
         if !self.replicas.as_ref().is_some_and(|replicas| replicas.is_aside()) {
             return self.route(session, frame);
         }
-        let (key, ..) = header::peek(&frame).map_err(|e| e.to_string())?;
+        let key = header::peek(&frame).map_or(-1, |(key, ..)| key);
         // The handler of ApiVersions learns the client's software.
         if key == api::API_VERSIONS || aside::is_served(key, &session.client) {
             let outcome = self.route(session, frame);
@@ -98,7 +112,21 @@ impl Router {
                 return outcome;
             }
         }
-        Err("this broker is cut off from the cluster, and has stepped aside".into())
+        // This concerns all clients alike, and the broker has logged the cause.
+        debug!("Closing the connection of {}: this broker is cut off from the cluster", session.peer);
+        Outcome::Close
+    }
+
+    /// Closes the connection because of a frame that reaches no handler.
+    fn refuse(&self, session: &Session, frame: &Bytes, reason: &str) -> Outcome {
+        self.closing.report_frame(frame, session.peer, reason);
+        Outcome::Close
+    }
+
+    /// Closes the connection because of a request that cannot be decoded, or that its handler refuses.
+    fn refuse_request(&self, ctx: &RequestContext, reason: &str) -> Outcome {
+        self.closing.report(&LastRequest::of(ctx), reason);
+        Outcome::Close
     }
 
     /// True if the frame belongs to the authentication of a listener with SASL.
@@ -133,23 +161,49 @@ impl Router {
         })
     }
 
-    fn route(&self, session: &mut Session, mut frame: Bytes) -> Result<Outcome, String> {
-        let frame_bytes = frame.len();
-        let arrived = self.clock.monotonic();
-        let (key, version, correlation_id) = header::peek(&frame).map_err(|e| e.to_string())?;
-        let entry = self.table.get(key).ok_or_else(|| format!("API key {key} is not served"))?;
+    /// Checks the header of a request, and passes the request on to its handler.
+    fn route(&self, session: &mut Session, frame: Bytes) -> Outcome {
+        let (key, version, correlation_id) = match header::peek(&frame) {
+            Ok(head) => head,
+            Err(error) => return self.refuse(session, &frame, &error.to_string()),
+        };
+        let Some(entry) = self.table.get(key) else {
+            let reason = format!("the listener {} does not serve API key {key}", session.listener);
+            return self.refuse(session, &frame, &reason);
+        };
         if !entry.served.versions.contains(&version) {
             if key == api::API_VERSIONS {
                 // KIP-511: clients may send a newer version. The request's body cannot be decoded, and is not
                 // needed.
                 let answer = api_versions::unsupported(&entry.served.versions);
-                let frame = ottla_codec::encode_response(key, 0, correlation_id, &answer);
-                return Ok(Outcome::Now(frame.map_err(|e| e.to_string())?.into()));
+                let encoded = ottla_codec::encode_response(key, 0, correlation_id, &answer).map(Frame::from);
+                return sendable(encoded, entry.served.name).map_or(Outcome::Close, Outcome::Now);
             }
-            self.unsupported.report(&entry.served, version, &frame, session.peer.ip(), arrived);
-            return Err(format!("{} has no version {version}", entry.served.name));
+            self.unsupported_versions.add(1);
+            return self.refuse(session, &frame, &unsupported_version(&entry.served, version));
         }
-        let head = header::parse(&mut frame).map_err(|e| e.to_string())?;
+        let frame_bytes = frame.len();
+        let mut body = frame.clone();
+        let head = match header::parse(&mut body) {
+            Ok(head) => head,
+            Err(error) => return self.refuse(session, &frame, &error.to_string()),
+        };
+        // From here on, only the request decides how long the frame stays in memory.
+        drop(frame);
+        self.serve(session, entry, head, body, frame_bytes)
+    }
+
+    /// Calls the handler of a request, and counts the time of its response.
+    fn serve(
+        &self,
+        session: &mut Session,
+        entry: &Entry,
+        head: RequestHead,
+        body: Bytes,
+        frame_bytes: usize,
+    ) -> Outcome {
+        let RequestHead { key, version, correlation_id, .. } = head;
+        let arrived = self.clock.monotonic();
         session.is_querying = key == api::LIST_OFFSETS;
         let mut relays = Vec::new();
         if let Some(user) = session.client.user.get() {
@@ -182,8 +236,10 @@ impl Router {
             charge: metered.map(|client| client.begin_charge(key, frame_bytes)),
             now: arrived.into(),
         };
-        let reply = entry.serve(&ctx, frame, session.refusals.clone());
-        let reply = reply.map_err(|e| format!("{} version {version}: {e}", entry.served.name))?;
+        let reply = match entry.serve(&ctx, body, session.refusals.clone()) {
+            Ok(reply) => reply,
+            Err(error) => return self.refuse_request(&ctx, &error.to_string()),
+        };
         let name = entry.served.name;
         let handled = self.clock.monotonic();
         let local = handled.saturating_sub(arrived);
@@ -196,7 +252,7 @@ impl Router {
             entry.metrics.answered(version, local, Duration::ZERO);
             logged.take().into_iter().for_each(|logged| logged.answered(local, Duration::ZERO));
         }
-        Ok(match reply {
+        match reply {
             Reply::Now(encoded) => sendable(encoded, name).map_or(Outcome::Close, Outcome::Now),
             Reply::Later { answer, holds, next } => {
                 let clock = self.clock.clone();
@@ -211,12 +267,17 @@ impl Router {
             }
             Reply::None => Outcome::Silent,
             Reply::NoneLater(done) => {
-                // An empty frame sends nothing.
-                let answer = done.map(|stays_open| stays_open.then(Frame::default)).boxed();
-                Outcome::Later { answer, holds: None, next: Next::WhenAnswered }
+                let closing = self.closing.clone();
+                let request = LastRequest::of(&ctx);
+                let answer = done.map(move |result| {
+                    let stays_open = result.inspect_err(|reason| closing.report(&request, reason)).is_ok();
+                    // An empty frame sends nothing.
+                    stays_open.then(Frame::default)
+                });
+                Outcome::Later { answer: answer.boxed(), holds: None, next: Next::WhenAnswered }
             }
-            Reply::Close => Outcome::Close,
-        })
+            Reply::Close(reason) => self.refuse_request(&ctx, &reason),
+        }
     }
 }
 
@@ -280,12 +341,9 @@ impl FrameService for Router {
 
     fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
         if session.is_at_wrong_broker() {
-            warn!(
-                "Closing the connection of {}, because the client takes this broker for another one. If this \
-                 repeats, check advertised.listeners, the client's DNS, and proxies",
-                session.peer
-            );
-            return Outcome::Close;
+            let reason = "the client takes this broker for another one. Check advertised.listeners, the \
+                          client's DNS, and proxies";
+            return self.refuse(session, &frame, reason);
         }
         if let Some(remote_client) = &mut session.remote_client
             && let Ok((key, ..)) = header::peek(&frame)
@@ -297,14 +355,10 @@ impl FrameService for Router {
                 }
             });
         }
-        let outcome = match self.authenticates(session, &frame) {
-            Ok(true) => Ok(self.authenticator.serve(session, frame)),
+        match self.authenticates(session, &frame) {
+            Ok(true) => self.authenticator.serve(session, frame),
             Ok(false) => self.route_unless_aside(session, frame),
-            Err(why) => Err(why),
-        };
-        outcome.unwrap_or_else(|why| {
-            debug!("Closing the connection of {}: {why}", session.peer);
-            Outcome::Close
-        })
+            Err(reason) => self.refuse(session, &frame, &reason),
+        }
     }
 }

@@ -291,7 +291,7 @@ pub(crate) async fn answer<R>(reply: Reply<R>) -> R {
     match reply {
         Reply::Now(answer) => answer,
         Reply::Later { answer, .. } => answer.await,
-        Reply::None | Reply::NoneLater(_) | Reply::Close => panic!("no response"),
+        Reply::None | Reply::NoneLater(_) | Reply::Close(_) => panic!("no response"),
     }
 }
 

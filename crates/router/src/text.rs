@@ -11,6 +11,10 @@ use ottla_types::{ApiError, ErrorCode};
 pub(crate) const MALFORMED: &str = "This most likely occurs because of a request being malformed by the client library \
     or the message was sent to an incompatible broker. See the broker logs for more details.";
 
+/// The reason for closing a connection if an ACL or a filter of ACLs has a code of 0.
+pub(crate) const UNKNOWN_ACL_CODE: &str =
+    "a resource type, pattern type, operation or permission type is UNKNOWN (0)";
+
 /// Copies a string of a request, so that the copy does not keep the request's frame in memory.
 pub(crate) fn shared(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())

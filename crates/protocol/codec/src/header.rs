@@ -35,12 +35,13 @@ pub fn peek(frame: &[u8]) -> Result<(i16, i16, i32), DecodeError> {
     Ok((i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]), i32::from_be_bytes([c0, c1, c2, c3])))
 }
 
-/// Reads the client id from the start of a frame, whatever its key and version. `None` if the client id is
-/// null or truncated.
-#[must_use]
-pub fn peek_client_id(frame: &Bytes) -> Option<StrBytes> {
-    peek(frame).ok()?;
-    client_id(&mut frame.slice(8..)).ok().flatten()
+/// Reads the client id from the start of a frame, whatever its key and version. `None` if it is null.
+///
+/// # Errors
+/// Returns an error if the frame ends before the client id does.
+pub fn peek_client_id(frame: &Bytes) -> Result<Option<StrBytes>, DecodeError> {
+    peek(frame)?;
+    client_id(&mut frame.slice(8..))
 }
 
 /// Removes the header from a frame, which starts after its 4-byte length. The body remains.

@@ -13,7 +13,7 @@ use crate::{
     access::denied::without_authorizer,
     controller_request::{CommandRequest, ControllerRequest, OnController},
     revocations::{Results, Revocation},
-    text::message,
+    text::{UNKNOWN_ACL_CODE, message},
 };
 
 /// The permission type of an ACL that denies.
@@ -23,10 +23,11 @@ const DENY: i8 = 2;
 pub(crate) type CreateAcls = OnController<CreateAclsRequest>;
 
 impl ControllerRequest for CreateAclsRequest {
-    fn is_malformed(&self) -> bool {
-        self.creations.iter().any(|acl| {
+    fn malformed(&self) -> Option<&'static str> {
+        let has_unknown = self.creations.iter().any(|acl| {
             [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type].contains(&0)
-        })
+        });
+        has_unknown.then_some(UNKNOWN_ACL_CODE)
     }
 
     fn refuse(&self, _: i16, error: &ApiError) -> CreateAclsResponse {

@@ -15,15 +15,15 @@ use crate::{
     access::denied::without_authorizer,
     controller_request::{CommandRequest, ControllerRequest, OnController},
     revocations::{Results, Revocation},
-    text::message,
+    text::{UNKNOWN_ACL_CODE, message},
 };
 
 /// Serves the API on a controller.
 pub(crate) type DeleteAcls = OnController<DeleteAclsRequest>;
 
 impl ControllerRequest for DeleteAclsRequest {
-    fn is_malformed(&self) -> bool {
-        self.filters.iter().any(|filter| AclFilter::from(filter).is_malformed())
+    fn malformed(&self) -> Option<&'static str> {
+        self.filters.iter().any(|filter| AclFilter::from(filter).is_malformed()).then_some(UNKNOWN_ACL_CODE)
     }
 
     fn refuse(&self, _: i16, error: &ApiError) -> DeleteAclsResponse {

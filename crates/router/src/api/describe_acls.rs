@@ -31,7 +31,7 @@ impl Handler for DescribeAcls {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let filter = AclFilter::from(&request);
         if filter.is_malformed() {
-            return Reply::Close;
+            return Reply::Close(crate::text::UNKNOWN_ACL_CODE.into());
         }
         if ctx.authorizer.is_none() {
             let problem = "No Authorizer is configured on the broker";

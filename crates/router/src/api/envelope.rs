@@ -171,7 +171,7 @@ impl Handler for Envelope {
             // this response. The forwarding broker keeps the order of each client's requests.
             Ok(reply @ (Reply::Now(_) | Reply::Later { .. })) => reply.map(seal).with_next(Next::AtOnce),
             // Never happens: every forwarded API answers all requests.
-            Ok(Reply::None | Reply::NoneLater(_) | Reply::Close) => {
+            Ok(Reply::None | Reply::NoneLater(_) | Reply::Close(_)) => {
                 Reply::Now(refused(ErrorCode::UNKNOWN_SERVER_ERROR))
             }
             Err(code) => Reply::Now(refused(code)),

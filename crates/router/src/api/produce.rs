@@ -144,7 +144,9 @@ impl Produce {
         let appender = self.appender.clone();
         let ctx = ctx.clone();
         if written.acks == 0 {
-            return Reply::NoneLater(async move { !appender.resume(&ctx, written).await.failed }.boxed());
+            return Reply::NoneLater(
+                async move { appender.resume(&ctx, written).await.unacknowledged() }.boxed(),
+            );
         }
         Reply::later(async move { appender.resume(&ctx, written).await.acknowledged(appender).await })
             .before_next_request()
@@ -163,11 +165,11 @@ impl Handler for Produce {
             && has_transactional_records(request)
             && !ctx.allows(Operation::Write, Resource::transactional_id(id))
         {
+            let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
             if request.acks == 0 {
-                return Authorization::Refuse(Reply::Close);
+                return Authorization::Refuse(Reply::Close(without_response(code)));
             }
             let refused = std::mem::take(request);
-            let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
             return Authorization::refuse(refuse_all(refused, code, None));
         }
         let image = self.appender.replicas.image();
@@ -195,8 +197,10 @@ impl Handler for Produce {
             None => Joining::begin(&self.appender.replicas, ctx.api_version, &request),
         };
         let joining = match joining {
-            // Transactional producers need acks=all, so this is a fault, too.
-            Err(_) | Ok(Some(_)) if acks == 0 => return Reply::Close,
+            Err((code, _)) if acks == 0 => return Reply::Close(without_response(code)),
+            Ok(Some(_)) if acks == 0 => {
+                return Reply::Close("a transaction needs acks=all, not acks=0".into());
+            }
             Err((code, message)) => return Reply::Now(refuse_all(request, code, message)),
             Ok(joining) => joining,
         };
@@ -224,7 +228,7 @@ impl Handler for Produce {
             return self.reply_after_wait(ctx, written);
         }
         if acks == 0 {
-            return if written.failed { Reply::Close } else { Reply::None };
+            return written.unacknowledged().map_or_else(Reply::Close, |()| Reply::None);
         }
         if written.tickets.iter().all(|ticket| ticket.ready() == Some(ErrorCode::NONE)) {
             return Reply::Now(written.response);
@@ -259,7 +263,22 @@ impl Appender {
     }
 }
 
+/// Returns the reason for closing the connection of a producer with acks=0 whose batch has failed.
+fn without_response(code: ErrorCode) -> String {
+    format!("a batch failed with {}, and acks=0 allows no response", code.name())
+}
+
 impl Written {
+    /// Returns the reason for closing the connection if a batch of a request with acks=0 has failed.
+    fn unacknowledged(&self) -> Result<(), String> {
+        if !self.failed {
+            return Ok(());
+        }
+        let partitions = self.response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let code = partitions.map(|partition| ErrorCode(partition.error_code)).find(|code| !code.is_ok());
+        Err(without_response(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)))
+    }
+
     /// Returns the response after all in-sync replicas have the batches.
     async fn acknowledged(self, appender: Arc<Appender>) -> ProduceResponse {
         let Self { mut response, tickets, places, .. } = self;

@@ -71,8 +71,8 @@ where
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        if request.is_malformed() {
-            return Reply::Close;
+        if let Some(reason) = request.malformed() {
+            return Reply::Close(reason.into());
         }
         PendingChange::new(self.ask(ctx, request.clone())).reply_to(request, ctx.api_version)
     }
@@ -195,7 +195,7 @@ impl Question for FromClient {
         match self.request.serve_here(&self.ctx) {
             Some(Reply::Now(answer)) => ready(answer).boxed(),
             Some(Reply::Later { answer, .. }) => answer,
-            Some(Reply::None | Reply::NoneLater(_) | Reply::Close) => {
+            Some(Reply::None | Reply::NoneLater(_) | Reply::Close(_)) => {
                 ready(Err(ErrorCode::UNKNOWN_SERVER_ERROR)).boxed()
             }
             None => ready(Err(ErrorCode::NOT_CONTROLLER)).boxed(),

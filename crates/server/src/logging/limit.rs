@@ -17,7 +17,7 @@ const LOGGERS: [&str; 5] = [
     "ottla_membership::controller::active",
 ];
 /// A logger below these prefixes that limits itself. It names each client once, so no line may be left out.
-const SELF_LIMITED: &str = "ottla_router::unsupported";
+const SELF_LIMITED: &str = "ottla_router::closing";
 /// Length of a window in milliseconds.
 const WINDOW_MS: u128 = 100;
 /// Bytes after which a logger writes no more lines in a window.

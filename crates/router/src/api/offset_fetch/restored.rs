@@ -38,7 +38,7 @@ impl Restored {
             let mut outcomes = match reply {
                 Reply::Now(outcomes) => outcomes,
                 Reply::Later { answer, .. } => answer.await,
-                Reply::None | Reply::NoneLater(_) | Reply::Close => Vec::new(),
+                Reply::None | Reply::NoneLater(_) | Reply::Close(_) => Vec::new(),
             };
             let mut partitions = BTreeSet::new();
             for answer in outcomes.iter_mut().flatten() {

@@ -1,0 +1,94 @@
+//! Reports the requests that end a connection. The client sees only a closed connection, so the operator
+//! needs the reason in the log.
+//!
+//! The rate limit of the log exempts this module by its name. [`MAX_WARNINGS`] limits the warnings instead.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use bytes::Bytes;
+use ottla_codec::{StrBytes, api, header};
+use ottla_types::{Clock, WarningLimit};
+use tracing::{debug, warn};
+
+use crate::{RequestContext, table::Served, text::cut};
+
+/// Number of warnings after which further ones are left out, until [`QUIET_MS`] is over.
+const MAX_WARNINGS: usize = 1000;
+/// Time without warnings after [`MAX_WARNINGS`]. Then all clients are forgotten.
+const QUIET_MS: i64 = 3_600_000;
+/// Most bytes of a client id in a warning. The rest is cut off.
+const MAX_CLIENT_ID: usize = 100;
+/// Most bytes of a reason in a warning. The rest is cut off.
+const MAX_REASON: usize = 300;
+
+/// The sender and the header of a request that ends its connection.
+pub(crate) struct LastRequest {
+    peer: SocketAddr,
+    client_id: Option<StrBytes>,
+    key: i16,
+    version: i16,
+}
+
+impl LastRequest {
+    /// Describes a request that has reached its handler.
+    pub(crate) fn of(ctx: &RequestContext) -> Self {
+        Self { peer: ctx.peer, client_id: ctx.client_id.clone(), key: ctx.api_key, version: ctx.api_version }
+    }
+
+    /// Returns `None` if the frame does not begin like a request of any API.
+    fn read(frame: &Bytes, peer: SocketAddr) -> Option<Self> {
+        let (key, version, _) = header::peek(frame).ok()?;
+        api::by_key(key)?;
+        Some(Self { peer, client_id: header::peek_client_id(frame).ok()?, key, version })
+    }
+}
+
+/// Warns once for each host, client id, API and version. Repetitions appear only at the level DEBUG.
+pub(crate) struct ClosingLog {
+    clock: Arc<dyn Clock>,
+    warned: WarningLimit<MAX_WARNINGS, QUIET_MS>,
+}
+
+impl ClosingLog {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, warned: WarningLimit::default() }
+    }
+
+    /// Reports a frame that reaches no handler. Bytes that are no request, as from a port scan, cause no
+    /// warning.
+    #[cold]
+    pub(crate) fn report_frame(&self, frame: &Bytes, peer: SocketAddr, reason: &str) {
+        match LastRequest::read(frame, peer) {
+            Some(request) => self.report(&request, reason),
+            None => debug!("Closing the connection of {peer}: {reason}"),
+        }
+    }
+
+    /// Reports a request.
+    #[cold]
+    pub(crate) fn report(&self, request: &LastRequest, reason: &str) {
+        let LastRequest { peer, key, version, .. } = *request;
+        let client_id = cut(request.client_id.as_deref().unwrap_or_default(), MAX_CLIENT_ID);
+        let line = || {
+            let name = api::by_key(key).map_or("an unknown API", |api| api.name);
+            let reason = cut(reason, MAX_REASON);
+            format!(
+                "Closing the connection of client {client_id:?} at {peer} after version {version} of {name}: \
+                 {reason}"
+            )
+        };
+        if self.warned.admits((peer.ip(), client_id, key, version), self.clock.ticks()) {
+            warn!("{}", line());
+        } else {
+            debug!("{}", line());
+        }
+    }
+}
+
+/// Returns the reason and the remedy for a request with a version that this node does not serve.
+pub(crate) fn unsupported_version(api: &Served, version: i16) -> String {
+    let oldest = *api.versions.start();
+    let newest = *api.versions.end();
+    let remedy = if version < oldest { "Upgrade the client" } else { "Let the client use an older version" };
+    format!("this node serves only versions {oldest} to {newest}. {remedy}")
+}
