@@ -18,21 +18,21 @@ def recipe(title: str, page: str = "recipes.md") -> list[str]:
     return re.findall(r"^    (\S.*)$", section[1].replace("\\\n", ""), re.MULTILINE)
 
 
-def shell(cluster, line: str, binary=settings.OTTLA_BIN) -> list[str]:
+def shell(cluster, line: str) -> list[str]:
     """Returns the command line that runs a command of the page in this cluster."""
     line = line.replace("YOUR_ID", cluster.cluster_id).replace("sleep 5", "sleep 0.1")
     line = re.sub(r"cluster (balance|drain).*", rf"\g<0> {' '.join(balancing.AGREED)}", line)
     line = line.replace("ottla cluster", "ottla cluster --bootstrap-server localhost:9092")
-    line = line.replace("localhost:9092", cluster.bootstrap).replace("ottla ", f"{binary} ")
+    line = line.replace("localhost:9092", cluster.bootstrap).replace("ottla ", f"{settings.OTTLA_BIN} ")
     return ["bash", "-c", line]
 
 
 @contextmanager
-def running(cluster, line: str, binary=settings.OTTLA_BIN) -> Iterator:
+def running(cluster, line: str) -> Iterator:
     """Runs a command, which must succeed after the `with` block. Yields a function that returns its output."""
     output = cluster.directory / "recipe.out"
     with output.open("w") as out:
-        process = subprocess.Popen(shell(cluster, line, binary), stdout=out, stderr=out, process_group=0)
+        process = subprocess.Popen(shell(cluster, line), stdout=out, stderr=out, process_group=0)
     try:
         yield output.read_text
         assert process.wait(timeout=settings.PATIENCE) == 0
@@ -42,16 +42,15 @@ def running(cluster, line: str, binary=settings.OTTLA_BIN) -> Iterator:
         print(line, output.read_text()[-3000:], sep="\n")
 
 
-def run(cluster, line: str, binary=settings.OTTLA_BIN) -> None:
-    with running(cluster, line, binary):
+def run(cluster, line: str) -> None:
+    with running(cluster, line):
         pass
 
 
-def restart(node, binary=settings.OTTLA_BIN) -> None:
-    """Restarts one node of a cluster with this binary. The command before the stop uses the node's old binary."""
+def restart(node) -> None:
+    """Restarts one node of a cluster, as the manual says."""
     may_stop, caught_up = recipe("Restart a cluster")
-    run(node.cluster, may_stop.replace("can-stop 1", f"can-stop {node.number}"), *node.binary)
+    run(node.cluster, may_stop.replace("can-stop 1", f"can-stop {node.number}"))
     assert node.terminate() == 0
-    node.binary = (str(binary),)
     start_again(node)
     run(node.cluster, caught_up)

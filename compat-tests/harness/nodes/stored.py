@@ -1,4 +1,4 @@
-"""Writes the data directories that later versions must open. `compat-tests/store-data` runs this module.
+"""Writes the data directories that later builds must open. `compat-tests/store-data` runs this module.
 
 The test expects the same contents in all stored directories. Store new kinds of contents under new topic names.
 """
@@ -43,7 +43,7 @@ def write_records(broker: Broker) -> None:
     rdkafka.create_topic(broker.bootstrap, "plain", 1, {"internal.segment.bytes": "16384"})
     compaction.produce(broker.bootstrap, "plain", [{"value": value} for value in PLAIN])
     client, place = rdkafka.admin(broker.bootstrap), TopicPartition("plain", 0, LOG_START)
-    client.delete_records([place])[place].result(settings.PATIENCE)
+    rdkafka.with_leaders(client).delete_records([place])[place].result(settings.PATIENCE)
     rdkafka.create_topic(broker.bootstrap, "compacted", 1, compaction.COMPACTED)
     compaction.produce(broker.bootstrap, "compacted", KEYED)
     assert len(compaction.compacted(broker, "compacted")) < len(KEYED)

@@ -1,4 +1,5 @@
-"""Ottla opens the data directories of earlier versions. `harness/nodes/stored.py` describes their contents."""
+"""Ottla opens stored data directories, so a format cannot change by accident. `harness/nodes/stored.py` describes
+their contents. After an intended change, raise the format's number and replace them with `compat-tests/store-data`."""
 
 import subprocess
 
@@ -53,8 +54,8 @@ def check_acl(broker) -> None:
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.removesuffix(".tar.gz"))
-def test_keeps_all_data_when_an_older_version_wrote_it(new_broker, archive):
-    """The second start opens files that both versions have written."""
+def test_keeps_all_data_when_it_opens_a_stored_directory(new_broker, archive):
+    """The second start opens files that both builds have written."""
     broker = new_broker(stored.PROPERTIES)
     subprocess.run(["tar", "--no-same-owner", "-xzf", archive, "-C", broker.directory], check=True)
     added: list[str] = []

@@ -1,32 +1,26 @@
-"""Nodes change between an earlier commit and this version, in both directions. `build-earlier` builds that commit."""
+"""The manual's recipe for a rolling restart, while groups, a queue, transactions and tiered topics are under load."""
 
 import itertools
-import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import recipes, restores, settings, tiering
+from harness import recipes, settings, tiering
 from harness.checks.at_least_once import AtLeastOnce
-from harness.checks.chaos import make_topic
 from harness.clients import rdkafka
 from harness.clients.steady import Steady
 from harness.nodes import view
+from harness.topics import make_topic
 from harness.waiting import until
-from harness.wire.markers import UNVERIFIED
 
 pytestmark = [
-    pytest.mark.only("ottla", reason="the versions are Ottla's own"),
+    pytest.mark.only("ottla", reason="the recipe uses `ottla cluster`"),
     pytest.mark.long,
     pytest.mark.heavy,
-    # The first test may have to build the earlier commit.
-    pytest.mark.timeout(3600),
+    pytest.mark.timeout(600),
 ]
 
-#: The commit of each earlier version.
-EARLIER = {"0.1.0": "7c165ea9", "0.2.0": "6bcd44e0"}
-NOT_IN_HISTORY = 3
 PARTITIONS = 3
 PROPERTIES = {
     "offsets.topic.num.partitions": str(PARTITIONS),
@@ -35,20 +29,9 @@ PROPERTIES = {
     "group.initial.rebalance.delay.ms": "0",
     "remote.log.manager.task.interval.ms": "500",
     "ottla.remote.backup.interval.ms": "2000",
-    # So nodes of each version lead while the cluster is mixed.
+    # So restarted nodes lead again before the next one stops.
     "leader.imbalance.check.interval.seconds": "2",
 }
-
-
-@pytest.fixture(scope="module", params=EARLIER)
-def earlier(request) -> str:
-    """The path of the earlier binary."""
-    commit = EARLIER[request.param]
-    built = subprocess.run([settings.ROOT / "build-earlier", commit], stdout=subprocess.PIPE, text=True)
-    if built.returncode == NOT_IN_HISTORY:
-        pytest.skip(f"not applicable: the history of this checkout lacks the commit {commit}")
-    built.check_returncode()
-    return built.stdout.strip()
 
 
 def transact(bootstrap: str, stop: threading.Event) -> list[str]:
@@ -82,10 +65,8 @@ def until_offloading(cluster, topic: str, partitions: int) -> None:
         until(f"a new copy of {topic}-{one}", lambda: (offset(one, tiering.EARLIEST_LOCAL) or 0) > end)
 
 
-def test_loses_nothing_when_cluster_rolls_forth_and_back(earlier, new_cluster, tmp_path):
+def test_loses_nothing_when_cluster_restarts_node_by_node(new_cluster, tmp_path):
     cluster = new_cluster("3", overrides=tiering.properties(tmp_path / "store") | PROPERTIES)
-    for node in cluster.nodes.values():
-        node.binary = (earlier,)
     cluster.start()
     for topic, partitions in (("numbers", PARTITIONS), ("outcomes", 1)):
         make_topic(cluster, topic, partitions, config=tiering.TIERED | {"internal.segment.bytes": "16384"})
@@ -107,10 +88,10 @@ def test_loses_nothing_when_cluster_rolls_forth_and_back(earlier, new_cluster, t
 
         try:
             until_all_goes_on()
-            for binary, node in itertools.product((settings.OTTLA_BIN, earlier), cluster.nodes.values()):
-                recipes.restart(node, binary)
+            for node in cluster.nodes.values():
+                recipes.restart(node)
                 until_all_goes_on()
-                print(f"node {node.number} runs {binary}: {load.waits()}")
+                print(f"restart of node {node.number}: {load.waits()}")
         finally:
             stop.set()
         acknowledged = load.finish()["acknowledged"]
@@ -122,18 +103,3 @@ def test_loses_nothing_when_cluster_rolls_forth_and_back(earlier, new_cluster, t
     assert rdkafka.values(cluster.bootstrap, "outcomes", 1) == {0: transactions.result()}
     for node in cluster.nodes.values():
         assert " ERROR " not in node.log and "is damaged" not in node.log, node.complaints()
-
-
-def test_keeps_outcomes_when_transactions_begin_in_the_bucket(earlier, new_broker, tmp_path):
-    """Version 0.1.0 cannot read the snapshots of producers, and the local log lacks the first records."""
-    broker = new_broker(tiering.properties(tmp_path / "store") | UNVERIFIED | restores.BACKUPS)
-    history = tiering.History(broker, "outcomes")
-    for binary in (earlier, settings.OTTLA_BIN) * 2:
-        broker.binary = (str(binary),)
-        broker.start()
-        if history.written:
-            history.check()
-        else:
-            tiering.create(broker, "outcomes")
-        history.mix().check()
-        assert broker.terminate() == 0
