@@ -3,6 +3,7 @@
 import random
 import resource
 import socket
+import struct
 from collections import Counter
 from functools import partial
 
@@ -16,6 +17,17 @@ from harness.wire.connection import Connection, Request
 RETRIABLE = {7, 19, 89}
 #: Made-up producer ids begin here, far above those that the broker issues.
 _FIRST_ID = 1 << 40
+
+
+def _block_in_kernel(sender: socket.socket) -> None:
+    """Moves a socket's timeout from Python into the kernel, so that one system call sends a whole request.
+
+    With Python's timeout, each of a thousand threads needs the interpreter's lock again whenever its send buffer has
+    room. A thread that waits for the lock in the middle of a request is a slow sender, which the broker may close."""
+    timeval = struct.pack("ll", int(sender.gettimeout()), 0)
+    sender.settimeout(None)
+    for option in (socket.SO_SNDTIMEO, socket.SO_RCVTIMEO):
+        sender.setsockopt(socket.SOL_SOCKET, option, timeval)
 
 
 class Batches:
@@ -73,6 +85,7 @@ class Crowd:
         for connection in self._connections:
             # The bursts wait in this process, and not in the kernel's memory for all sockets.
             connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 << 10)
+            _block_in_kernel(connection.socket)
         self._sequences = [0] * self._COUNT
 
     def run(self) -> None:
