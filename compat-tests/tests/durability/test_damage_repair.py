@@ -15,7 +15,11 @@ from harness.wire import requests
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair damaged segments")
 
-SCRUBBED, ONLY_READS = rot.COLD | rot.FAST_SCRUB, rot.COLD | rot.NO_SCRUB
+#: The tests damage the replica of a chosen leader or follower. A node that only stalls must therefore keep its session,
+#: or its partitions would get other leaders for good.
+STEADY = {"broker.session.timeout.ms": "60000"}
+SCRUBBED = STEADY | rot.COLD | rot.FAST_SCRUB
+ONLY_READS = STEADY | rot.COLD | rot.NO_SCRUB
 TOPIC_AUTHORIZATION_FAILED = 29
 
 
