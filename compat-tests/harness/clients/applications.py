@@ -5,11 +5,14 @@ import subprocess
 import urllib.error
 import urllib.request
 from collections import Counter
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import closing, contextmanager
+
+from confluent_kafka import TopicPartition
 
 from harness import settings
 from harness.clients.jvm import launch
-from harness.clients.rdkafka import create_topic, produce, values
+from harness.clients.rdkafka import consumer, create_topic, produce, values
 from harness.ports import free_port
 from harness.waiting import until
 
@@ -24,6 +27,22 @@ def program(version: str, log, main: str, *arguments: str, stdout=subprocess.DEV
     finally:
         process.kill()
         process.wait()
+
+
+def until_committed(what: str, broker, topic: str, partitions: int, enough: Callable[[list[str]], bool]) -> None:
+    """Reads the committed values of a topic until `enough` accepts them. A single consumer follows the topic, because
+    reading it again for each probe would take the CPU from the application that the test waits for."""
+    seen: list[str] = []
+
+    def probe() -> bool:
+        for message in client.consume(100_000, timeout=0.02):
+            assert not message.error(), message.error()
+            seen.append(message.value().decode())
+        return enough(seen)
+
+    with closing(consumer(broker.bootstrap, isolation_level="read_committed")) as client:
+        client.assign([TopicPartition(topic, index, 0) for index in range(partitions)])
+        until(what, probe)
 
 
 class WordCount:
@@ -51,7 +70,8 @@ class WordCount:
         return [count for partition in values(self.broker.bootstrap, self.counts, 2).values() for count in partition]
 
     def until_counted(self, lines: int) -> None:
-        until(f"the counts of {lines} lines", lambda: len(self.written()) >= lines * self.WORDS.total())
+        total = lines * self.WORDS.total()
+        until_committed(f"the counts of {lines} lines", self.broker, self.counts, 2, lambda seen: len(seen) >= total)
 
     def check(self) -> None:
         """Fails unless the output has each count once, and in order."""
@@ -128,4 +148,4 @@ class FileSource:
         return values(self.broker.bootstrap, self.topic, 1)[0]
 
     def until_written(self, count: int) -> None:
-        until(f"{count} lines", lambda: self.lines[count - 1] in self.written())
+        until_committed(f"{count} lines", self.broker, self.topic, 1, lambda seen: self.lines[count - 1] in seen)

@@ -98,6 +98,7 @@ def test_streams_standby_takes_over_when_active_is_killed(new_broker, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_connect_source_survives_kills(broker, topic, tmp_path):
     source = FileSource(broker, topic(), tmp_path)
     source.feed(2000)

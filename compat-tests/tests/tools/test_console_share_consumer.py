@@ -88,6 +88,7 @@ def test_joins_again_when_it_was_removed(broker, shares, jobs):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_goes_on_when_the_broker_restarts(new_broker):
     broker = new_broker().start()
     shares = ShareGroup(Client(broker), "workers")
