@@ -4,6 +4,7 @@ import time
 
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
+from harness import settings
 from harness.clients import rdkafka
 from harness.waiting import until
 
@@ -14,6 +15,9 @@ BUSY = {
     "log.segment.delete.delay.ms": "0",
     "log.cleaner.backoff.ms": "100",
 }
+#: For tests that read during deletions. Kafka closes a deleted segment after this delay, even if a Fetch still reads
+#: it, and then answers UNKNOWN_SERVER_ERROR. So only Ottla has to do without the default delay.
+BUSY_WITH_READERS = BUSY | ({"log.segment.delete.delay.ms": "60000"} if settings.TARGET == "kafka" else {})
 #: Each append begins a new segment.
 SMALL = {"internal.segment.bytes": "300"}
 

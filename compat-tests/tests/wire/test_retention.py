@@ -11,7 +11,7 @@ from confluent_kafka import TopicPartition
 from harness.clients.rdkafka import Deliveries, consumer, create_topic, producer, read, read_all
 from harness.nodes import compaction
 from harness.nodes.broker import Broker
-from harness.nodes.retention import BUSY, SMALL, append, configure, range_of, start
+from harness.nodes.retention import BUSY, BUSY_WITH_READERS, SMALL, append, configure, range_of, start
 from harness.settings import PATIENCE
 from harness.waiting import until
 from harness.wire.connection import Connection
@@ -23,7 +23,7 @@ DAY_MS = 24 * 3_600_000
 
 @pytest.fixture(scope="module")
 def busy(tmp_path_factory):
-    broker = Broker(tmp_path_factory.mktemp("retention"), BUSY).start()
+    broker = Broker(tmp_path_factory.mktemp("retention"), BUSY_WITH_READERS).start()
     yield broker
     broker.kill()
 
@@ -120,7 +120,7 @@ def test_readers_go_on_while_segments_are_deleted(busy):
 
 def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
     """A reader at the end, and readers that begin at the earliest offset, find the last record of each key."""
-    broker = new_broker(BUSY | compaction.BUSY).start()
+    broker = new_broker(BUSY_WITH_READERS | compaction.BUSY).start()
     policy = {"cleanup.policy": "compact,delete", "retention.bytes": "150000", "retention.ms": "-1"}
     name = create_topic(broker.bootstrap, "both", 1, compaction.COMPACTED | policy)
     last, keys, done = {}, {}, threading.Event()

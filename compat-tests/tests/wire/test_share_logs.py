@@ -28,7 +28,8 @@ def producer(broker, unique):
 @pytest.fixture(scope="module")
 def busy(tmp_path_factory):
     """A broker that compacts and checks retention all the time."""
-    made = Broker(tmp_path_factory.mktemp("busy"), compaction.BUSY | retention.BUSY | ONE_PARTITION).start()
+    properties = compaction.BUSY | retention.BUSY_WITH_READERS | ONE_PARTITION
+    made = Broker(tmp_path_factory.mktemp("busy"), properties).start()
     yield made
     made.kill()
     assert "panicked at" not in made.log, made.complaints()
