@@ -17,7 +17,7 @@ NOT_APPLICABLE = "not applicable: "
 #: The reason of a test for another broker or processor. No installation or permission would let it run here.
 _FOR_OTHERS = re.compile(NOT_APPLICABLE + r"\w+ only: ")
 #: The tiers that each option selects.
-_TIERS = {"long": {"long"}, "release": {"short", "long"}, "explore": {"explore"}}
+_TIERS = {"long": {"long"}, "release": {"short", "long"}, "explore": {"explore"}, "all": {"short", "long", "explore"}}
 
 
 def pytest_addoption(parser):
@@ -25,6 +25,7 @@ def pytest_addoption(parser):
         "long": "run only the tests that are marked `long`",
         "release": "run all tests but those marked `explore`, and fail if this machine cannot run one",
         "explore": "run only the tests that are marked `explore`",
+        "all": "run all tests",
     }.items():
         parser.addoption(f"--{name}", dest="tiers", action="store_const", const=name, help=text)
 
