@@ -111,11 +111,11 @@ def return_to_full_disk(machines: WatchedMachines) -> tuple:
     """Lets the last node miss so much metadata that it needs a snapshot, which does not fit."""
     client, (first, *_, last) = Client(machines), machines.brokers
     machines.terminate(last)
-    add_3_mb_of_metadata(client, first.number)
     if last in machines.controllers:
-        # Each change checks all settings of its topic, so a large topic would be slow.
+        # These changes cause many snapshots, so they come while the metadata is still small.
         client.create("changed", [[first.number]], {})
         voters.change_much(first, "changed")
+    add_3_mb_of_metadata(client, first.number)
     # The reserve counts as free space during a start.
     for reserve in last.data.glob("*/reserve"):
         reserve.unlink()
@@ -139,6 +139,8 @@ def test_broker_starts_when_fetched_snapshot_does_not_fit(new_watched):
 
 
 @pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.timeout(600)
 def test_voter_waits_when_leaders_snapshot_does_not_fit(new_watched):
     machines = new_watched("3", overrides=SNAPSHOTS)
     client, node = return_to_full_disk(machines)
@@ -174,6 +176,7 @@ def test_frees_active_segment_when_all_records_are_deleted(new_watched, file_sys
 
 @pytest.mark.timeout(900)
 @pytest.mark.long
+@pytest.mark.heavy
 @pytest.mark.parametrize("file_system, megabytes", [("ext4", 500), ("xfs", 600)])
 def test_all_remedies_work_when_producers_are_many(new_watched, file_system, megabytes):
     """The state of 2000 producers on 200 partitions has 20 MB, which is more than the reserve."""
