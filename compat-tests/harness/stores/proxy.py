@@ -14,6 +14,8 @@ from harness.ports import free_port
 from harness.stores.server import exchange
 
 _SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Too many requests.</Message></Error>"
+#: The longest delay of a thread, in seconds, that a limited link makes up for.
+_CATCH_UP = 0.5
 
 
 class Fault(enum.Enum):
@@ -72,7 +74,8 @@ class Proxy(ThreadingHTTPServer):
         self.delay = 0.0
         #: The bytes per second of all uploads together, or None for no limit.
         self.upload_rate: float | None = None
-        self.link = threading.Lock()
+        self._link = threading.Lock()
+        self._link_free_at = 0.0
         #: Chooses the requests in whose body a bit is inverted.
         self.damages_upload: Callable[[Request], bool] = lambda _: False
         #: The headers that the store does not get, in lower case. The signature must not cover them.
@@ -94,6 +97,14 @@ class Proxy(ThreadingHTTPServer):
         finally:
             self.trouble = None
             trouble.ended.set()
+
+    def pass_link(self, seconds: float) -> None:
+        """Books the next free time on the link that all uploads share, and waits until its end.
+
+        The link follows a schedule instead of adding up sleeps, so threads that wake late do not lower its rate."""
+        with self._link:
+            end = self._link_free_at = max(self._link_free_at, time.monotonic() - _CATCH_UP) + seconds
+        time.sleep(max(0, end - time.monotonic()))
 
     def verify_request(self, *_) -> bool:
         self.connections += 1
@@ -119,8 +130,7 @@ class _Handler(BaseHTTPRequestHandler):
         body = bytearray()
         while piece := self.rfile.read(min(size - len(body), 64 << 10)):
             body += piece
-            with self.server.link:
-                time.sleep(len(piece) / rate)
+            self.server.pass_link(len(piece) / rate)
         return bytes(body)
 
     def _serve(self) -> None:

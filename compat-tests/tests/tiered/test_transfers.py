@@ -28,6 +28,8 @@ MEMORY = "ottla.remote.cache.bytes"
 OPTIONS = "ottla.remote.storage.options"
 #: The size of a record in bytes.
 LARGE = 100_000
+#: The longest time in seconds for which a new group waits for its backup.
+BACKUP_WAIT = 2
 #: A segment has 100 such records, and needs two parts.
 TWO_PARTS = {"internal.segment.bytes": None, "segment.bytes": "10100000"}
 
@@ -119,9 +121,13 @@ def test_assigns_share_partitions_after_their_backup(configured, proxy):
     with client.connection:
         client.topic_names[client.ask(*requests.metadata(12, topic))["Topics"][0]["TopicId"]] = topic
         proxy.delay = 0.05
+        has_given_up = False
         for count, group in enumerate(("first", "second", "third"), start=1):
+            began = time.monotonic()
             ShareGroup(client, group).join(topic)
-            assert sum(map(writes_positions, proxy.answered)) >= count
+            # A backup that was too slow for one group is not awaited for the next, until the store has caught up.
+            has_given_up |= time.monotonic() - began >= BACKUP_WAIT
+            assert has_given_up or sum(map(writes_positions, proxy.answered)) >= count
         with proxy.faulty(Fault.HANG, writes_positions) as hung:
             ShareGroup(client, "impatient").join(topic)
             until("the backup's request", lambda: hung)
