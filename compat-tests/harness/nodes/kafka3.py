@@ -16,7 +16,6 @@ PATIENT = {
     "controller.quorum.fetch.timeout.ms": "10000",
     "controller.quorum.request.timeout.ms": "10000",
     "controller.quorum.election.timeout.ms": "4000",
-    "initial.broker.registration.timeout.ms": "600000",
 }
 
 
