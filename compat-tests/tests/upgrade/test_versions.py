@@ -1,4 +1,4 @@
-"""A node shows its version, and refuses the log dirs of a newer one."""
+"""A node shows its version, and refuses log dirs of a format that it cannot read."""
 
 import re
 import subprocess
@@ -53,27 +53,28 @@ def test_status_shows_no_version_when_a_broker_is_kafka(new_cluster):
     assert f"Versions:   {own_build()[0]} on 1, 2; unknown on 3\n" in balancing.run(cluster, "status").text
 
 
-def test_no_log_dir_changes_when_one_has_a_newer_format(new_broker, tmp_path):
-    first, newer, added = (tmp_path / "dirs" / name for name in ("first", "newer", "added"))
-    broker = new_broker({"log.dirs": f"{first},{newer}"})
+def test_no_log_dir_changes_when_one_has_another_format(new_broker, tmp_path):
+    first, other, added = (tmp_path / "dirs" / name for name in ("first", "other", "added"))
+    broker = new_broker({"log.dirs": f"{first},{other}"})
     broker.data = first
     broker.start()
     create_topic(broker.bootstrap, "kept")
     produce(broker.bootstrap, "kept", [{"value": "record"}])
     assert broker.terminate() == 0
-    (newer / NUMBER).write_text(f"2 {crc32c.crc32c(b'2'):08x}\n")
-    broker.properties["log.dirs"] = f"{first},{added},{newer}"
+    broker.properties["log.dirs"] = f"{first},{added},{other}"
     broker.write_config()
-    before = state(first.parent)
-    assert broker.spawn().wait(settings.PATIENCE) == 1
-    assert f"log dir {newer} has format 2, but this version of Ottla reads formats up to 1: start" in broker.log
-    assert state(first.parent) == before
+    for number in ("2", "0"):
+        (other / NUMBER).write_text(f"{number} {crc32c.crc32c(number.encode()):08x}\n")
+        before = state(first.parent)
+        assert broker.spawn().wait(settings.PATIENCE) == 1
+        assert f"{other} has format {number}, but this version of Ottla reads only format 1: start" in broker.log
+        assert state(first.parent) == before
 
     # A flipped bit has made a 3 of the 1, so the checksum does not fit.
-    (newer / NUMBER).write_text((first / NUMBER).read_text().replace("1", "3", 1))
+    (other / NUMBER).write_text((first / NUMBER).read_text().replace("1", "3", 1))
     broker.start()
     assert [message.value() for message in read_all(broker.bootstrap, "kept")] == [b"record"]
-    assert (newer / NUMBER).read_text() == (first / NUMBER).read_text() and "is damaged" not in broker.log
+    assert (other / NUMBER).read_text() == (first / NUMBER).read_text() and "is damaged" not in broker.log
 
 
 def test_lists_private_apis_only_when_the_client_is_ottla(broker):

@@ -72,7 +72,7 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
 /// True if the error is not a disk failure: the dir is locked or too new, or this process is out of file
 /// descriptors.
 fn is_fatal(fault: &Fault) -> bool {
-    matches!(fault, Fault::Locked { .. } | Fault::NewerFormat { .. } | Fault::UnknownFamily { .. })
+    matches!(fault, Fault::Locked { .. } | Fault::OtherFormat { .. } | Fault::UnknownFamily { .. })
         || fault.is_out_of_descriptors()
 }
 

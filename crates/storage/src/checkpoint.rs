@@ -25,11 +25,8 @@ use crate::{
 
 /// Version of the encoding.
 const VERSION: u8 = 3;
-
-/// Old version without `index_end` and `aborted_end`.
-const VERSION_WITHOUT_DIGEST: u8 = 2;
-/// Old version without the field `quiet`.
-const VERSION_WITHOUT_QUIET: u8 = 1;
+/// Unused bytes after the version.
+const RESERVED: [u8; 4] = [0; 4];
 /// Stored size of a sealed segment that compaction was about to replace. A start must verify its file.
 pub(crate) const UNVERIFIED: u64 = 0;
 
@@ -48,8 +45,7 @@ pub(crate) struct Checkpoint {
     /// Number of entries of the active segment's index, which is stored in chunks.
     pub(crate) index_entries: usize,
     pub(crate) index_interval: u32,
-    /// `None` in old versions, whose indexes have no digests.
-    pub(crate) index_end: Option<End>,
+    pub(crate) index_end: End,
     /// See [`LogReader::aborted_end`].
     pub(crate) aborted_end: Offset,
     pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
@@ -87,7 +83,7 @@ impl Checkpoint {
             quiet: snapshots.quiet,
             index_entries: state.index.len(),
             index_interval: state.index.interval(),
-            index_end: Some(state.index.end()),
+            index_end: state.index.end(),
             aborted_end: state.aborted_end,
             epochs: state.epochs.clone(),
             segments: segments.collect(),
@@ -104,8 +100,7 @@ impl Checkpoint {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(144 + self.epochs.len() * 12 + self.segments.len() * 40);
         out.push(VERSION);
-        // Length of a text that is no longer used.
-        put_count(&mut out, 0);
+        out.extend_from_slice(&RESERVED);
         out.push(u8::from(self.quiet));
         out.extend_from_slice(self.topic_id.0.as_bytes());
         let snapshots = [self.latest_snapshot, self.synced_snapshot].map(|offset| offset.unwrap_or(-1));
@@ -127,7 +122,7 @@ impl Checkpoint {
                 out.extend_from_slice(&number.to_le_bytes());
             }
         }
-        self.index_end.unwrap_or_default().put(&mut out);
+        self.index_end.put(&mut out);
         out.extend_from_slice(&self.aborted_end.to_le_bytes());
         out
     }
@@ -135,16 +130,8 @@ impl Checkpoint {
     /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are damaged.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let version = reader.u8()?;
-        let quiet = match version {
-            VERSION | VERSION_WITHOUT_DIGEST => {
-                let len = reader.count(1)?;
-                reader.bytes(len)?;
-                reader.u8()? == 1
-            }
-            VERSION_WITHOUT_QUIET => false,
-            _ => return None,
-        };
+        (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
+        let quiet = reader.u8()? == 1;
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
         let log_start = reader.i64()?;
         let log_end = reader.i64()?;
@@ -166,10 +153,8 @@ impl Checkpoint {
             })
         };
         let segments: Vec<_> = (0..reader.count(40)?).map(|_| segment(&mut reader)).collect::<Option<_>>()?;
-        let (index_end, aborted_end) = match version {
-            VERSION => (Some(End::read(&mut reader)?), reader.i64()?),
-            _ => (None, 0),
-        };
+        let index_end = End::read(&mut reader)?;
+        let aborted_end = reader.i64()?;
         (!segments.is_empty() && reader.0.is_empty()).then_some(())?;
         Some(Self {
             topic_id,
@@ -405,17 +390,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn decodes_older_encodings() {
-        let old = Checkpoint { index_end: None, aborted_end: 0, ..example() };
-        let bytes = example().to_bytes();
-        let bytes = &bytes[..bytes.len() - 25];
-        let with_boot_id = [&[VERSION_WITHOUT_DIGEST, 3, 0, 0, 0][..], b"one", &bytes[5..]].concat();
-        assert_eq!(Checkpoint::from_bytes(&with_boot_id), Some(old.clone()));
-        let without_quiet = [&[VERSION_WITHOUT_QUIET], &bytes[6..]].concat();
-        assert_eq!(Checkpoint::from_bytes(&without_quiet), Some(Checkpoint { quiet: false, ..old }));
-    }
-
     fn example() -> Checkpoint {
         Checkpoint {
             topic_id: TopicId::METADATA,
@@ -427,7 +401,7 @@ mod tests {
             quiet: true,
             index_entries: 7,
             index_interval: 4096,
-            index_end: Some(End { relative: 30, position: 15, digest: 5, has_gaps: true }),
+            index_end: End { relative: 30, position: 15, digest: 5, has_gaps: true },
             aborted_end: 70,
             epochs: vec![(0, 3), (4, 50)],
             segments: vec![

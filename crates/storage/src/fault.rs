@@ -7,9 +7,9 @@ use std::{
 
 use ottla_types::Offset;
 
-/// The remedy for a log dir of a newer version.
-const NEWER: &str = "start the newer version that last used the directory, or see docs/formats.md for the way back. \
-                     The directory was not changed";
+/// The remedy for a log dir of another version.
+const OTHER_VERSION: &str = "start the version that last used the directory, or see docs/formats.md. \
+                             The directory was not changed";
 
 /// An error of a log dir or a log. The message names the path and the remedy. The log's owner reacts, usually
 /// by taking the log dir offline.
@@ -43,18 +43,18 @@ pub enum Fault {
         /// The directory.
         path: PathBuf,
     },
-    /// A newer version of Ottla has written the store.
-    #[error("log dir {} has format {found}, but this version of Ottla reads formats up to {known}: {NEWER}", path.display())]
-    NewerFormat {
+    /// A version of Ottla with another format has written the store.
+    #[error("log dir {} has format {found}, but this version of Ottla reads only format {known}: {OTHER_VERSION}", path.display())]
+    OtherFormat {
         /// The directory.
         path: PathBuf,
         /// The store's format number.
         found: u32,
-        /// The newest format that this version reads.
+        /// The format that this version reads.
         known: u32,
     },
     /// The store has a column family that only a newer version of Ottla can have created.
-    #[error("the index store of log dir {} has the column family {family:?}, which this version of Ottla does not know: {NEWER}", path.display())]
+    #[error("the index store of log dir {} has the column family {family:?}, which this version of Ottla does not know: {OTHER_VERSION}", path.display())]
     UnknownFamily {
         /// The directory.
         path: PathBuf,

@@ -1,27 +1,27 @@
 //! The format number of a log dir's store (ADR 0073).
 //!
-//! The number has a file of its own, because RocksDB changes a store when it opens one. Older versions,
-//! RocksDB and Kafka ignore the file. A checksum keeps damage from looking like a newer number.
+//! The number has a file of its own, because RocksDB changes a store when it opens one. RocksDB and
+//! Kafka ignore the file. A checksum keeps damage from looking like another number.
 
 use std::{fs, io::Read as _, path::Path};
 
 use crate::{fault::Fault, names, store};
 
-/// Newest format that this version reads, and the one that it writes. A store without a number has format 1.
+/// The only format that this version reads and writes. A store whose number is lost is taken to have it.
 const FORMAT: u32 = 1;
 /// Name of the file in the store's directory.
 const FILE: &str = "FORMAT";
 /// Maximum length of the file's first line in bytes. A longer line counts as damaged.
 const MAX_LINE_BYTES: u64 = 64;
 
-/// Refuses the log dir `dir` if a newer version has written its store. Only reads, and needs no lock. A store
+/// Refuses the log dir `dir` if its store has another format. Only reads, and needs no lock. A store
 /// that is missing or damaged passes.
 ///
 /// # Errors
-/// [`Fault::NewerFormat`] or [`Fault::UnknownFamily`].
+/// [`Fault::OtherFormat`] or [`Fault::UnknownFamily`].
 pub fn check_format(dir: &Path) -> Result<(), Fault> {
-    if let Some(found) = read(dir).filter(|found| *found > FORMAT) {
-        return Err(Fault::NewerFormat { path: dir.to_path_buf(), found, known: FORMAT });
+    if let Some(found) = read(dir).filter(|found| *found != FORMAT) {
+        return Err(Fault::OtherFormat { path: dir.to_path_buf(), found, known: FORMAT });
     }
     match store::unknown_family(&dir.join(names::STORE)) {
         Some(family) => Err(Fault::UnknownFamily { path: dir.to_path_buf(), family }),
@@ -32,8 +32,8 @@ pub fn check_format(dir: &Path) -> Result<(), Fault> {
 /// Writes the number if it is missing or damaged. The store must have passed [`check_format`].
 pub(crate) fn record(dir: &Path) {
     if read(dir) != Some(FORMAT) {
-        // A missing number means format 1. So this write needs no sync, and may fail on a full disk. A later
-        // format must be synced before the first write that needs it.
+        // A store without a number is opened, too. So this write needs no sync, and may fail on a full disk.
+        // A later format must be synced before the first write that needs it.
         let _ = fs::write(dir.join(names::STORE).join(FILE), line(FORMAT));
     }
 }
@@ -119,15 +119,17 @@ mod tests {
     }
 
     #[test]
-    fn changes_nothing_when_the_format_is_newer() {
-        let (dir, store) = used();
-        fs::write(store.join(FILE), line(FORMAT + 1)).expect("writes");
-        // Only the newer version can tell whether its store is damaged.
-        fs::write(store.join(store::MARK), b"").expect("writes");
-        let before = contents(dir.path());
-        let fault = open(&dir).expect_err("is refused");
-        assert!(matches!(fault, Fault::NewerFormat { found: 2, known: 1, .. }), "{fault}");
-        assert_eq!(contents(dir.path()), before);
+    fn changes_nothing_when_the_format_is_older_or_newer() {
+        for other in [FORMAT - 1, FORMAT + 1] {
+            let (dir, store) = used();
+            fs::write(store.join(FILE), line(other)).expect("writes");
+            // Only the other version can tell whether its store is damaged.
+            fs::write(store.join(store::MARK), b"").expect("writes");
+            let before = contents(dir.path());
+            let fault = open(&dir).expect_err("is refused");
+            assert!(matches!(fault, Fault::OtherFormat { found, .. } if found == other), "{fault}");
+            assert_eq!(contents(dir.path()), before);
+        }
     }
 
     #[test]

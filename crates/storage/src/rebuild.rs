@@ -405,10 +405,11 @@ impl<'a> Rebuild<'a> {
             chunks.extend_from_slice(chunk);
             ControlFlow::Continue(())
         })?;
-        let end = checkpoint.index_end.filter(|end| end.position == record.size);
-        Ok(end.and_then(|end| {
-            Index::from_chunks(checkpoint.index_interval, end, checkpoint.index_entries, &chunks)
-        }))
+        let end = checkpoint.index_end;
+        if end.position != record.size {
+            return Ok(None);
+        }
+        Ok(Index::from_chunks(checkpoint.index_interval, end, checkpoint.index_entries, &chunks))
     }
 
     /// Verifies the batches from the segment's current size on, up to a torn end.

@@ -13,7 +13,7 @@ use rustix::{
 };
 
 use crate::{
-    codec::{Reader, put_count},
+    codec::Reader,
     fault::Fault,
     names,
     store::{Family, Store},
@@ -55,8 +55,6 @@ impl Run {
         let (inode, time) = self.marker.unwrap_or_default();
         out.extend_from_slice(&inode.to_le_bytes());
         out.extend_from_slice(&time.to_le_bytes());
-        // Length of a text that version 0.1.0 expects.
-        put_count(&mut out, 0);
         out
     }
 

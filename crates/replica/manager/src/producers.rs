@@ -56,17 +56,7 @@ impl Owned {
         };
         let all = producers.all_aborted();
         let end = log.reader().aborted_end();
-        if self.lacks_producers {
-            return Ok(false);
-        }
-        // Version 0.1.0 cannot read the snapshots. It replays the local log, which lacks these beginnings.
-        let local = &all[all.partition_point(|one| one.last_offset < end.max(log.log_start()))..];
-        if log.remote_start().is_some()
-            && let Some(last) = local.iter().rposition(|one| one.first_offset < log.log_start())
-        {
-            return log.store_aborted(&local[..ABORTED_STEP.min(last + 1)]).map(|()| true);
-        }
-        if all.len() < 2 * KEPT_ABORTED {
+        if all.len() < 2 * KEPT_ABORTED || self.lacks_producers {
             return Ok(false);
         }
         let older = &all[..all.len() - KEPT_ABORTED];

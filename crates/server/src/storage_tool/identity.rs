@@ -40,7 +40,7 @@ pub struct Identity {
 /// # Errors
 /// One line. A directory is not formatted, belongs to another cluster or node, or is listed twice, or the
 /// metadata directory cannot be read. Or a restore is unfinished, the cluster id is unknown, or a new node
-/// would guard a restored cluster less. Or a newer version of Ottla has written a directory.
+/// would guard a restored cluster less. Or a directory has a format that this version cannot read.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,

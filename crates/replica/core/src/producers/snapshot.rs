@@ -6,28 +6,20 @@
 //! - `u32` 1 if producers were forgotten, else 0. Their highest id and last append (ms) follow as `i64`.
 //! - `u32` number of ended transactions whose marker is not replicated. Each has `i64` first and last offset.
 //! - `u32` number of aborted transactions. Each has `i64` producer id, first, last and last stable offset.
-//!
-//! Version 1 lacks the forgotten producers. Each producer has `i64` id, `i16` epoch, `i32` coordinator epoch,
-//! `i64` last append (ms), `i64` first offset of the open transaction or -1, and `u8` number of batches. Each
-//! batch has `i32` first and last sequence, `i64` last offset, `i32` offset delta and `i64` timestamp (ms).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_types::Millis;
 
 use super::{
     AbortedTransaction, ProducerTable,
-    entry::{ProducerState, SentBatch},
+    entry::ProducerState,
     memory::Forgotten,
     packed::{self, Base, Packed},
 };
 
 const VERSION: u8 = 2;
-/// Old version whose producers are not packed.
-const VERSION_UNPACKED: u8 = 1;
 const PACKED_MIN: usize = 4;
 const FORGOTTEN: usize = 16;
-const PRODUCER_MIN: usize = 8 + 2 + 4 + 8 + 8 + 1;
-const BATCH: usize = 4 + 4 + 8 + 4 + 8;
 const UNREPLICATED: usize = 16;
 const ABORTED: usize = 32;
 
@@ -83,24 +75,23 @@ impl ProducerTable {
     /// # Errors
     /// [`SnapshotError`] if the bytes are no snapshot of a known version. Damaged counts reserve no memory.
     pub fn from_snapshot(mut bytes: &[u8]) -> Result<Self, SnapshotError> {
-        let is_packed = match bytes.try_get_u8() {
-            Ok(VERSION) => true,
-            Ok(VERSION_UNPACKED) => false,
+        match bytes.try_get_u8() {
+            Ok(VERSION) => {}
             Ok(other) => return Err(SnapshotError::Version(other)),
             Err(_) => return Err(SnapshotError::Damaged),
-        };
+        }
         let from = &mut bytes;
         let mut table = Self::default();
         let mut base = Base::default();
         for _ in 0..count(from, PACKED_MIN)? {
-            let (id, producer) = if is_packed { packed_producer(from, base)? } else { producer(from)? };
+            let (id, producer) = packed_producer(from, base)?;
             base = Base::of(id, &producer);
             if let Some(first) = producer.transaction_start {
                 table.transactions.begin(id, first);
             }
             table.producers.insert(id, &producer);
         }
-        if is_packed && count(from, FORGOTTEN)? > 0 {
+        if count(from, FORGOTTEN)? > 0 {
             table.forgotten = Some(Forgotten { max_id: from.get_i64(), last_append: Millis(from.get_i64()) });
         }
         for _ in 0..count(from, UNREPLICATED)? {
@@ -136,31 +127,4 @@ fn count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
 fn packed_producer(from: &mut &[u8], base: Base) -> Result<(i64, ProducerState), SnapshotError> {
     let (id, body) = packed::next(from, base).ok_or(SnapshotError::Damaged)?;
     Ok((id, packed::unpack(body, base).ok_or(SnapshotError::Damaged)?))
-}
-
-/// Reads a producer of version 1.
-fn producer(from: &mut &[u8]) -> Result<(i64, ProducerState), SnapshotError> {
-    if from.len() < PRODUCER_MIN {
-        return Err(SnapshotError::Damaged);
-    }
-    let id = from.get_i64();
-    let mut producer = ProducerState::new(from.get_i16());
-    producer.coordinator_epoch = from.get_i32();
-    producer.last_append = Millis(from.get_i64());
-    let start = from.get_i64();
-    producer.transaction_start = (start >= 0).then_some(start);
-    let batches = usize::from(from.get_u8());
-    if batches * BATCH > from.len() {
-        return Err(SnapshotError::Damaged);
-    }
-    for _ in 0..batches {
-        producer.remember(SentBatch {
-            first_sequence: from.get_i32(),
-            last_sequence: from.get_i32(),
-            last_offset: from.get_i64(),
-            offset_delta: from.get_i32(),
-            timestamp: Millis(from.get_i64()),
-        });
-    }
-    Ok((id, producer))
 }

@@ -48,16 +48,6 @@ fn refuses_forgotten_ids_until_they_cannot_retry() {
     assert!(!table.forget_older_half());
 }
 
-#[test]
-fn reads_snapshots_of_version_1() {
-    let producer = [&7_i64.to_be_bytes()[..], &[0; 2], &[0xff; 4], &5_i64.to_be_bytes(), &[0xff; 8], &[1]];
-    let sent = [&[0; 8][..], &3_i64.to_be_bytes(), &[0; 4], &(-1000_i64).to_be_bytes()];
-    let bytes = [&[1, 0, 0, 0, 1][..], &producer.concat(), &sent.concat(), &[0; 8]].concat();
-    let mut table = ProducerTable::default();
-    table.record(&batch(7, 0, 3), Millis(5));
-    assert_eq!(ProducerTable::from_snapshot(&bytes), Ok(table));
-}
-
 proptest! {
     /// Each producer may retry its last two batches. A retry must be neither appended, nor taken for a gap.
     #[test]

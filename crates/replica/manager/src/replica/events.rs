@@ -84,9 +84,6 @@ impl Replica {
     pub(crate) fn end(&self) -> impl Iterator<Item = Log> + use<> {
         let offline = self.is_offline();
         let high_watermark = self.view().high_watermark;
-        if !offline {
-            self.store_aborted();
-        }
         let future = self.with(|owned| {
             owned.snapshot_producers();
             owned.future.take()
