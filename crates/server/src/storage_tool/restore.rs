@@ -146,7 +146,7 @@ fn read_plan(
     let plan = with_bar("Reading manifests", |progress| {
         runtime.block_on(Plan::read(bucket, config, &options, progress))
     })?;
-    let risks = plan.risks(options.now);
+    let risks = plan.risks();
     if !risks.is_empty() && !args.accept_settings {
         return Err(format!(
             "this node would guard the data less than the lost cluster, so nothing was restored:\n  {}\n\

@@ -98,20 +98,17 @@ pub(crate) fn encode_metadata(
 }
 
 /// Returns the cluster id, the metadata and the settings. Ids and names are safe to use in files and their
-/// names. Earlier releases have stored neither the image's offset nor settings.
-pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Option<Settings>), String> {
+/// names.
+pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Settings), String> {
     let (head, mut records) = entries.split_first().ok_or("it is empty")?;
     let mut lines = str::from_utf8(head).unwrap_or_default().lines();
     let cluster_id = lines.next().filter(|id| !id.is_empty() && !id.contains(char::is_control));
     let cluster_id = cluster_id.ok_or("its cluster id is invalid")?;
     let mut image = Image::new();
     let mut position = image.position;
-    let mut settings = None;
-    if let Some(offset) = lines.next() {
-        position.offset = offset.parse().map_err(|_| "its offset is invalid")?;
-        let stored = records.split_off_first().and_then(|json| Settings::decode(json));
-        settings = Some(stored.ok_or("its settings are malformed")?);
-    }
+    position.offset = lines.next().and_then(|offset| offset.parse().ok()).ok_or("its offset is invalid")?;
+    let settings = records.split_off_first().and_then(|json| Settings::decode(json));
+    let settings = settings.ok_or("its settings are malformed")?;
     for entry in records {
         let record = MetadataRecord::decode(entry).map_err(|error| error.to_string())?;
         match &record {
@@ -222,14 +219,6 @@ pub(crate) mod tests {
         assert_eq!((cluster_id.as_str(), keys), ("cluster", vec!["preallocate", "log.preallocate"]));
         assert!(image.security.tokens.is_empty());
         assert_eq!(image.partition("t", 0).map(|one| (one.replicas.len(), one.leader_epoch)), Some((3, 4)));
-    }
-
-    #[test]
-    fn reads_metadata_when_an_earlier_release_wrote_it() {
-        let mut entries = encoded(topic("t", 9, &[1]));
-        entries.splice(..2, [Bytes::from_static(b"cluster")]);
-        let (_, image, settings) = decode_metadata(&entries).expect("decodes");
-        assert!(image.topic("t").is_some() && settings.is_none());
     }
 
     #[test]

@@ -26,8 +26,7 @@ pub(super) struct Backup {
     pub(super) incarnation: TopicId,
     pub(super) cluster_id: String,
     pub(super) image: Image,
-    /// `None` if the backup's release has not stored them.
-    pub(super) settings: Option<Settings>,
+    pub(super) settings: Settings,
     /// The guards of each broker that had data.
     pub(super) guards: Vec<Values>,
     /// All objects of the backup, sorted.
@@ -137,7 +136,7 @@ impl Backup {
             incarnation: newest.incarnation,
             cluster_id: newest.cluster_id.clone(),
             image: topics::first_image(newest, catalog_partitions),
-            settings: Some(Settings { inherited: newest.inherited.clone(), guards: newest.guards.clone() }),
+            settings: Settings { inherited: newest.inherited.clone(), guards: newest.guards.clone() },
             ..Self::default()
         })
     }
@@ -162,7 +161,7 @@ impl Backup {
 
     /// Reads the guards of the brokers with replicas. Other brokers may have left long ago.
     async fn read_guards(&mut self, bucket: &Bucket) -> Result<(), String> {
-        self.guards.extend(self.settings.iter().map(|settings| settings.guards.clone()));
+        self.guards.push(self.settings.guards.clone());
         let partitions = self.image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let brokers: BTreeSet<_> = partitions.flat_map(|one| one.replicas.iter().copied()).collect();
         for broker in brokers {

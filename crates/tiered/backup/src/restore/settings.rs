@@ -11,46 +11,15 @@ use super::{Plan, partitions_of};
 
 impl Plan {
     /// Returns a sentence for each way in which the new cluster guards its data less than the lost one.
-    /// `now` is the wall clock.
     #[must_use]
-    pub fn risks(&self, now: Millis) -> Vec<String> {
+    pub fn risks(&self) -> Vec<String> {
         let mut risks = guards::weakened(&self.backup.guards, &self.config);
-        if self.backup.settings.is_none() {
-            risks.extend(self.guessed_risks(now));
-        }
         let authorizer = &self.config.authorizer;
         if authorizer.is_enabled && authorizer.allows_without_acls && !self.added.is_empty() {
             risks.push(format!(
                 "allow.everyone.if.no.acl.found=true opens topics whose ACLs the backup may lack: {}",
                 self.added.join(", ")
             ));
-        }
-        risks
-    }
-
-    /// Returns the risks of a backup from a release that has not stored the brokers' settings.
-    fn guessed_risks(&self, now: Millis) -> Vec<String> {
-        let mut risks = Vec::new();
-        let security = &self.image().security;
-        if !security.acls.is_empty() && !self.config.authorizer.is_enabled {
-            risks.push("authorizer.class.name is not set, but the backup has ACLs".to_owned());
-        }
-        if !security.scram.is_empty() && self.config.sasl.listeners.is_empty() {
-            risks.push("no listener requires logins, but the backup has users".to_owned());
-        }
-        for topic in self.topics() {
-            let limits = self.retention_of(topic);
-            let own = self.image().topic_config(&topic.name);
-            let inherited = RetentionLimits {
-                ms: if own.contains_key("retention.ms") { -1 } else { limits.ms },
-                bytes: if own.contains_key("retention.bytes") { -1 } else { limits.bytes },
-            };
-            if !self.expiring(topic, inherited, now).is_empty() {
-                risks.push(format!(
-                    "the default retention deletes records of {}, and the backup lacks the old default",
-                    topic.name
-                ));
-            }
         }
         risks
     }

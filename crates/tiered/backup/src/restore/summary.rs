@@ -26,7 +26,7 @@ impl Plan {
         lines.extend(self.totals(tiered.len()));
         lines.extend(self.positions.totals());
         lines.push(self.unknown_groups_line(target.now));
-        lines.extend(self.settings_lines(target.now));
+        lines.extend(self.settings_lines());
         lines.extend(self.expiry_lines(&tiered, target.now));
         lines.push("Not restored:".into());
         lines.extend(self.losses(target, &empty).into_iter().map(|loss| format!("  {loss}")));
@@ -59,7 +59,7 @@ impl Plan {
         ]
     }
 
-    fn settings_lines(&self, now: Millis) -> Vec<String> {
+    fn settings_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.added.is_empty() {
             lines.push(format!("Added:     topics that the backup lacks: {}", self.added.join(", ")));
@@ -68,7 +68,7 @@ impl Plan {
             let kept: Vec<&str> = self.kept.iter().map(String::as_str).collect();
             lines.push(format!("Kept:      the old defaults are now set on the topics: {}", kept.join(", ")));
         }
-        lines.extend(self.risks(now).iter().map(|risk| format!("ACCEPTED:  {risk}")));
+        lines.extend(self.risks().iter().map(|risk| format!("ACCEPTED:  {risk}")));
         lines
     }
 

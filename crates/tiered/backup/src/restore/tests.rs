@@ -112,15 +112,6 @@ fn leaves_topic_out_when_it_has_a_notice_of_deletion() {
 }
 
 #[test]
-fn objects_to_default_retention_when_old_one_is_unknown() {
-    let mut plan = plan();
-    let late = Millis(1 << 40);
-    assert_eq!([Millis(20), late].map(|now| plan.risks(now).len()), [0, 1]);
-    topics::set_config(&mut plan.backup.image, "t", "retention.ms", Some("5"));
-    assert!(plan.risks(late).is_empty());
-}
-
-#[test]
 fn reports_damage_when_head_is_missing_and_cannot_expire() {
     for (segments, offsets) in [(vec![segment(10..20, 1)], "offsets 3 to 9"), (Vec::new(), "offsets 3 to 19")]
     {

@@ -109,7 +109,7 @@ impl Plan {
     fn keep_settings(&mut self, described: &BTreeMap<TopicId, &Description>) {
         let changed =
             |inherited: &Values| kept::topic_configs(&Values::new(), inherited, &self.config.layers);
-        let of_backup = self.backup.settings.as_ref().map(|old| changed(&old.inherited)).unwrap_or_default();
+        let of_backup = changed(&self.backup.settings.inherited);
         let before = self.backup.image.clone();
         for topic in before.topics.iter().filter(|topic| &*topic.name != REMOTE_METADATA_TOPIC) {
             let of_topic = described.get(&topic.id).map(|one| changed(&one.inherited));
