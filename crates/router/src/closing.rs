@@ -43,7 +43,7 @@ impl LastRequest {
     }
 }
 
-/// Warns once for each host, client id, API and version. Repetitions appear only at the level DEBUG.
+/// Warns once for each host, client id, API, version and reason. Repetitions appear only at the level DEBUG.
 pub(crate) struct ClosingLog {
     clock: Arc<dyn Clock>,
     warned: WarningLimit<MAX_WARNINGS, QUIET_MS>,
@@ -69,15 +69,18 @@ impl ClosingLog {
     pub(crate) fn report(&self, request: &LastRequest, reason: &str) {
         let LastRequest { peer, key, version, .. } = *request;
         let client_id = cut(request.client_id.as_deref().unwrap_or_default(), MAX_CLIENT_ID);
+        let reason = cut(reason, MAX_REASON);
+        // Without the reason, a harmless warning would hide a later, serious one about the same client. Its
+        // numbers are left out, because sizes and positions differ between repetitions of one mistake.
+        let kind = reason.replace(|c: char| c.is_ascii_digit(), "");
         let line = || {
             let name = api::by_key(key).map_or("an unknown API", |api| api.name);
-            let reason = cut(reason, MAX_REASON);
             format!(
                 "Closing the connection of client {client_id:?} at {peer} after version {version} of {name}: \
                  {reason}"
             )
         };
-        if self.warned.admits((peer.ip(), client_id, key, version), self.clock.ticks()) {
+        if self.warned.admits((peer.ip(), client_id, key, version, kind), self.clock.ticks()) {
             warn!("{}", line());
         } else {
             debug!("{}", line());

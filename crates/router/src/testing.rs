@@ -88,7 +88,7 @@ impl Quorum for FakeQuorum {
         &self,
         _: u64,
         sender: PeerInfo,
-        _: Option<u64>,
+        _: u64,
         _: Vec<Message>,
     ) -> Result<(), RejectedSender> {
         // Directory 9 belongs to a second process with the same node id.

@@ -66,7 +66,7 @@ fn run_command() -> ExitCode {
     }
 }
 
-/// Prints a line such as `ottla 0.1.0 (abc1234)`. Scripts take its second word.
+/// Prints a line such as `ottla 1.2.3 (abc1234)`. Scripts take its second word.
 fn show_version() -> ExitCode {
     show(&format!("ottla {}", build()))
 }

@@ -125,7 +125,7 @@ impl DecisionBuilder<'_, '_> {
         };
         let id = broker.id;
         Err(refusal(format!(
-            "broker {id} runs Kafka or an older Ottla, which would write into the copies. Upgrade it first"
+            "broker {id} runs Kafka, which would write into the copies. Move it to Ottla first"
         )))
     }
 

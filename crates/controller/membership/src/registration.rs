@@ -271,7 +271,7 @@ impl Registration {
         let Links { controller, image, replicas } = &self.links;
         let image = image.load();
         let level = image.feature_level(feature::METADATA_VERSION);
-        // Controllers of older releases do not know these fields.
+        // Controllers with a lower `metadata.version` may not know these fields.
         let offline = if level >= directory::LEVEL { replicas.offline_dir_ids() } else { Vec::new() };
         let cordoned = (level >= directory::CORDON_LEVEL).then(|| replicas.cordoned_dir_ids());
         let mut request = BrokerHeartbeatRequest::default()

@@ -18,8 +18,7 @@ use raft::{
 
 use crate::{
     Codec, Disk, Membership, MetadataLog, Options, RaftError, Status, SubmitError, VoterEndpoint,
-    disk::Files, ids::node_of, logger::logger, membership::member_raft_id, recover, store::RaftStore,
-    stranded::Stranded,
+    disk::Files, ids::node_of, logger::logger, recover, store::RaftStore, stranded::Stranded,
 };
 
 mod decide;
@@ -122,10 +121,7 @@ impl<M: Machine> Core<M> {
         ctx: &mut Ctx<'_>,
     ) -> Result<Self, RaftError> {
         let found = recover::recover(&codec, initial, disk, &options)?;
-        let conf = found.store.conf_state();
-        let id = options.node_id;
-        let directory = options.directory_id;
-        let raft_id = found.store.raft_id().unwrap_or_else(|| member_raft_id(conf, id, directory, None));
+        let raft_id = found.store.raft_id();
         let timers = time::Timers::new(&options, ctx);
         let config = Config {
             id: raft_id,

@@ -283,7 +283,7 @@ impl<M: Machine> Driver<M> {
                 self.core.change_voters(token, change, &mut ctx);
             }
             Event::Step(message) => self.core.step(*message, &mut ctx),
-            Event::Seen(seen, sender_raft_id) => self.core.seen(seen, sender_raft_id),
+            Event::Seen(seen, sender_raft_id) => self.core.seen(seen, Some(sender_raft_id)),
             Event::Lost(node) => self.core.node_lost(node, &mut ctx),
             Event::Contested(raft_id) => self.effects.transport.probe(raft_id),
             Event::ObserverAsked(observer) => self.core.observer_asked(observer),

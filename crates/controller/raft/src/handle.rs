@@ -41,7 +41,7 @@ pub(crate) enum Event<M: Machine> {
     Command(M::Command, Reply<M>),
     Change(VoterChange, Changed),
     Step(Box<Message>),
-    Seen(PeerInfo, Option<u64>),
+    Seen(PeerInfo, u64),
     Lost(NodeId),
     /// A second process claims this raft id.
     Contested(u64),
@@ -161,8 +161,7 @@ impl<M: Machine> Handle<M> {
     /// Accepts messages that a peer of the same cluster sent over `connection`. A node that is no member yet
     /// announces itself without messages. Messages with the raft id of another node are dropped.
     ///
-    /// `sender_raft_id` is the raft id that the peer reports for itself. Older versions report none, so their
-    /// raft id is read from their messages.
+    /// `sender_raft_id` is the raft id that the peer reports for itself.
     ///
     /// # Errors
     /// If the sender must not use this node id. In this case, no message was accepted.
@@ -170,15 +169,14 @@ impl<M: Machine> Handle<M> {
         &self,
         connection: u64,
         sender: PeerInfo,
-        sender_raft_id: Option<u64>,
+        sender_raft_id: u64,
         messages: Vec<Message>,
     ) -> Result<(), RejectedSender> {
         let plain = raft_id(sender.id, Uuid::nil());
         // A node with `controller.quorum.voters` has the plain raft id, whatever its directory is.
-        let is_plain = sender_raft_id.or_else(|| Some(messages.first()?.from)) == Some(plain);
+        let is_plain = sender_raft_id == plain;
         let recorded = self.other_voter(&sender);
-        let is_static = is_plain || (sender_raft_id.is_none() && self.status.borrow().kraft_version == 0);
-        if is_static && !self.shared.claims.lock().admit(sender.id, sender.directory_id, recorded) {
+        if is_plain && !self.shared.claims.lock().admit(sender.id, sender.directory_id, recorded) {
             self.notify(Event::Contested(plain));
             return Err(RejectedSender::DuplicateNodeId);
         }
@@ -188,11 +186,10 @@ impl<M: Machine> Handle<M> {
             _ => self.shared.connections.lock().heard(connection, sender.id, sender.clone()),
         };
         let own = raft_id(sender.id, sender.directory_id);
-        let names = [if is_static { plain } else { own }, own];
+        let names = [if is_plain { plain } else { own }, own];
         let mut messages = messages.into_iter().filter(|message| names.contains(&message.from)).peekable();
         // A node that is no member yet sends no messages, so every announcement is passed on.
         if known.as_ref() != Some(&sender) || messages.peek().is_none() {
-            let sender_raft_id = sender_raft_id.or_else(|| messages.peek().map(|message| message.from));
             self.notify(Event::Seen(sender, sender_raft_id));
         }
         messages.for_each(|one| self.step(one));
@@ -373,7 +370,7 @@ mod tests {
     fn reports_lost_leader_when_its_last_connection_closes() {
         let (handle, queue) = handle();
         for connection in [1, 2] {
-            handle.deliver(connection, seen(7), None, Vec::new()).expect("accepted");
+            handle.deliver(connection, seen(7), raft_id(LEADER, Uuid::nil()), Vec::new()).expect("accepted");
         }
         handle.connection_closed(3);
         assert_eq!(lost(&queue), 0);
@@ -387,7 +384,7 @@ mod tests {
     fn accepts_static_voter_when_its_old_process_is_gone() {
         let (mut handle, _queue) = handle();
         handle.status = watch::channel(Status { kraft_version: 1, ..Status::default() }).1;
-        let plain = Some(raft_id(LEADER, Uuid::nil()));
+        let plain = raft_id(LEADER, Uuid::nil());
         handle.deliver(1, seen(7), plain, Vec::new()).expect("the voter");
         assert_eq!(handle.deliver(2, seen(8), plain, Vec::new()), Err(RejectedSender::DuplicateNodeId));
         handle.connection_closed(1);
@@ -408,8 +405,9 @@ mod tests {
             endpoints: Vec::new(),
         };
         handle.shared.set_view(QuorumView { voters: vec![voter], ..QuorumView::default() });
-        handle.deliver(1, seen(7), None, Vec::new()).expect("the voter");
-        handle.deliver(2, seen(8), None, Vec::new()).expect("another directory of the node");
+        let own = |directory| raft_id(LEADER, Uuid::from_u128(directory));
+        handle.deliver(1, seen(7), own(7), Vec::new()).expect("the voter");
+        handle.deliver(2, seen(8), own(8), Vec::new()).expect("another directory of the node");
         handle.connection_closed(2);
         assert_eq!(lost(&queue), 0);
         handle.connection_closed(1);

@@ -93,7 +93,7 @@ pub(crate) struct RaftStore {
     /// Index of the last entry whose change is in `conf_state`.
     conf_index: u64,
     cut: CompactionPoint,
-    raft_id: Option<u64>,
+    raft_id: u64,
     lost_term: Option<u64>,
     last: u64,
     cache: VecDeque<Entry>,
@@ -128,9 +128,8 @@ impl RaftStore {
         let hard_state = decoded(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
         let Some(conf_state) = decoded(keys.get(CONF_STATE)?, "the members")? else { return Ok(Err(keys)) };
         let raft_id = number(keys.get(RAFT_ID)?, "this member's raft id")?;
-        // Stores written by older versions lack this key.
-        let conf_index =
-            number(keys.get(CONF_INDEX)?, "the index of the last membership change")?.unwrap_or(0);
+        let conf_index = number(keys.get(CONF_INDEX)?, "the index of the last membership change")?;
+        let Some((raft_id, conf_index)) = raft_id.zip(conf_index) else { return Ok(Err(keys)) };
         let last = match keys.last(&entry_key(0), &entry_key(u64::MAX))? {
             Some((key, _)) => {
                 let index = key.get(1..9).and_then(|index| index.try_into().ok());
@@ -140,9 +139,8 @@ impl RaftStore {
         };
         let lost_term = number(keys.get(REJOINING)?, "the term of the lost log")?;
         Ok(Ok(Self {
-            raft_id,
             lost_term,
-            ..Self::with(keys, hard_state, (conf_state, conf_index), cut, last)
+            ..Self::with(keys, raft_id, hard_state, (conf_state, conf_index), cut, last)
         }))
     }
 
@@ -172,8 +170,8 @@ impl RaftStore {
         let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
         let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
         keys.write(changes, sync)?;
-        let store = Self::with(keys, hard_state, (conf_state, cut.index), cut, cut.index);
-        Ok(Self { raft_id: Some(raft_id), lost_term, ..store })
+        let store = Self::with(keys, raft_id, hard_state, (conf_state, cut.index), cut, cut.index);
+        Ok(Self { lost_term, ..store })
     }
 
     /// Returns `Some` while this member rejoins. The value is the last term of the log that it lost, or 0.
@@ -196,6 +194,7 @@ impl RaftStore {
 
     fn with(
         keys: Box<dyn Keys>,
+        raft_id: u64,
         hard_state: HardState,
         (conf_state, conf_index): (ConfState, u64),
         cut: CompactionPoint,
@@ -207,7 +206,7 @@ impl RaftStore {
             conf_state,
             conf_index,
             cut,
-            raft_id: None,
+            raft_id,
             lost_term: None,
             last,
             cache: VecDeque::new(),
@@ -221,8 +220,8 @@ impl RaftStore {
         self.cut
     }
 
-    /// Returns the raft id that this member was created with; `None` in stores of older versions.
-    pub(crate) fn raft_id(&self) -> Option<u64> {
+    /// Returns the raft id that this member was created with.
+    pub(crate) fn raft_id(&self) -> u64 {
         self.raft_id
     }
 
@@ -485,7 +484,7 @@ mod tests {
             let beginning = Beginning { raft_id: 7, voters: vec![7, 8], term: 3, offset: 0, lost_term: None };
             RaftStore::create(Err(Box::new(disk.clone())), beginning).expect("memory");
             let opened = RaftStore::open(Box::new(disk.clone())).expect("whole").ok().expect("created");
-            assert_eq!((opened.raft_id(), opened.conf_index()), (Some(7), 1));
+            assert_eq!((opened.raft_id(), opened.conf_index()), (7, 1));
             move |key: &[u8], value: &[u8]| {
                 Keys::write(&mut disk, vec![put(key, value.to_vec())], true).expect("memory");
                 RaftStore::open(Box::new(disk.clone())).err()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Build {
-    /// The version, such as `0.1.0`.
+    /// The version, such as `1.2.3`.
     pub version: String,
     /// The short id of the commit, with `-modified` after uncommitted changes. `None` if it is unknown.
     pub commit: Option<String>,

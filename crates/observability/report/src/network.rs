@@ -10,7 +10,7 @@ use crate::Build;
 pub struct NodeView {
     /// Node id.
     pub id: i32,
-    /// Version and commit. Older nodes tell none.
+    /// Version and commit.
     pub build: Option<Build>,
     /// The wall clock of the node's machine.
     pub machine_ms: i64,

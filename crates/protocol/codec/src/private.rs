@@ -1,7 +1,6 @@
 //! Ottla's own messages: those of raft, of the console, of the schema registry and of mirrors.
 //!
 //! The API keys of these messages start at 30,000, and ApiVersions lists them only to Ottla's own software.
-//! Releases before 0.2.0 serve version 0 of the keys below [`OTTLA_NETWORK`] without listing them.
 
 pub(crate) mod console;
 pub(crate) mod mirror;
@@ -26,9 +25,8 @@ use crate::{
 /// The API for raft messages between the members of the metadata quorum.
 pub const OTTLA_RAFT: i16 = 30_000;
 
-/// The API for a node's clock and its unreachable peers. ApiVersions lists it to Ottla's own software. So it
-/// is never sent to Kafka, which would log an error and close the connection.
-pub const OTTLA_NETWORK: i16 = 30_003;
+/// The API for a node's clock and its unreachable peers.
+const OTTLA_NETWORK: i16 = 30_003;
 
 /// The API with which a schema registry reads and writes its topic.
 const OTTLA_SCHEMAS: i16 = 30_004;
@@ -276,13 +274,6 @@ mod tests {
         }
         let back: OttlaRaftRequest = decode(OTTLA_RAFT, 0, &mut bytes.into()).expect("whole");
         assert_eq!(back, request);
-        // Older versions of Ottla know no tags, so they send no raft id.
-        let older = OttlaRaftRequest { sender_raft_id: 0, unknown_tagged_fields: BTreeMap::new(), ..request };
-        let mut bytes = Vec::new();
-        older.encode(&mut bytes, 0).expect("version 0 has these fields");
-        assert_eq!(bytes.last(), Some(&0), "no tags");
-        let back: OttlaRaftRequest = decode(OTTLA_RAFT, 0, &mut bytes.into()).expect("whole");
-        assert_eq!(back, older);
         let response = OttlaRaftResponse { error_code: 104, ..Default::default() };
         let mut bytes = Vec::new();
         response.encode(&mut bytes, 0).expect("version 0 has these fields");

@@ -66,7 +66,7 @@ impl Status {
         moving.map(|(topic, partition)| (topic.name_of(partition), partition))
     }
 
-    /// Returns the build of each broker and controller. Kafka, older versions and silent nodes tell none.
+    /// Returns the build of each broker and controller. Kafka and silent nodes tell none.
     fn builds(&self) -> BTreeMap<NodeId, Option<&Build>> {
         let brokers = self.survey.cluster.brokers.iter().map(|broker| broker.id);
         let voters = self.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.id);

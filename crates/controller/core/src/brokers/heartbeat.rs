@@ -53,6 +53,7 @@ impl DecisionBuilder<'_, '_> {
             }
             Next::ShuttingDown => self.shut_down(&broker),
             Next::ShutDown => {
+                self.record_shutdown(&broker);
                 self.fence(&broker);
                 self.soft.forget(id);
             }
@@ -140,14 +141,20 @@ impl DecisionBuilder<'_, '_> {
     /// sets. The broker may stop once all active brokers have read these changes.
     fn shut_down(&mut self, broker: &BrokerRegistration) {
         let id = broker.id;
-        if !broker.in_controlled_shutdown && self.state.level() >= levels::CONTROLLED_SHUTDOWN {
-            self.change_registration(broker, |change| change.in_controlled_shutdown = 1);
-        }
+        self.record_shutdown(broker);
         let before = self.facts.len();
         self.remove_from_partitions(id, usize::MAX);
         if self.facts.len() > before || self.soft.shutdown_offset(id).is_none() {
             let at = self.next_fact_offset() - 1;
             self.soft.set_shutdown_offset(id, Some(at));
+        }
+    }
+
+    /// Records that a broker is stopping on purpose. Kafka skips this for a broker that leads nothing, but
+    /// the other brokers need it to tell a clean stop from a crash, after which Metadata still lists it.
+    fn record_shutdown(&mut self, broker: &BrokerRegistration) {
+        if broker.is_active() && self.state.level() >= levels::CONTROLLED_SHUTDOWN {
+            self.change_registration(broker, |change| change.in_controlled_shutdown = 1);
         }
     }
 }

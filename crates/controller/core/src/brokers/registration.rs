@@ -41,7 +41,7 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         && let Some(topic) = ottla_mirror_core::stored::any_read_only_topic(image)
     {
         let why = format!(
-            "it runs Kafka or an older Ottla, which would write into the mirrored topic {topic}. Switch with \
+            "it runs Kafka, which would write into the mirrored topic {topic}. Switch with \
              kafka-cluster-mirrors --stop first"
         );
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why));

@@ -177,8 +177,8 @@ impl DecisionBuilder<'_, '_> {
         // A stopped broker counts too: Kafka loses a topic whose deletion and return it replays together.
         if let Some(broker) = self.image().brokers.values().find(|broker| !broker.runs_ottla()) {
             return refuse(format!(
-                "Broker {} runs Kafka or an older Ottla, which could lose the topic again. Upgrade or \
-                 unregister that broker first.",
+                "Broker {} runs Kafka, which could lose the topic again. Move that broker to Ottla, or \
+                 unregister it first.",
                 broker.id
             ));
         }

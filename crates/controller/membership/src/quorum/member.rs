@@ -54,7 +54,7 @@ pub trait Quorum: Send + Sync + 'static {
         &self,
         connection: u64,
         sender: PeerInfo,
-        sender_raft_id: Option<u64>,
+        sender_raft_id: u64,
         messages: Vec<Message>,
     ) -> Result<(), RejectedSender>;
 }
@@ -68,7 +68,7 @@ impl Quorum for Handle<Controller> {
         &self,
         connection: u64,
         sender: PeerInfo,
-        sender_raft_id: Option<u64>,
+        sender_raft_id: u64,
         messages: Vec<Message>,
     ) -> Result<(), RejectedSender> {
         Self::deliver(self, connection, sender, sender_raft_id, messages)

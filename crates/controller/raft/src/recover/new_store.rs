@@ -93,7 +93,7 @@ pub(super) fn for_rejoining<S>(
     // The metadata log has no raft ids. The leader's snapshot brings those of the voters.
     let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
     let guess = raft_id(options.node_id, if is_static { Uuid::nil() } else { options.directory_id });
-    beginning.raft_id = before.and_then(RaftStore::raft_id).unwrap_or(guess);
+    beginning.raft_id = before.map_or(guess, RaftStore::raft_id);
     beginning.voters = Vec::new();
     beginning.lost_term = lost_term;
     // The store comes first. A shortened log without it could name this member as the only voter.

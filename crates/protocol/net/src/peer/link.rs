@@ -213,10 +213,7 @@ impl Link {
 
     /// Returns the highest version of an API within `ours` that both sides support.
     pub(super) fn agree(&self, key: i16, ours: RangeInclusive<i16>) -> Result<i16, PeerError> {
-        let listed = self.versions.get(&key).map(|(from, to)| *from..=*to);
-        // Releases before 0.2.0 serve version 0 of the first private APIs, but do not list them.
-        let unlisted = (PRIVATE_KEYS..ottla_codec::OTTLA_NETWORK).contains(&key).then_some(0..=0);
-        let theirs = listed.or(unlisted);
+        let theirs = self.versions.get(&key).map(|(from, to)| *from..=*to);
         if let Some(theirs) = &theirs {
             let version = *theirs.end().min(ours.end());
             if theirs.contains(&version) && ours.contains(&version) {

@@ -106,7 +106,7 @@ async fn negotiates_private_api_when_the_peer_lists_it() {
     let (peer, _) = peer(options(), ok).await;
     let link = peer.link().await.expect("it connects");
     assert_eq!(link.agree(OttlaRaftRequest::KEY, 0..=3).ok(), Some(2));
-    assert_eq!(link.agree(OttlaReportRequest::KEY, 0..=3).ok(), Some(0), "as an earlier release serves it");
+    assert!(link.agree(OttlaReportRequest::KEY, 0..=3).is_err(), "the peer does not list it");
     let error = peer.ask(0..=0, |_| OttlaRaftRequest::default()).await.expect_err("has no common version");
     let text = "the peer supports versions 1 to 2 of OttlaRaft, and this node versions 0 to 0";
     assert_eq!(error.to_string(), text);

@@ -17,8 +17,7 @@ pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
                 td.fill { details {
                     summary {
                         @if decision.is_warning { (html::badge(Tone::Warn, "warning")) " " }
-                        // An older controller sends only the whole line.
-                        (summary(if decision.change.is_empty() { &decision.message } else { &decision.change }))
+                        (summary(&decision.change))
                     }
                     p.hint { (html::moment(decision.time)) " UTC: " (decision.message) }
                 } }
