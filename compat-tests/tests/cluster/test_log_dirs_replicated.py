@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.checks import replicas
+from harness import settings
+from harness.checks import balance, replicas
 from harness.checks.history import anomalies
-from harness.checks.transcript import LOG_DIRS, REASSIGN, metadata_records
+from harness.checks.transcript import REASSIGN, metadata_records
 from harness.clients.load import Load, Plan
 from harness.clients.rdkafka import produce
 from harness.nodes import view
@@ -29,14 +30,12 @@ class Placed:
 
     def where(self) -> dict[tuple[int, int], list[tuple[Path, bool]]]:
         """Returns the log dirs of each replica by partition and broker, and whether each is an unfinished copy."""
-        arguments = ["--bootstrap-server", self.cluster.bootstrap, "--describe", "--topic-list", TOPIC]
-        seen = json.loads(self.tools.run(LOG_DIRS, *arguments).ok().out.strip().splitlines()[-1])
         found: dict[tuple[int, int], list[tuple[Path, bool]]] = {}
-        for broker in seen["brokers"]:
-            for log_dir in broker["logDirs"]:
-                for one in log_dir["partitions"]:
-                    index = int(one["partition"].rpartition("-")[2])
-                    found.setdefault((index, broker["broker"]), []).append((Path(log_dir["logDir"]), one["isFuture"]))
+        for node in self.cluster.brokers:
+            for path, log_dir in balance.log_dirs(node).items():
+                by_topic = {topic["Name"]: topic["Partitions"] for topic in log_dir["Topics"]}
+                for one in by_topic.get(TOPIC, []):
+                    found.setdefault((one["PartitionIndex"], node.number), []).append((Path(path), one["IsFutureKey"]))
         return found
 
     def other_dir(self, partition: int, broker: int) -> Path:
@@ -52,9 +51,9 @@ class Placed:
         plan = {"topic": TOPIC, "partition": partition, "replicas": list(places), "log_dirs": dirs}
         file = self.tmp_path / "move.json"
         file.write_text(json.dumps({"version": 1, "partitions": [plan]}))
-        self.tools.run(
-            REASSIGN, "--bootstrap-server", self.cluster.bootstrap, "--reassignment-json-file", str(file), "--execute"
-        ).ok()
+        arguments = ["--bootstrap-server", self.cluster.bootstrap, "--reassignment-json-file", str(file), "--execute"]
+        # By default, the tool gives a broker only 10 s to create its new replica.
+        self.tools.run(REASSIGN, *arguments, "--timeout", str(int(1000 * settings.PATIENCE))).ok()
 
         def moved() -> bool:
             seen = {broker: held for (index, broker), held in self.where().items() if index == partition}
@@ -126,6 +125,7 @@ def placed(new_cluster, tools, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.heavy
+@pytest.mark.timeout(600)
 def test_replicas_move_between_log_dirs_under_load(placed, tmp_path):
     """Moves the leader's replica, a follower's replica, and one to a chosen log dir of another broker."""
     t = placed
