@@ -222,6 +222,7 @@ class Campaign:
         workload.relax()
         if workload.librdkafka:
             self._wait(when, lambda: workload.librdkafka.idle_since(position))
+        self.outcome.found += self.verdict.errors_of_clients()
 
     def _wait(self, when: str, check: Callable[[], Iterable[str]]) -> Counter[str]:
         return health.until_well(self.site.cluster, when, check, self.patience)

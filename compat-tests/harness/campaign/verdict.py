@@ -77,15 +77,14 @@ class Verdict:
         self.outcome.found += found
 
     def errors_of_clients(self) -> list[Anomaly]:
-        """Returns the errors that have ended threads. After a permitted loss, brokers may refuse their requests."""
+        """Returns the new errors that have ended threads. After a permitted loss, brokers may refuse requests."""
         is_excused = lambda error: self.site.kept is not None and isinstance(error, Refused)
         errors = dict(self.site.workload.errors)
-        return [
-            Anomaly("failed", None, f"{name}: {error!r}") for name, error in errors.items() if not is_excused(error)
-        ]
+        found = [Anomaly("failed", None, f"{name}: {one!r}") for name, one in errors.items() if not is_excused(one)]
+        return [anomaly for anomaly in found if anomaly not in self.outcome.found]
 
     def retire(self, patience: float, is_last: bool = False) -> None:
-        """Judges all that is left of the workload. Unless it is the last one, also removes its topics and history."""
+        """Ends and judges librdkafka's clients. Unless the workload is the last one, removes its topics and history."""
         site = self.site
         workload = site.workload
         workload.finish()
@@ -97,7 +96,6 @@ class Verdict:
             site.figures["records of librdkafka"] += len(theirs.acked)
             for one in self.outcome.rounds[self._first_round :]:
                 one.times["librdkafka"] = max(outages(theirs.acked, one.began, one.ended).values(), default=0)
-        if workload.name and site.kept is None:
             self.judge(patience)
         if is_last:
             return

@@ -27,6 +27,7 @@ from harness.nodes import view
 from harness.wire.share import STATE_TOPIC
 
 SMALL = {"internal.segment.bytes": "4096"}
+LARGER = {"internal.segment.bytes": "16384"}
 COMPACTED = SMALL | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
 RETAINED = SMALL | {"retention.bytes": "8192"}
 #: Only the active segment of such a topic stays on the nodes.
@@ -71,10 +72,12 @@ class Workload(Crew):
         self._dice = dice
         self._create_internal_topics()
         tiered = TIERED if self._cluster.is_tiered else {}
-        plain = self._recorded_topic("plain", 2, SMALL | tiered)
+        # Each segment costs an S3 server several requests, and it must keep up with the workload.
+        growing = tiered | (LARGER if self._plan.needs.bucket else SMALL)
+        plain = self._recorded_topic("plain", 2, growing)
         compacted = self._recorded_topic("compacted", 1, COMPACTED)
         retained = self._recorded_topic("retained", 1, RETAINED | tiered)
-        transactional = self._recorded_topic("transactional", 2, SMALL | tiered)
+        transactional = self._recorded_topic("transactional", 2, growing)
         self.history.compacted |= set(compacted)
         self.consumed = plain[0]
         self.busiest = plain

@@ -4,7 +4,6 @@ import pytest
 
 from harness import settings
 from harness.campaign.plan import Plan
-from harness.campaign.testing import passed
 
 pytestmark = [
     pytest.mark.only("ottla", reason="Kafka acknowledges records without a sync"),
@@ -14,8 +13,8 @@ pytestmark = [
 
 
 @pytest.mark.long
-def test_keeps_the_promise_when_three_families_overlap(tmp_path):
-    outcome = passed(Plan("disk,network,bucket", seed=7, rounds=6, overlap=1, seconds=3), tmp_path)
+def test_keeps_the_promise_when_three_families_overlap(run_campaign):
+    outcome = run_campaign(Plan("disk,network,bucket", seed=7, rounds=6, overlap=1, seconds=3))
     assert outcome.figures["power cuts"] > 1 and any(len(one.failures) == 3 for one in outcome.rounds)
 
 
@@ -29,5 +28,5 @@ def test_keeps_the_promise_when_three_families_overlap(tmp_path):
     ],
     ids=["bucket", "bucket-always", "static"],
 )
-def test_keeps_the_promise_in_many_overlapping_rounds(tmp_path, failures, options):
-    passed(Plan(failures, settings.SEED, rounds=25, **options), tmp_path)
+def test_keeps_the_promise_in_many_overlapping_rounds(run_campaign, failures, options):
+    run_campaign(Plan(failures, settings.SEED, rounds=25, **options))

@@ -4,27 +4,26 @@ import pytest
 
 from harness import settings
 from harness.campaign.plan import Plan
-from harness.campaign.testing import passed
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka does not repair corrupted files"), pytest.mark.timeout(1800)]
 
 SNAPSHOTS = "corrupt-snapshot-running,corrupt-snapshot-stopped"
 
 
-def test_heals_in_one_round_of_each_kind(tmp_path):
+def test_heals_in_one_round_of_each_kind(run_campaign):
     """Twelve partitions and three files of the node, running and stopped. Then one of RocksDB's files."""
-    figures = passed(Plan("corruption", in_order=True, width=12), tmp_path).figures
+    figures = run_campaign(Plan("corruption", in_order=True, width=12)).figures
     assert figures["corrupted files"] + figures["files that were not there"] == 31
 
 
 @pytest.mark.long
-def test_heals_when_a_hundred_files_are_corrupted(tmp_path):
-    assert passed(Plan("corruption", seed=2, rounds=6, width=24), tmp_path).figures["corrupted files"] >= 100
+def test_heals_when_a_hundred_files_are_corrupted(run_campaign):
+    assert run_campaign(Plan("corruption", seed=2, rounds=6, width=24)).figures["corrupted files"] >= 100
 
 
 @pytest.mark.explore
-def test_heals_when_a_thousand_files_are_corrupted(tmp_path):
-    outcome = passed(Plan("corruption", settings.SEED, rounds=30), tmp_path)
+def test_heals_when_a_thousand_files_are_corrupted(run_campaign):
+    outcome = run_campaign(Plan("corruption", settings.SEED, rounds=30))
     assert outcome.figures["corrupted files"] >= 1000
     assert outcome.figures["kinds of corruption"] == 90, f"a cell of the matrix is empty:\n{outcome.report()}"
 
@@ -34,6 +33,6 @@ def test_heals_when_a_thousand_files_are_corrupted(tmp_path):
     [pytest.param(3, 4, marks=pytest.mark.long), pytest.param(settings.SEED, 12, marks=pytest.mark.explore)],
     ids=["few", "many"],
 )
-def test_heals_when_metadata_snapshots_are_corrupted(tmp_path, seed, rounds):
+def test_heals_when_metadata_snapshots_are_corrupted(run_campaign, seed, rounds):
     # The partitions only show that the node works, so a few are enough.
-    assert passed(Plan(SNAPSHOTS, seed, rounds, width=6), tmp_path).figures["corrupted files"]
+    assert run_campaign(Plan(SNAPSHOTS, seed, rounds, width=6)).figures["corrupted files"]

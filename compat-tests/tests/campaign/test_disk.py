@@ -5,7 +5,6 @@ import pytest
 from harness import settings
 from harness.campaign.failures import FAMILIES
 from harness.campaign.plan import Plan
-from harness.campaign.testing import passed
 from harness.disks.disk import FILE_SYSTEMS
 
 pytestmark = [
@@ -18,8 +17,8 @@ EACH_ONCE = ",".join(dict.fromkeys(failure.name for failure in FAMILIES["disk"])
 LONG = pytest.mark.long
 
 
-def test_control_loses_records_when_fsync_is_never(tmp_path):
-    assert "lost" in passed(Plan("power-cut", rounds=5, nodes="1", fsync="never"), tmp_path).kinds
+def test_control_loses_records_when_fsync_is_never(run_campaign):
+    assert "lost" in run_campaign(Plan("power-cut", rounds=5, nodes="1", fsync="never")).kinds
 
 
 @pytest.mark.parametrize(
@@ -33,13 +32,13 @@ def test_control_loses_records_when_fsync_is_never(tmp_path):
     ],
     ids=lambda plan: f"{plan.nodes}-{plan.fs}-{plan.fsync}",
 )
-def test_keeps_the_promise_in_a_few_rounds(tmp_path, plan):
-    assert passed(plan, tmp_path).figures["power cuts"] >= len(plan.deck) - 1
+def test_keeps_the_promise_in_a_few_rounds(run_campaign, plan):
+    assert run_campaign(plan).figures["power cuts"] >= len(plan.deck) - 1
 
 
 @pytest.mark.long
-def test_keeps_the_promise_when_topics_are_tiered(tmp_path):
-    assert passed(Plan("disk", seed=4, cuts=4, nodes="1", tiered=True), tmp_path).figures["remote records"]
+def test_keeps_the_promise_when_topics_are_tiered(run_campaign):
+    assert run_campaign(Plan("disk", seed=4, cuts=4, nodes="1", tiered=True)).figures["remote records"]
 
 
 @pytest.mark.explore
@@ -47,18 +46,18 @@ def test_keeps_the_promise_when_topics_are_tiered(tmp_path):
 @pytest.mark.parametrize(
     "nodes, fsync, cuts", [("1", "alone", 200), ("3", "alone", 60), ("3", "always", 60), ("3", "never", 60)]
 )
-def test_keeps_the_promise_in_many_rounds(tmp_path, nodes, fsync, cuts, fs):
-    passed(Plan("disk", settings.SEED, cuts=cuts, nodes=nodes, fs=fs, fsync=fsync), tmp_path)
+def test_keeps_the_promise_in_many_rounds(run_campaign, nodes, fsync, cuts, fs):
+    run_campaign(Plan("disk", settings.SEED, cuts=cuts, nodes=nodes, fs=fs, fsync=fsync))
 
 
 @pytest.mark.explore
 @pytest.mark.parametrize("nodes, fs", [("1", "ext4"), ("3", "xfs")])
-def test_keeps_the_promise_when_disks_hang_and_fill(tmp_path, nodes, fs):
-    passed(Plan("hung-disk,full-disk", settings.SEED, rounds=8, nodes=nodes, fs=fs), tmp_path)
+def test_keeps_the_promise_when_disks_hang_and_fill(run_campaign, nodes, fs):
+    run_campaign(Plan("hung-disk,full-disk", settings.SEED, rounds=8, nodes=nodes, fs=fs))
 
 
 @pytest.mark.explore
 @pytest.mark.parametrize("nodes, fs, fsync", [("1", "ext4", "alone"), ("1", "xfs", "alone"), ("3", "xfs", "always")])
-def test_keeps_the_promise_in_many_tiered_rounds(tmp_path, nodes, fs, fsync):
+def test_keeps_the_promise_in_many_tiered_rounds(run_campaign, nodes, fs, fsync):
     plan = Plan("disk", settings.SEED, cuts=20, nodes=nodes, fs=fs, fsync=fsync, tiered=True)
-    assert passed(plan, tmp_path).figures["remote records"]
+    assert run_campaign(plan).figures["remote records"]

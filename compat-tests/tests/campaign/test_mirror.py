@@ -1,14 +1,11 @@
 """Two clusters of three nodes switch back and forth while failures interrupt the steps."""
 
-from contextlib import ExitStack
-
 import pytest
 
 from harness import settings
 from harness.campaign import forks
 from harness.campaign.failures import mirror
 from harness.campaign.plan import Plan
-from harness.campaign.testing import passed, started
 from harness.wire.raw import build_batch
 
 pytestmark = [pytest.mark.only("ottla", reason="no release of Kafka has mirrors"), pytest.mark.timeout(1800)]
@@ -21,37 +18,36 @@ def interrupted(outcome) -> set[str]:
     return {name.split()[-1] for name in outcome.figures if name.startswith("interrupted steps")}
 
 
-def test_switches_and_fails_back_when_a_leader_is_killed(tmp_path):
-    assert interrupted(passed(Plan(f"{SWITCHES},kill", in_order=True, aim="switch"), tmp_path)) == {"stop", "drain"}
+def test_switches_and_fails_back_when_a_leader_is_killed(run_campaign):
+    assert interrupted(run_campaign(Plan(f"{SWITCHES},kill", in_order=True, aim="switch"))) == {"stop", "drain"}
 
 
 @ROOT
 @pytest.mark.long
-def test_switches_and_fails_back_when_failures_mix(tmp_path):
-    assert interrupted(passed(Plan("mirror", rounds=3), tmp_path))
+def test_switches_and_fails_back_when_failures_mix(run_campaign):
+    assert interrupted(run_campaign(Plan("mirror", rounds=3)))
 
 
 @ROOT
 @pytest.mark.explore
 @pytest.mark.parametrize("part", range(10))
-def test_switches_and_fails_back_a_hundred_times(tmp_path, part):
+def test_switches_and_fails_back_a_hundred_times(run_campaign, part):
     options = {"fs": ("ext4", "xfs")[part // 2 % 2], "fsync": ("alone", "always")[part % 2]}
-    passed(Plan("mirror", 10 * settings.SEED + part, rounds=10, **options), tmp_path)
+    run_campaign(Plan("mirror", 10 * settings.SEED + part, rounds=10, **options))
 
 
 @ROOT
 @pytest.mark.explore
 @pytest.mark.parametrize("aim", ["source", "copy"])
 @pytest.mark.parametrize("failure", ["kill", "cut-all-mirror-links", "power-cut"])
-def test_switches_and_fails_back_when_each_step_fails(tmp_path, failure, aim):
-    outcome = passed(Plan(f"{SWITCHES},{failure}", settings.SEED, in_order=True, aim=aim), tmp_path)
+def test_switches_and_fails_back_when_each_step_fails(run_campaign, failure, aim):
+    outcome = run_campaign(Plan(f"{SWITCHES},{failure}", settings.SEED, in_order=True, aim=aim))
     assert interrupted(outcome) >= {"copy", "drain", "start", "truncate"}
 
 
 @pytest.fixture
-def new_switcher(tmp_path):
-    with ExitStack() as stack:
-        yield lambda failures: stack.enter_context(started(Plan(failures), tmp_path)).site.extensions[mirror.Switcher]
+def new_switcher(new_campaign):
+    return lambda failures: new_campaign(Plan(failures)).site.extensions[mirror.Switcher]
 
 
 @pytest.mark.long

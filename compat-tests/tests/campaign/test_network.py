@@ -8,7 +8,6 @@ from harness import settings
 from harness.campaign.failures import BY_NAME, FAMILIES
 from harness.campaign.failures.bucket import purge_of
 from harness.campaign.plan import Plan
-from harness.campaign.testing import passed, started
 from harness.disks.client import TRANSACTION
 from harness.waiting import until
 
@@ -26,31 +25,30 @@ SHAPES = {
 }
 
 
-def test_finds_no_anomaly_in_a_few_rounds(tmp_path):
-    passed(Plan("one-way-link,clock-step,slow-dns", in_order=True, seconds=2), tmp_path)
+def test_finds_no_anomaly_in_a_few_rounds(run_campaign):
+    run_campaign(Plan("one-way-link,clock-step,slow-dns", in_order=True, seconds=2))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("shape", SHAPES)
-def test_finds_no_anomaly_in_any_kind_of_failure(tmp_path, shape):
+def test_finds_no_anomaly_in_any_kind_of_failure(run_campaign, shape):
     share = FAMILIES["network"][list(SHAPES).index(shape) :: len(SHAPES)]
     names = ",".join(failure.name for failure in share)
-    passed(Plan(names, seed=2, seconds=2, overlap=0, **SHAPES[shape]), tmp_path)
+    run_campaign(Plan(names, seed=2, seconds=2, overlap=0, **SHAPES[shape]))
 
 
 @pytest.mark.explore
 @pytest.mark.parametrize("shape", SHAPES)
-def test_finds_no_anomaly_when_failures_last(tmp_path, shape):
-    passed(Plan("network", settings.SEED, **SHAPES[shape]), tmp_path)
+def test_finds_no_anomaly_when_failures_last(run_campaign, shape):
+    run_campaign(Plan("network", settings.SEED, **SHAPES[shape]))
 
 
 # ---- controls
 
 
 @pytest.fixture
-def campaign(tmp_path):
-    with started(Plan("isolate-all", seconds=1), tmp_path) as made:
-        yield made
+def campaign(new_campaign):
+    return new_campaign(Plan("isolate-all", seconds=1))
 
 
 @pytest.mark.long

@@ -4,7 +4,6 @@ import pytest
 
 from harness import settings
 from harness.campaign.plan import Plan
-from harness.campaign.testing import passed
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -29,8 +28,8 @@ LONG = pytest.mark.long
         pytest.param(Plan("isolate,cut-link,silence", seconds=10, victim="controller"), id="cuts", marks=[CUTS, LONG]),
     ],
 )
-def test_finds_no_anomaly_when_processes_fail(tmp_path, plan):
-    outcome = passed(plan, tmp_path)
+def test_finds_no_anomaly_when_processes_fail(run_campaign, plan):
+    outcome = run_campaign(plan)
     assert len(outcome.rounds) == (plan.rounds or len(plan.deck))
     assert all(outcome.figures[name] for name in ("records", "records of librdkafka", "share confirmations"))
 
@@ -39,5 +38,5 @@ def test_finds_no_anomaly_when_processes_fail(tmp_path, plan):
 @pytest.mark.parametrize(
     "failures, rounds, quorum", [(KILLS, 100, "static"), ("process", 30, "static"), ("process", 30, "dynamic")]
 )
-def test_finds_no_anomaly_in_many_rounds(tmp_path, failures, rounds, quorum):
-    passed(Plan(failures, settings.SEED, rounds, quorum=quorum), tmp_path)
+def test_finds_no_anomaly_in_many_rounds(run_campaign, failures, rounds, quorum):
+    run_campaign(Plan(failures, settings.SEED, rounds, quorum=quorum))

@@ -35,6 +35,7 @@ from harness.disks.logs import VOTER_DAMAGES, Partition
 from harness.disks.machines import Machines
 from harness.nodes import view, voters
 from harness.nodes.cluster import Node
+from harness.restores import UNKNOWN_GROUPS
 from harness.stores.proxy import Fault, Proxy
 from harness.stores.proxy import Request as StoreRequest
 from harness.wire import requests
@@ -363,7 +364,8 @@ def _restore_all(scene: Scene) -> None:
     first, *others = cluster.brokers
     for node in cluster.brokers:
         _wipe(node.data)
-    _restore_node(first, "--brokers", ",".join(str(node.number) for node in cluster.brokers))
+    # By default, a group without an offset would get the log start, which looks like the offset of an aborted commit.
+    _restore_node(first, *UNKNOWN_GROUPS, "--brokers", ",".join(str(node.number) for node in cluster.brokers))
     cluster.initial = []
     cluster.boot()
     for node in others:

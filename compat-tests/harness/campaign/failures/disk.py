@@ -37,12 +37,12 @@ _BLOCKED = 2
 
 
 class Offloading(Extension):
-    """Lets each failure of a tiered cluster meet copies and deletions. A restarted broker first watches for a clone of
-    itself, which takes longer than most rounds."""
+    """Lets each failure meet copies and deletions, if the topics are tiered to a directory. A restarted broker first
+    watches for a clone of itself, which takes longer than most rounds."""
 
     def before_round(self) -> None:
         cluster, workload = self.site.cluster, self.site.workload
-        if not (cluster.is_tiered and workload.name):
+        if not self.site.plan.tiered:
             return
         end = cluster.client.list_offset(workload.consumed, LATEST)
 
