@@ -33,3 +33,12 @@ def test_lists_groups_when_a_broker_has_stopped_cleanly(new_cluster):
     rdkafka.commit(staying.bootstrap, "g", TopicPartition("t", 0, 0))
     listed = client.list_consumer_groups(request_timeout=settings.PATIENCE).result()
     assert ([group.group_id for group in listed.valid], listed.errors) == (["g"], [])
+
+
+def test_omits_a_stopped_broker_when_it_led_nothing(new_cluster):
+    """Such a broker may stop at once, so its connections can close before the others have read that it is fenced."""
+    staying, stopping = new_cluster("1+2").start().brokers
+    stopping.terminate()
+    until("the broker to be fenced", lambda: knows_fencing(staying, stopping.number))
+    client = rdkafka.admin(staying.bootstrap)
+    assert list(client.list_topics(timeout=settings.PATIENCE).brokers) == [staying.number]

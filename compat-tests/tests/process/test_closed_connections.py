@@ -45,6 +45,16 @@ def test_names_the_producer_when_a_batch_with_acks_0_fails(new_broker):
 
 
 @OWN
+def test_warns_again_when_a_client_makes_another_mistake(new_broker):
+    broker = new_broker().start()
+    send(broker, TRUNCATED.frame())
+    # The count of topics is more than the body can hold.
+    send(broker, Request("Metadata", 4, b"\x7f\xff\xff\xff\0").frame())
+    assert broker.terminate() == 0
+    assert len(warnings(broker)) == 2
+
+
+@OWN
 def test_warns_once_about_a_request_and_never_about_noise(new_broker):
     broker = new_broker().start()
     for noise in (b"\0\3", b"GET / HTTP/1.1\r\n\r\n", b"\0\3\0\4" + b"\x7f" * 20):

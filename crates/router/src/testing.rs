@@ -84,13 +84,7 @@ impl Quorum for FakeQuorum {
         self.status.subscribe()
     }
 
-    fn deliver(
-        &self,
-        _: u64,
-        sender: PeerInfo,
-        _: u64,
-        _: Vec<Message>,
-    ) -> Result<(), RejectedSender> {
+    fn deliver(&self, _: u64, sender: PeerInfo, _: u64, _: Vec<Message>) -> Result<(), RejectedSender> {
         // Directory 9 belongs to a second process with the same node id.
         match sender.directory_id.as_u128() {
             9 => Err(RejectedSender::DuplicateNodeId),
