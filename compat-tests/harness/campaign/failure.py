@@ -19,7 +19,7 @@ ROLES = ("any", "leader", "coordinator", "controller", "voter", "first-broker", 
 
 
 class Form(enum.Enum):
-    """What is left for the runner to do when `Failure.inject` returns."""
+    """The work that is left for the runner when `Failure.inject` returns."""
 
     #: All nodes still run, and the failure lasts until the runner ends it. Another failure can happen meanwhile.
     CONDITION = enum.auto()
