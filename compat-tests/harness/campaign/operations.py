@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from harness.checks.history import Acked, History, RecordId
 from harness.disks.client import GROUP, TRANSACTION, Client, Refused, error_in
 from harness.disks.logs import TRANSACTIONAL, Partition
+from harness.nodes.view import TOPIC_CONFIGS
 from harness.wire import requests
 from harness.wire.members import TIMEOUT_MS, reading, topology
 from harness.wire.raw import build_batch
@@ -29,6 +30,7 @@ GROUPS = 6
 #: UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH and STALE_MEMBER_EPOCH. A member joins again after these errors.
 _REJOIN = (25, 110, 113)
 _PRODUCER_FENCED = 90
+_WEEK_MS = 7 * 24 * 3600 * 1000
 
 Steps = Iterator[dict[str, int]]
 
@@ -207,6 +209,13 @@ class Worker:
                 if self.client.repeats == repeats:
                     mine.append(topic)
             yield {"topic changes": 1}
+
+    def config_changes(self) -> Steps:
+        """Changes a topic's config. Each value is new, because a change without an effect may not be written."""
+        for value in itertools.count(_WEEK_MS):
+            change = requests.alter_configs(TOPIC_CONFIGS, self.consumed[0], {"delete.retention.ms": str(value)})
+            self.client.insist((), *change)
+            yield {"config changes": 1}
 
     def _commit(self, version: int, group: str, offset: int, **member):
         return requests.offset_commit(version, group, self.consumed[0], offset, self.consumed[1], **member)

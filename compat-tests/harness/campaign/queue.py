@@ -55,7 +55,8 @@ class Consumers:
 
         began, most = time.monotonic(), {"MaxRecords": len(answers), "BatchSize": len(answers)}
         # A paused broker still serves a fetch that this client has given up. Its closed connection ends the session.
-        ended = (share.SHARE_SESSION_NOT_FOUND,)
+        # If it opens the session after this fetch has, it supersedes this one. Real clients then open a new session.
+        ended = (share.SHARE_SESSION_NOT_FOUND, *([share.INVALID_SHARE_SESSION_EPOCH] if client.repeats else []))
         fetched = ask("ShareFetch", ended, [], MaxWaitMs=20, MinBytes=1, ShareAcquireMode=share.RECORD_LIMIT, **most)
         if error_in(fetched):
             return []

@@ -93,7 +93,11 @@ class Workload(Crew):
         self._work("commits", Worker.commits)
         self._work("consumers", Worker.member, "Consumer")
         self._work("streams", Worker.member, "Streams")
-        self._work("passing", Worker.passing_topics, self.topics)
+        if self._cluster.has_kafka:
+            # While a broker is down, each deletion of a topic blocks the metadata of Kafka's other brokers for seconds.
+            self._work("configs", Worker.config_changes)
+        else:
+            self._work("passing", Worker.passing_topics, self.topics)
         self._start_queue(plain)
         if self._plan.needs.timed:
             self.leaders = self._parts.enter_context(closing(Leaders(self._cluster, self._spread_topic("probed", 1))))

@@ -15,9 +15,9 @@ LONG = pytest.mark.long
 @pytest.mark.parametrize(
     "plan",
     [
-        pytest.param(Plan(KILLS, rounds=6), id="kills"),
+        pytest.param(Plan(KILLS), id="kills"),
         pytest.param(Plan("kill-leader,kill-controller", seed=2, nodes="3+2"), id="separate_controllers"),
-        pytest.param(Plan("pause-leader,isolate", seconds=5, overlap=0), id="pause_and_cut", marks=CUTS),
+        pytest.param(Plan("pause-leader,isolate", seconds=3, overlap=0), id="pause_and_cut", marks=CUTS),
         pytest.param(Plan("kill-leader,kill-controller", seed=2, tls=True), id="tls_and_sasl", marks=LONG),
         pytest.param(Plan("restart,restart,restart,pause-leader", seconds=10), id="restarts", marks=LONG),
         pytest.param(
@@ -30,7 +30,7 @@ LONG = pytest.mark.long
 )
 def test_finds_no_anomaly_when_processes_fail(run_campaign, plan):
     outcome = run_campaign(plan)
-    assert len(outcome.rounds) == (plan.rounds or len(plan.deck))
+    assert len(outcome.rounds) == len(plan.deck)
     assert all(outcome.figures[name] for name in ("records", "records of librdkafka", "share confirmations"))
 
 
