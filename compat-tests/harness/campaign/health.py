@@ -18,16 +18,17 @@ _LONGEST_PAUSE = 0.4
 
 
 def until_well(cluster: Cluster, when: str, check: Callable[[], Iterable[str]], patience: float) -> Counter[str]:
-    """Waits until a check finds no problem. Returns how often it has seen each one."""
+    """Waits until a check finds no problem. Returns the seconds for which it has seen each one."""
     seen: Counter[str] = Counter()
     problems: list[str] = []
     began = time.monotonic()
 
     def is_well() -> bool:
+        now = time.monotonic()
         problems[:] = check()
-        seen.update(problems)
         if problems:
-            time.sleep(min((time.monotonic() - began) / 10, _LONGEST_PAUSE))
+            time.sleep(min((now - began) / 10, _LONGEST_PAUSE))
+        seen.update(dict.fromkeys(problems, time.monotonic() - now))
         return not problems
 
     try:

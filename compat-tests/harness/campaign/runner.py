@@ -159,6 +159,7 @@ class Campaign:
         seconds = scene.dice.uniform(0, failure.seconds[0]) if is_brief else scene.dice.uniform(*failure.seconds)
         if not failure.seconds[1]:
             return
+        began = time.monotonic()
         self.site.workload.relax()
         scene.cluster.until("the time to pass", _after(self.plan.seconds or seconds), patience=float("inf"))
         if self._must_keep_leaders(one, failure) and not is_brief:
@@ -167,7 +168,7 @@ class Campaign:
                 self._wait(f"during {one.description}", lambda: self.site.workload.leaders.idle_since(now))
             except AssertionError as error:
                 self.outcome.found.append(Anomaly("leaderless", None, str(error)))
-        one.description += f" for {time.monotonic() - one.began:.0f} s"
+        one.description += f" for {time.monotonic() - began:.0f} s"
 
     def _must_keep_leaders(self, one: Round, failure: Failure) -> bool:
         cluster = self.site.cluster
@@ -179,7 +180,7 @@ class Campaign:
 
     def _recover(self, one: Round) -> None:
         """Waits until nothing is left of the failures."""
-        problems: Counter[str] = Counter()
+        problems = Counter({"the start of the nodes": time.monotonic() - one.ended})
         for cluster in self.site.clusters:
             problems += self._wait(f"after {one.description}", lambda: health.of_cluster(cluster))
         now = time.monotonic()
