@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 #: The capacity that each processor adds.
-PER_PROCESSOR = 4
+PER_PROCESSOR = 5
 #: The weight of a test that uses a single node.
 NODE = 1
 #: The weight that a test gains from each of these fixtures, or from one whose name ends so.

@@ -82,6 +82,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--nodes", metavar="N[+M]", help="3 (default) for nodes with both roles, or 3+2 for controllers and brokers")
     add("--quorum", choices=["static", "dynamic"], help="default: static, but dynamic with a bucket")
     add("--hosts", choices=list(ADDRESS_FAMILIES), help="the addresses of the nodes' own hosts (default: ipv4)")
+    add("--default-clients", action="store_true", help="librdkafka keeps its default timeouts in network failures")
     add("--tls", action="store_true", help="TLS, SASL and ACLs on all listeners")
     add("--fs", choices=list(FILE_SYSTEMS), help="the file system of the nodes' own disks (default: ext4)")
     add("--fsync", choices=["alone", "always", "never"], help="ottla.acks.all.fsync (default: alone)")

@@ -94,6 +94,8 @@ def of_partitions(client: Client) -> Iterator[str]:
         yield f"the brokers {silent} give no metadata"
         return
     first, *others = views.values()
+    if any(seen.keys() != first.keys() for seen in others):
+        yield "the brokers know different partitions"
     for name, state in first.items():
         if state["LeaderId"] < 0 or set(state["IsrNodes"]) != set(state["ReplicaNodes"]):
             yield f"{name} has leader {state['LeaderId']}, and {state['IsrNodes']} of {state['ReplicaNodes']} in sync"

@@ -40,6 +40,7 @@ class Plan:
     quorum: str = "static"
     hosts: str = "ipv4"
     tls: bool = False
+    default_clients: bool = False
     fs: str = "ext4"
     fsync: str = "alone"
     tiered: bool = False
@@ -86,6 +87,8 @@ class Plan:
             raise Impossible("--cuts counts power cuts, so it needs failures of the family disk")
         if self.tiered and not all(failure.family == "disk" for failure in deck):
             raise Impossible("--tiered needs only failures of the family disk, and the family bucket has its own store")
+        if self.target == "mixed" and "+" not in self.nodes:
+            raise Impossible("--target mixed needs separate controllers, as with --nodes 3+3")
         if self.width < 6:
             raise Impossible("--width needs at least 6 partitions")
 

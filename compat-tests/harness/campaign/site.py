@@ -112,7 +112,8 @@ class Site:
 
     def _node_with(self, role: str, cluster: SiteCluster, nodes: list[Node], dice: random.Random) -> Node | None:
         brokers = [node.number for node in nodes if node.is_broker]
-        if role == "any":
+        # Some failures of the bucket happen without the workload, which would name the leader or the coordinator.
+        if role == "any" or (role in ("leader", "coordinator") and not self.workload.busiest):
             # A standby controller is seldom the victim, because little depends on it.
             active = view.active_controller(cluster)
             return dice.choices(nodes, [4 if node.number == active else 3 if node.is_broker else 1 for node in nodes])[

@@ -97,6 +97,8 @@ class Verdict:
             for one in self.outcome.rounds[self._first_round :]:
                 one.times["librdkafka"] = max(outages(theirs.acked, one.began, one.ended).values(), default=0)
             self.judge(patience)
+        else:
+            self.outcome.found += self.errors_of_clients()
         if is_last:
             return
         assert self.outcome.kinds <= {"late"}, f"the workload {workload.name} has anomalies"

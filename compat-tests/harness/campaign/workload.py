@@ -164,7 +164,7 @@ class Workload(Crew):
             self.spawn(f"share-{member}", self.queue.consume(client, random.Random(self._dice.random()), member))
 
     def _start_librdkafka(self) -> None:
-        is_light = self._plan.needs.unreliable_network
+        is_light = self._plan.needs.unreliable_network and not self._plan.default_clients
         self.busiest = self._spread_topic("numbers", 1 if is_light else 2)
         self.groups = [f"readers-{self.name}"]
         options = {"producers": 1, "rate": 4, "members": 1, "config": _IMPATIENT} if is_light else {}

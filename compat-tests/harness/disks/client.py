@@ -52,18 +52,11 @@ def error_in(answer) -> int:
 class Client:
     """Connections to the brokers of a cluster, for one thread."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        timeout: float = settings.PATIENCE,
-        max_backoff: float = MAX_BACKOFF,
-        verify: bool = False,
-    ):
+    def __init__(self, cluster: Cluster, timeout: float = settings.PATIENCE, verify: bool = False):
         """After `timeout` seconds without an answer, the client gives up a connection. With `verify`, it also gives up
         a new connection that has reached another node."""
         self._verify = verify
         self._timeout = timeout
-        self._max_backoff = max_backoff
         self.cluster, self.closed = cluster, False
         self._connections: dict[Node, Connection] = {}
         self._routes: dict[tuple, Node] = {}
@@ -105,7 +98,7 @@ class Client:
                 raise Refused(f"{api} for {route} got error {code} from node {node.number}")
             self.repeats += 1
             time.sleep(pause)
-            pause = min(2 * pause, self._max_backoff)
+            pause = min(2 * pause, MAX_BACKOFF)
         raise AssertionError(f"{api} for {route} had no success in {settings.PATIENCE:.0f} s; last error: {code}")
 
     def _find(self, route: tuple) -> Node | None:

@@ -55,3 +55,16 @@ def still_cached(files: Iterable[Path]) -> Iterator[None]:
             if dropped is not None:
                 stack.enter_context(mmap.mmap(descriptor, 0, mmap.MAP_SHARED | _MAP_LOCKED, mmap.PROT_READ))
         yield
+
+
+@contextmanager
+def never_dropped(files: Iterable[Path]) -> Iterator[None]:
+    """Fails if a program drops a page of these files before the block ends, even if it deletes the file afterwards.
+
+    The pages are not locked, because no program could drop them then. This checks nothing before Linux 6.5."""
+    with ExitStack() as stack:
+        descriptors = {file: stack.enter_context(opened(file)) for file in files}
+        assert descriptors, "there are no files to check"
+        yield
+        for file, descriptor in descriptors.items():
+            assert not _dropped_pages(descriptor), f"pages of {file} were dropped from the page cache"

@@ -43,6 +43,11 @@ def test_finds_no_anomaly_when_failures_last(run_campaign, shape):
     run_campaign(Plan("network", settings.SEED, **SHAPES[shape]))
 
 
+@pytest.mark.explore
+def test_holds_no_election_when_the_network_is_noisy(run_campaign):
+    run_campaign(Plan("noise", settings.SEED, seconds=600))
+
+
 # ---- controls
 
 

@@ -25,7 +25,11 @@ LONG = pytest.mark.long
             id="voters",
             marks=LONG,
         ),
-        pytest.param(Plan("isolate,cut-link,silence", seconds=10, victim="controller"), id="cuts", marks=[CUTS, LONG]),
+        pytest.param(
+            Plan("isolate,cut-link,silence", seconds=10, victim="controller", default_clients=True),
+            id="cuts",
+            marks=[CUTS, LONG],
+        ),
     ],
 )
 def test_finds_no_anomaly_when_processes_fail(run_campaign, plan):
@@ -40,3 +44,11 @@ def test_finds_no_anomaly_when_processes_fail(run_campaign, plan):
 )
 def test_finds_no_anomaly_in_many_rounds(run_campaign, failures, rounds, quorum):
     run_campaign(Plan(failures, settings.SEED, rounds, quorum=quorum))
+
+
+@CUTS
+@pytest.mark.explore
+@pytest.mark.parametrize("victim", ["leader", "controller"])
+def test_finds_no_anomaly_when_default_clients_meet_cuts(run_campaign, victim):
+    plan = Plan("isolate,unplug,cut-link,deafen,silence", settings.SEED, victim=victim, default_clients=True)
+    assert run_campaign(plan).figures["records of librdkafka"] > 1000

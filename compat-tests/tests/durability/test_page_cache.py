@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.checks import metrics
-from harness.disks.page_cache import still_cached
+from harness.disks.page_cache import never_dropped, still_cached
 from harness.disks.rot import NO_SCRUB
 from harness.disks.slow import CLOUD, SlowDisk
 from harness.nodes.broker import Broker
@@ -187,10 +187,8 @@ def test_keeps_recent_pages_when_scrub_and_cleaner_read(new_node):
     broker.properties |= NO_SCRUB
     broker.write_config()
     broker.start()
-    with still_cached(disk.place.glob(SEGMENTS)):
-        disk.take()
+    with never_dropped(disk.place.glob(SEGMENTS)):
         compact(broker)
-        assert disk.take().read_bytes < OWN_BLOCKS
 
 
 @pytest.mark.only("ottla", reason="Kafka has no memory budget")

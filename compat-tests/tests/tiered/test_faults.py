@@ -1,4 +1,4 @@
-"""A store that is slow, down, throttling or wrong. `test_kills.py` and `tests/durability` have kills under load."""
+"""A store that is slow, down, throttling or wrong. `tests/campaign/test_bucket.py` has kills under load."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor

@@ -110,6 +110,8 @@ class Archive(Extension):
 
         def problems() -> Iterator[str]:
             yield from health.of_partitions(cluster.client)
+            if not view.whole(cluster, tiering.METADATA_TOPIC, 3):
+                yield f"{tiering.METADATA_TOPIC} does not have exactly three partitions with all replicas in sync"
             yield from (f"{one} is not offloaded" for one in self.partitions if local_records(one) > limit)
 
         limit = tiering.SEGMENT_RECORDS
