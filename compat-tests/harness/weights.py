@@ -21,6 +21,8 @@ NODE = 1
 FIXTURES = {"cluster": 1, "campaign": 2, "java": 1, "tools": 1, "browser": 1}
 #: The weight of a test that is marked `heavy`, because it keeps a processor busy or needs one for itself.
 HEAVY = PER_PROCESSOR
+#: The slots that this process holds.
+_SLOTS = pytest.StashKey[ExitStack]()
 
 
 def weight_of(item) -> int:
@@ -79,10 +81,19 @@ def pytest_collection_modifyitems(items):
 
 # This hook surrounds that of pytest-timeout, so the wait does not count as a part of the test.
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_protocol(item):
+def pytest_runtest_protocol(item, nextitem):
     if not hasattr(item.config, "workerinput"):
         return (yield)
-    # xdist gives each process a directory within that of the run.
-    directory = Path(item.config.option.basetemp).parent
-    with occupied(directory, weight_of(item), PER_PROCESSOR * len(os.sched_getaffinity(0))):
+    stash, weight = item.config.stash, weight_of(item)
+    if _SLOTS not in stash:
+        # xdist gives each process a directory within that of the run.
+        directory = Path(item.config.option.basetemp).parent
+        stash[_SLOTS] = ExitStack()
+        stash[_SLOTS].enter_context(occupied(directory, weight, PER_PROCESSOR * len(os.sched_getaffinity(0))))
+    try:
         return (yield)
+    finally:
+        # A heavy test passes its slots on to the next one. Collecting them again would leave some idle each time.
+        if not (nextitem and weight == weight_of(nextitem) == HEAVY):
+            stash[_SLOTS].close()
+            del stash[_SLOTS]

@@ -1,6 +1,7 @@
 """Tests that the weights of the running tests never add up to more than the capacity."""
 
 import itertools
+import os
 import subprocess
 import sys
 import time
@@ -39,3 +40,22 @@ with harness.weights.occupied(pathlib.Path({str(tmp_path)!r}), 4, 4):
     # A test that weighs more than a small machine's capacity runs alone.
     with occupied(tmp_path, 9, capacity=4):
         pass
+
+
+def test_frees_the_slots_of_heavy_tests_only_after_the_last(tmp_path):
+    (tmp_path / "test_some.py").write_text("""
+import pytest
+from harness import weights
+
+held = []
+
+@pytest.mark.parametrize("number", [pytest.param(n, marks=[pytest.mark.heavy] * (n < 2)) for n in range(4)])
+def test_some(request, number):
+    held.append(request.config.stash[weights._SLOTS])
+    assert len(set(held)) == [1, 1, 2, 3][number]
+""")
+    command = [sys.executable, "-m", "pytest", "-p", "harness.weights", "-n", "1", "--basetemp", "temporary"]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=os.environ | {"PYTHONPATH": str(settings.ROOT)}, capture_output=True, text=True
+    )
+    assert "4 passed" in done.stdout, done.stdout
