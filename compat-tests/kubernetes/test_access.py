@@ -31,6 +31,7 @@ def serves(port: int, certificate: str) -> bool:
     return ssl.get_server_certificate((MACHINE, port)).split() == certificate.split()
 
 
+@pytest.mark.explore
 def test_serves_on_when_certificates_and_passwords_change(release, clients, tmp_path):
     ca = CA(tmp_path)
     own = issue(ca, release)

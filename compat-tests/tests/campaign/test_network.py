@@ -30,7 +30,10 @@ def test_finds_no_anomaly_in_a_few_rounds(run_campaign):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize(
+    "shape",
+    [pytest.param(it, marks=pytest.mark.explore) if it in ("combined", "separate-tls") else it for it in SHAPES],
+)
 def test_finds_no_anomaly_in_any_kind_of_failure(run_campaign, shape):
     share = FAMILIES["network"][list(SHAPES).index(shape) :: len(SHAPES)]
     names = ",".join(failure.name for failure in share)

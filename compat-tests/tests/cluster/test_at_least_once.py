@@ -6,7 +6,7 @@ from harness import settings
 from harness.checks.at_least_once import OVERRIDES, AtLeastOnce
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.heavy
 @pytest.mark.timeout(1800)
 def test_finishes_each_record_during_kills(new_cluster):

@@ -76,7 +76,7 @@ def test_leaders_move_between_the_kinds(new_cluster, tmp_path, quorum, joiner):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.parametrize("quorum, joiner, release, protocol", PAIRS, ids=named)
 @pytest.mark.heavy
 def test_broker_joins_a_quorum_of_the_other_kind(new_cluster, tmp_path, quorum, joiner, release, protocol):

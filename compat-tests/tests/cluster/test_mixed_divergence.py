@@ -25,6 +25,8 @@ KINDS = [
     for controller in dict.fromkeys([OTHER, KAFKA_NEW])
     for pair in ((KAFKA_OLD, OTHER), (OTHER, KAFKA_OLD))
 ]
+#: The release run has each kind of controller and each kind of first leader once.
+SOME_KINDS = [KINDS[0], *(pytest.param(kinds, marks=pytest.mark.explore) for kinds in KINDS[1:-1]), KINDS[-1]]
 
 
 class Pair:
@@ -90,7 +92,7 @@ def kinds_named(kinds) -> str:
     return "-".join(map(named, kinds))
 
 
-@pytest.mark.parametrize("pair", KINDS, ids=kinds_named, indirect=True)
+@pytest.mark.parametrize("pair", SOME_KINDS, ids=kinds_named, indirect=True)
 def test_old_leader_truncates_its_extra_records(pair):
     """Each kind truncates once. One of them has fewer records than it gets from the leader, the other has more."""
     values = pair.write(2, "both", 50, acks=-1)
@@ -111,7 +113,7 @@ def test_old_leader_truncates_its_extra_records(pair):
     pair.holds(values)
 
 
-@pytest.mark.parametrize("pair", KINDS, ids=kinds_named, indirect=True)
+@pytest.mark.parametrize("pair", SOME_KINDS, ids=kinds_named, indirect=True)
 def test_logs_are_equal_after_alternating_leaders(pair):
     """The epochs of both nodes alternate. The last leader may not know an epoch of the other. Its own records of that
     time end before that epoch (KIP-279)."""
@@ -133,7 +135,7 @@ def test_logs_are_equal_after_alternating_leaders(pair):
         pair.holds(values)
 
 
-@pytest.mark.parametrize("pair", KINDS, ids=kinds_named, indirect=True)
+@pytest.mark.parametrize("pair", SOME_KINDS, ids=kinds_named, indirect=True)
 def test_consumer_of_truncated_records_continues(pair):
     """A consumer's position has the epoch of the record (KIP-320). The new leader returns the end of that epoch."""
     values = pair.write(2, "both", 30, acks=-1)

@@ -18,7 +18,7 @@ from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch
 
-pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.long, pytest.mark.heavy]
+pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.explore, pytest.mark.heavy]
 
 
 @pytest.mark.timeout(900)

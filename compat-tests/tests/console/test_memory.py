@@ -170,7 +170,7 @@ def test_ends_a_search_when_its_connection_ends(start):
     assert topic["Partitions"][19]["Offset"] == -1, "the steps of a search come before the next request"
 
 
-@pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
+@pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.explore, pytest.mark.timeout(900)])])
 def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
     """No two offsets are the same, so each needs a look into a log. Even 80 groups make a large page."""
     kinds = ("quotes", "stored") if groups > 80 else ()
@@ -297,7 +297,7 @@ def test_shows_the_other_records_when_some_are_too_large(start):
     assert fetches(broker) - before < 10, "one fetch serves all offsets of a skipped batch"
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.timeout(900)
 def test_stays_within_memory_and_log_for_each_page(tmp_path):
     costs = [cost for of_page in pages.run(tmp_path) for cost in of_page]

@@ -175,7 +175,7 @@ def test_frees_active_segment_when_all_records_are_deleted(new_watched, file_sys
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.heavy
 @pytest.mark.parametrize("file_system, megabytes", [("ext4", 500), ("xfs", 600)])
 def test_all_remedies_work_when_producers_are_many(new_watched, file_system, megabytes):

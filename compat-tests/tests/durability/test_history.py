@@ -218,7 +218,7 @@ def costs(broker: Broker, aborts: int) -> tuple[dict[str, int], int]:
     return memory, written
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.timeout(1800)
 def test_costs_little_when_a_million_were_aborted(new_broker):
     base_memory, base_written = costs(new_broker(SETTINGS), 10)

@@ -49,7 +49,7 @@ def test_shows_the_lag_of_all_groups_and_limits_the_rest(new_broker, limit, lack
     assert lacks_topics or of_partition in found
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.timeout(900)
 def test_has_under_10_mb_with_a_million_offsets(new_broker):
     port, names = free_port(), [f"group-{number}" for number in range(5000)]

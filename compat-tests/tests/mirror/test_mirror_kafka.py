@@ -38,7 +38,7 @@ def brokers(new_broker):
     )
 
 
-@pytest.fixture(params=["2.1.1", "2.4.1", "2.7.2"])
+@pytest.fixture(params=["2.1.1", *(pytest.param(it, marks=pytest.mark.explore) for it in ("2.4.1", "2.7.2"))])
 def old_kafka(request, new_broker, tmp_path):
     """A broker with ZooKeeper, and without topic ids."""
     port = free_port()

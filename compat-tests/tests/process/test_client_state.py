@@ -128,7 +128,7 @@ def test_java_retries_until_idle_producers_have_expired(node, tools):
     assert rdkafka.values(broker.bootstrap, topic, 1) == {0: ["a", "b"]}
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.root(reason="limits memory with a cgroup")
 @pytest.mark.timeout(900)
 def test_survives_a_million_producer_ids_in_128_mib(node, memory_limit):

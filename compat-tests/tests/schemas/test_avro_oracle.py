@@ -18,7 +18,7 @@ from harness.wire.connection import Connection
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no registry"), pytest.mark.xdist_group("schemas-avro")]
 
-LONG = pytest.param(range(1000, 4000), marks=[pytest.mark.long, pytest.mark.timeout(900)])
+LONG = pytest.param(range(1000, 4000), marks=[pytest.mark.explore, pytest.mark.timeout(900)])
 INVALID_RECORD = 87
 
 

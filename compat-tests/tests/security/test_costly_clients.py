@@ -44,7 +44,7 @@ def costs(tmp_path_factory) -> list[Cost]:
     return [cost for of_api in run(tmp_path_factory.mktemp("costs")) for cost in of_api]
 
 
-@pytest.mark.long
+@pytest.mark.explore
 def test_stays_within_memory_and_log_for_each_request(costs):
     above = [cost for cost in costs if cost.failure or cost.memory > MEMORY or cost.log > LOG]
     assert not above, table.by_api(above)
@@ -98,7 +98,7 @@ def test_loses_no_record_when_clients_repeat_requests(tmp_path):
     attack(tmp_path, EXPENSIVE, EXPENSIVE[-1:], divisor=20, rounds=1)
 
 
-@pytest.mark.long
+@pytest.mark.explore
 def test_loses_no_record_when_clients_repeat_the_worst(tmp_path, costs):
     # Requests that destroy the state would leave no work for the others.
     usable = [cost for cost in costs if cost.client.listener == BROKER and cost.response]

@@ -224,7 +224,7 @@ def until_all_is_stored(broker, partitions: dict[str, int]) -> None:
         restores.until_backed_up(broker)
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.heavy
 @pytest.mark.timeout(600)
 def test_streams_counts_on_when_all_disks_were_lost(node, tmp_path):

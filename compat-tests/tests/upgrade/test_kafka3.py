@@ -16,7 +16,9 @@ pytestmark = [
     pytest.mark.heavy,
     pytest.mark.timeout(1800),
 ]
-each_version = pytest.mark.parametrize("version", [kafka3.NEWEST, kafka3.OLDEST])
+each_version = pytest.mark.parametrize(
+    "version", [kafka3.NEWEST, pytest.param(kafka3.OLDEST, marks=pytest.mark.explore)]
+)
 UNSUPPORTED_VERSION = 35
 
 
