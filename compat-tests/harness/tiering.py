@@ -346,6 +346,14 @@ def objects(store: Path, topic: str) -> list[Path]:
     return sorted(found)
 
 
+def matching(store: Path, pattern: str) -> list[Path]:
+    """Returns the complete objects in a directory store whose paths match the glob `pattern`.
+
+    The store writes each object under a temporary name such as `NAME#1` first, and a kill can leave that file behind.
+    """
+    return [path for path in store.glob(pattern) if "#" not in path.name]
+
+
 def segments(store: Path, topic: str) -> list[int]:
     """Returns the first offset of each segment of a topic in a directory store, in order."""
     return sorted(int(file.name[:20]) for file in objects(store, topic) if file.suffix == ".log")

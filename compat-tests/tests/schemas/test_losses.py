@@ -214,7 +214,8 @@ def test_skips_ids_when_only_a_ceiling_shows_the_registry(new_broker, tmp_path):
     restart(broker, {ADDRESS: ""}).kill()
     shutil.rmtree(broker.data)
     restores.restore(broker)
-    assert {path.name for path in tmp_path.glob("store/ottla-schema-ids/*")} == {"all-500000", "all-1500000"}
+    ceilings = tiering.matching(tmp_path / "store", "ottla-schema-ids/*")
+    assert {path.name for path in ceilings} == {"all-500000", "all-1500000"}
     switch_on(broker.start())
     assert ids.add(broker, "")[0] > 1_000_000
 
@@ -259,7 +260,7 @@ def test_gives_no_id_twice_when_the_bucket_is_newer_than_the_ids(new_broker, tmp
     new = tmp_path / "new"
     assert owners.claim(restart(broker, tiering.properties(new) | {INTERVAL: "-1"})).returncode == 0
     tiering.offloaded(broker, "moved")
-    until("the ceilings", lambda: len(list(new.glob("ottla-schema-ids/*"))) == 2)
+    until("the ceilings", lambda: len(tiering.matching(new, "ottla-schema-ids/*")) == 2)
     for _ in range(2):
         lose_and_restore(broker)
         assert ids.add(broker, *CONTEXTS)[1] > FAR

@@ -65,7 +65,7 @@ def test_restore_refuses_when_any_object_is_newer(node, store):
     others = ["ottla-logs/*/0/*.whole", "ottla-topics/*.json", "ottla-owner/claim-1", "orders-*/0/*.rsm-manifest"]
     # A drill does not wait for the heartbeats.
     for pattern, *options in [(one, "--drill") for one in backups + others] + [("ottla-owner/heartbeat-1-1",)]:
-        path = max(store.glob(pattern))
+        path = max(tiering.matching(store, pattern))
         intact, refusal = path.read_bytes(), make_newer(store, path)
         before = contents(store)
         assert refusal in restores.refusal(node, "--accept-damage", *options)
@@ -93,20 +93,20 @@ def test_broker_changes_nothing_when_a_claim_is_newer(node, store):
 )
 def test_broker_neither_replaces_nor_hides_newer_objects(node, store, pattern):
     assert node.terminate() == 0
-    refusals = [make_newer(store, path) for path in store.glob(pattern)]
-    before = {path: path.read_bytes() for path in store.glob(pattern)}
+    refusals = [make_newer(store, path) for path in tiering.matching(store, pattern)]
+    before = {path: path.read_bytes() for path in tiering.matching(store, pattern)}
     tiering.fill(node.start(), "orders", 20)
     tiering.fill(node, "table", 5, key=b"key")
     until("the refusal", lambda: any(refusal in node.log for refusal in refusals))
     tiering.check(node, "orders", 0, 55)
-    assert {path: path.read_bytes() for path in store.glob(pattern)} == before
+    assert {path: path.read_bytes() for path in tiering.matching(store, pattern)} == before
     assert "is damaged" not in node.log
 
 
 @pytest.mark.long
 def test_old_generation_stays_only_when_it_is_newer(node, store):
     assert node.terminate() == 0
-    present = max(store.glob("ottla-backup/*/valid-1.*"))
+    present = max(tiering.matching(store, "ottla-backup/*/valid-1.*"))
     damaged, newer = (present.with_name(f"valid-1.0.{at}") for at in (1, 2))
     for path in (damaged, newer):
         path.write_bytes(present.read_bytes())
@@ -139,7 +139,7 @@ def test_repairs_lost_log_only_when_no_object_is_newer(node, store, topic, patte
     assert node.terminate() == 0
     for log in [node.data / f"{topic}-0", *node.data.glob(f"{tiering.METADATA_TOPIC}-*")]:
         shutil.rmtree(log)
-    path = max(store.glob(pattern))
+    path = max(tiering.matching(store, pattern))
     intact = Path(shutil.copy(path, store.with_name("intact")))
     refusal = make_newer(store, path)
     before = contents(path.parent)
@@ -156,7 +156,7 @@ def test_repairs_lost_log_only_when_no_object_is_newer(node, store, topic, patte
 @pytest.mark.long
 def test_replaced_series_stays_only_when_it_is_newer(node, store):
     assert node.terminate() == 0
-    chunks = list(store.glob("ottla-logs/*/0/1.0.*"))
+    chunks = tiering.matching(store, "ottla-logs/*/0/1.0.*")
     # The series 2 and 3 replace the series 0 and 1.
     for number in (1, 2, 3):
         for path in chunks:

@@ -41,7 +41,7 @@ def contents(store) -> dict:
 
 
 def claims(store) -> list[str]:
-    return sorted(file.name for file in store.glob("ottla-owner/claim-*"))
+    return sorted(file.name for file in tiering.matching(store, "ottla-owner/claim-*"))
 
 
 def delete_topic(broker, topic: str) -> None:

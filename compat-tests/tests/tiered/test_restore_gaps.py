@@ -93,9 +93,9 @@ def test_keeps_revocation_when_lost_right_after_it(new_broker, store, asked):
     tiering.offloaded(node, "input")
     until("the first round", lambda: metric(node, "ottla_backup_timestamp_seconds"))
     nodes = [node, further_broker(new_broker, node, common).start()] if asked == "other" else [node]
-    before = set(store.glob("ottla-backup/*/metadata.*"))
+    before = set(tiering.matching(store, "ottla-backup/*/metadata.*"))
     assert change(node, GRANT)["ErrorCode"] == 0
-    until("the grant in the backup", lambda: set(store.glob("ottla-backup/*/metadata.*")) - before)
+    until("the grant in the backup", lambda: set(tiering.matching(store, "ottla-backup/*/metadata.*")) - before)
     assert change(nodes[-1], REVOKE, node.controller_port if asked == "controller" else None)["ErrorCode"] == 0
     wipe(*nodes)
     assert " 0 ACLs" in restore(node, "--dry-run")

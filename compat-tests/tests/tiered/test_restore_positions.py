@@ -210,7 +210,7 @@ def test_takes_older_offsets_when_the_newest_are_damaged(node, store):
     until_backed_up(node)
     commit(node, "app", 20)
     lose(node)
-    newest = max(store.glob("ottla-backup/*/offsets-*"), key=lambda path: int(path.suffix[1:]))
+    newest = max(tiering.matching(store, "ottla-backup/*/offsets-*"), key=lambda path: int(path.suffix[1:]))
     newest.write_bytes(newest.read_bytes()[:-1])
     assert f"{newest.name} is damaged" in restore(node)
     assert committed(node.start(), "app") == 10

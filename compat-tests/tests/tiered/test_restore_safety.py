@@ -51,7 +51,7 @@ def described(store, topic: str) -> dict:
 
 def generations(store, part: str) -> list:
     """Returns the objects of a part, oldest first."""
-    files = [file for file in store.glob(f"ottla-backup/*/{part}.*") if "#" not in file.name]
+    files = tiering.matching(store, f"ottla-backup/*/{part}.*")
     return sorted(files, key=lambda file: [int(number) for number in file.name.split(".")[1:]])
 
 
