@@ -109,7 +109,7 @@ def test_loses_nothing_when_controller_dies_during_moves(loaded):
     check_history(cluster, load)
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.heavy
 @pytest.mark.parametrize("loaded", ["kafka"], indirect=True)
 def test_balances_and_drains_when_brokers_are_kafka(loaded):

@@ -113,7 +113,8 @@ def test_old_leader_truncates_its_extra_records(pair):
     pair.holds(values)
 
 
-@pytest.mark.parametrize("pair", SOME_KINDS, ids=kinds_named, indirect=True)
+@pytest.mark.explore
+@pytest.mark.parametrize("pair", KINDS, ids=kinds_named, indirect=True)
 def test_logs_are_equal_after_alternating_leaders(pair):
     """The epochs of both nodes alternate. The last leader may not know an epoch of the other. Its own records of that
     time end before that epoch (KIP-279)."""

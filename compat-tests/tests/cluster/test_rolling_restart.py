@@ -96,7 +96,7 @@ def all_led(cluster, but):
     return len(seen) == PARTITIONS and all(p.leader not in (-1, but) for p in seen.values())
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [1, pytest.param(2, marks=pytest.mark.explore)])
 def test_rolling_restart(cluster, load, tools, rounds):
     """Restarts all three nodes one after the other, in each round."""
     for node in cluster.brokers * rounds:

@@ -96,7 +96,7 @@ def test_mistakes_are_explained(tmp_path, arguments, message):
 
 
 @pytest.mark.only("ottla", reason="the test moves a directory from Ottla to Kafka")
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.heavy
 def test_the_same_properties_start_kafka(tmp_path):
     """Kafka starts with the unchanged files that were written for Ottla."""

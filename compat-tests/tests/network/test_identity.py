@@ -96,7 +96,7 @@ def test_keeps_the_vote_when_a_removed_voter_returns(new_cluster):
     assert quorum(cluster).directories == directories
 
 
-@pytest.mark.long
+@pytest.mark.explore
 @pytest.mark.heavy
 @pytest.mark.timeout(600)
 def test_kafka_starts_when_snapshots_name_replaced_disks(new_cluster):

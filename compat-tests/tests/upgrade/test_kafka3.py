@@ -65,6 +65,7 @@ def test_one_node_changes_hands_three_times(new_cluster, version):
             assert upgrade(node, "--feature", "kraft.version=1").returncode == 1
 
 
+@pytest.mark.explore
 @each_version
 def test_nodes_change_one_by_one_with_a_single_controller(new_cluster, version):
     cluster, contents = started(new_cluster, "1+2", version)
