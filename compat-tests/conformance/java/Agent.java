@@ -43,6 +43,14 @@ public final class Agent implements ClassFileTransformer {
         "org/apache/kafka/common/utils/Exit", "org/apache/kafka/common/utils/internals/Exit",
         "org/apache/kafka/common/utils/Exit$Procedure", "org/apache/kafka/common/utils/internals/Exit$Procedure");
 
+    /**
+     * The thread of an admin client. It takes the new calls from a queue, and then exits if the client is closing and no call
+     * is pending. A call that is queued between these two steps fails with a TimeoutException, and no broker ever sees it. Many
+     * tests close their client right after a call, so the thread here looks at its queue once more before it decides.
+     */
+    private static final String ADMIN_THREAD = "KafkaAdminClient$AdminClientRunnable";
+    private static final String ADMIN_PACKAGE = "org/apache/kafka/clients/admin/";
+
     /** Methods that only remove the metrics of earlier tests. They keep the JVM's own registry. */
     private static final String CLEANERS = ".*\\.(clear|cleanMetrics).*";
 
@@ -55,6 +63,7 @@ public final class Agent implements ClassFileTransformer {
             .forEach(method -> CHANGED.add(method.substring(0, method.indexOf('.'))));
         CHANGED.addAll(PUBLISHED);
         CHANGED.add("KafkaClusterTestKit$Builder");
+        CHANGED.add(ADMIN_THREAD);
         jvm.addTransformer(new Agent());
     }
 
@@ -148,6 +157,10 @@ public final class Agent implements ClassFileTransformer {
                 code.loadArg(argument);
                 callHook("filter", "(" + type + ")" + type);
                 code.storeArg(argument);
+            }
+            if (method.equals(ADMIN_THREAD + ".threadShouldExit")) {
+                code.loadThis();
+                code.visitMethodInsn(Opcodes.INVOKEVIRTUAL, ADMIN_PACKAGE + ADMIN_THREAD, "drainNewCalls", "()V", false);
             }
         }
 
