@@ -1,5 +1,7 @@
 """Some requests end their connection without a response, so only the broker's log can tell the reason."""
 
+import contextlib
+import http.client
 import struct
 
 import pytest
@@ -42,6 +44,19 @@ def test_names_the_producer_when_a_batch_with_acks_0_fails(new_broker):
     rdkafka.produce(broker.bootstrap, "small", [{"value": "x" * 1000}], **config)
     [line] = until("a warning", lambda: warnings(broker), 10)
     assert '"careless" at 127.0.0.1:' in line and "of Produce: a batch failed with MESSAGE_TOO_LARGE" in line
+
+
+@OWN
+@pytest.mark.parametrize(
+    "client, protocol", [(http.client.HTTPConnection, "HTTP request"), (http.client.HTTPSConnection, "TLS handshake")]
+)
+def test_names_the_protocol_when_a_client_speaks_another_one(new_broker, client, protocol):
+    broker = new_broker().start()
+    with contextlib.closing(client(broker.bootstrap)) as connection, pytest.raises(OSError):
+        connection.request("GET", "/")
+        connection.getresponse()
+    until("the protocol in the log", lambda: protocol in broker.log, 10)
+    assert "raise socket.request.max.bytes" not in broker.log
 
 
 @OWN

@@ -55,10 +55,9 @@ impl End {
             Self::Idle => debug!("Connection with {peer} closed: idle longer than connections.max.idle.ms"),
             Self::Refused => debug!("Connection with {peer} closed: a request could not be served"),
             Self::TooLarge { size, limit } => warn!(
-                "Closing connection with {peer}: {}. Check the client's security.protocol. For larger \
-                 requests, raise socket.request.max.bytes and queued.max.request.bytes. In a small \
-                 container, both follow the memory",
-                FrameError::Size(*size, *limit)
+                "Closing connection with {peer}: {}. {}",
+                FrameError::Size(*size, *limit),
+                remedy_for_size(*size)
             ),
             Self::Stalled if memory.warns_about(peer) => {
                 warn!("Closing connection with {peer}: memory is low, and its request arrives too slowly");
@@ -80,6 +79,26 @@ impl End {
             Self::Drained => debug!("Connection with {peer} closed: shutting down"),
             Self::Failed(FrameError::Io(e)) => debug!("Connection with {peer} lost: {e}"),
             Self::Failed(e) => warn!("Closing connection with {peer}: {e}"),
+        }
+    }
+}
+
+/// Returns the remedy for a request that announces `size` bytes, which is too much. The first four bytes of
+/// another protocol read as such a size, and no setting helps then.
+fn remedy_for_size(size: i64) -> &'static str {
+    let [.., a, b, c, d] = size.to_be_bytes();
+    match &[a, b, c, d] {
+        [0x16, 0x03, ..] => {
+            "The client has begun a TLS handshake, but this listener does not use TLS. Check the client's \
+             security.protocol and port"
+        }
+        b"GET " | b"HEAD" | b"POST" | b"PUT " => {
+            "The client has sent an HTTP request, but this listener serves only Kafka's protocol. Check the \
+             client's port"
+        }
+        _ => {
+            "For larger requests, raise socket.request.max.bytes and queued.max.request.bytes. In a small \
+             container, both follow the memory"
         }
     }
 }
