@@ -16,8 +16,10 @@ LONG = pytest.mark.long
     "plan",
     [
         pytest.param(Plan("kill-coordinator,kill-and-start", seconds=0.1), id="kills"),
-        pytest.param(Plan("kill-leader,kill-controller", seed=2, seconds=0.1, nodes="3+2"), id="separate_controllers"),
-        pytest.param(Plan("pause-leader,isolate", seconds=3, overlap=0), id="pause_and_cut", marks=CUTS),
+        pytest.param(
+            Plan("kill-leader,kill-controller", seed=2, seconds=0.1, nodes="3+2"), id="separate_controllers", marks=LONG
+        ),
+        pytest.param(Plan("pause-leader,isolate", seconds=3, overlap=0), id="pause_and_cut", marks=[CUTS, LONG]),
         pytest.param(Plan("kill-leader,kill-controller", seed=2, tls=True), id="tls_and_sasl", marks=LONG),
         pytest.param(Plan("restart,restart,restart,pause-leader", seconds=10), id="restarts", marks=LONG),
         pytest.param(

@@ -13,6 +13,7 @@ from harness.wire import idle_members
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-groups")]
 
 
+@pytest.mark.long
 def test_leads_to_the_stuck_record_when_a_group_lags(tab, broker):
     name, then = create(broker, "payments", 3), tiering.minutes_ago(10)
     write(broker, name, [{"value": f"payment {n}", "partition": 1, "timestamp": then} for n in range(40)])

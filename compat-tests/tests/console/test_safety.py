@@ -33,6 +33,7 @@ def topics(node) -> set[str]:
     return set(AdminClient({"bootstrap.servers": node.bootstrap}).list_topics().topics)
 
 
+@pytest.mark.long
 def test_shows_only_the_permitted_when_user_has_few_acls(new_tab, new_cluster):
     cluster = browser.with_consoles(new_cluster("3", secure=True, overrides={"offsets.topic.num.partitions": "3"}))
     node = cluster.start().nodes[1]
