@@ -73,6 +73,16 @@ class WordCount:
         total = lines * self.WORDS.total()
         until_committed(f"the counts of {lines} lines", self.broker, self.counts, 2, lambda seen: len(seen) >= total)
 
+    def until_each_is_counted(self, lines: int) -> None:
+        """Waits until the last count of each word covers this many lines. After a restore, the application repeats
+        some input, so the number of its outputs does not tell how far it is."""
+
+        def has_all(seen: list[str]) -> bool:
+            last = dict(count.split() for count in seen)
+            return all(int(last.get(word, 0)) >= each * lines for word, each in self.WORDS.items())
+
+        until_committed(f"each word of {lines} lines", self.broker, self.counts, 2, has_all)
+
     def check(self) -> None:
         """Fails unless the output has each count once, and in order."""
         found = self.written()

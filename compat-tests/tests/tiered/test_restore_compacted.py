@@ -262,9 +262,7 @@ def test_streams_skips_nothing_when_disks_are_lost_midway(node, tmp_path):
     words.feed(10)
     lines = sum(tiering.offset(node, words.text, LATEST, partition) for partition in range(2))
     with words.instance(name="new"):
-        words.until_counted(lines)
-    last = dict(count.split() for count in words.written())
-    assert last.keys() == words.WORDS.keys() and sum(map(int, last.values())) >= lines * words.WORDS.total()
+        words.until_each_is_counted(lines)
 
 
 @pytest.mark.long
